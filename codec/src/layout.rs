@@ -127,6 +127,12 @@ impl Layout {
         self.data() + self.code()
     }
 
+    /// Chunks that a segment may lack at its commit. One code chunk is always spare, so that the next lost node costs
+    /// no data.
+    pub const fn most_holes(&self) -> usize {
+        self.code().saturating_sub(1)
+    }
+
     /// User bytes of a full data cell.
     pub const fn cell_size_bytes(&self) -> usize {
         self.cell_size_bytes as usize

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, SessionId};
+use cairn_proto::records::wire_layout;
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
@@ -21,7 +22,6 @@ use crate::failure::{Failure, StateError};
 use crate::fsck::Inspector;
 use crate::jobs::{Collection, OrphanSweep, Rebalancing, Reconstruction, RepairSettings};
 use crate::kv::Values;
-use crate::layouts::wire_layout;
 use crate::ledger::Ledger;
 use crate::lineage::StateGuard;
 use crate::nodes::{NodeClient, NodeTiming, Nodes, Orders, SegmentTokens};

@@ -16,7 +16,6 @@ pub mod inventory;
 pub mod jobs;
 pub mod keys;
 pub mod kv;
-pub mod layouts;
 pub mod leader_state;
 pub mod leadership;
 mod lease;

@@ -10,5 +10,5 @@ mod transfer;
 pub use candidate::{Candidate, Score};
 pub use capacity::placeable_bytes;
 pub use domains::{first_level_broken, is_spread_as_well};
-pub use placement::{CannotPlace, Placement, most_holes, place, place_beside};
+pub use placement::{CannotPlace, Placement, place, place_beside};
 pub use transfer::plan_transfer;

@@ -4,13 +4,15 @@ mod blob;
 mod kept_contents;
 mod key;
 mod key_change;
+mod layout;
 mod node;
 mod segment;
 
-pub use blob::{Blob, BlobState, Extent};
+pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use kept_contents::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
 pub use key_change::{KeyChange, KeyEvent};
+pub use layout::{checked_layout, wire_layout};
 pub use node::Node;
 pub use segment::{Chunk, ChunkPlace, Segment};
 

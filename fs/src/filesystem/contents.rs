@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Extent, Key};
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, Key};
 use tokio::time::Instant;
 
 use super::FsError;
@@ -19,8 +19,6 @@ use super::row_budget::RowBudget;
 use super::row_map::RowMap;
 use crate::client::{BlobCommit, Precondition};
 
-/// Extents that a blob may have; a commit that would pass them rewrites the file as one.
-const EXTENT_LIMIT: usize = 64;
 /// Largest hole that is filled with zeros although nobody reserved it.
 const HOLE_LIMIT_BYTES: u64 = 1 << 30;
 
@@ -203,7 +201,7 @@ impl<S: BlobStore> Contents<S> {
             let (row, bytes) = (current.row(), current.send());
             self.send(target, row, bytes).await?;
         }
-        if self.rows.extent_count() > EXTENT_LIMIT {
+        if self.rows.extent_count() > EXTENTS_LIMIT {
             self.rewrite(target).await?;
         }
         if self.rows.uses_open_segment() {

@@ -2,7 +2,7 @@ use std::collections::{HashMap, HashSet};
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, KeyEntry, Segment};
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, KeyEntry, Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
 
 use super::extents::{Extended, check_extents};
@@ -11,7 +11,6 @@ use super::{CommitRequest, Precondition, Retired};
 use crate::failure::Failure;
 use crate::garbage::garbage_record;
 use crate::keys;
-use crate::layouts::checked_layout;
 use crate::records::RepairRecord;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;

@@ -1,13 +1,9 @@
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Attributes, Extent, Key, Segment};
+use cairn_proto::records::{Attributes, EXTENTS_LIMIT, Extent, Key, Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
 
 use super::Precondition;
-use crate::layouts::checked_layout;
-
-/// Extents that a blob may have; a commit that would pass it rewrites the file as one.
-const EXTENTS_LIMIT: usize = 64;
 
 /// A request to make a blob visible, as far as it can be checked by itself.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{ChunkPlace, Key};
 use cairn_proto::{Refusal, wire};
@@ -14,7 +15,6 @@ use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::ledger::{Ledger, RequestId};
 use crate::nodes::Nodes;
-use crate::scheduler::most_holes;
 use crate::serials::Serials;
 use crate::state::State;
 use crate::store::StoreSession;
@@ -60,7 +60,7 @@ impl Blobs {
             serial: self.serials.next().await?,
             now_ms: self.clock.unix_ms(),
             written_to: self.written_to(&request),
-            allowed_holes: most_holes,
+            allowed_holes: Layout::most_holes,
             origin,
         };
         let plan = |session: &mut StoreSession| {

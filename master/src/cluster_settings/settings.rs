@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use cairn_codec::Layout;
+use cairn_proto::records::{checked_layout, wire_layout};
 use cairn_proto::{Refusal, wire};
 
 use crate::blobs::Overwrite;
-use crate::layouts::{checked_layout, wire_layout};
 
 /// The settings of a cluster, all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,3 +1,4 @@
+use cairn_codec::Layout;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
@@ -7,7 +8,6 @@ use crate::failure::Failure;
 use crate::fakes::{World, refusal, settings};
 use crate::keys;
 use crate::leader_state::Settings;
-use crate::scheduler::most_holes;
 use crate::store::{Command, CommitError, Epoch, Store, StoreSession};
 
 const WORM: i32 = wire::OverwritePolicy::Worm as i32;
@@ -121,7 +121,7 @@ async fn what_was_decided_while_keys_were_overwritten_does_not_apply_once_they_a
         serial: 99,
         now_ms: 0,
         written_to: Vec::new(),
-        allowed_holes: most_holes,
+        allowed_holes: Layout::most_holes,
         origin: Origin::default(),
     };
     let mut decided = StoreSession::new(world.store.view().unwrap());

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{KeptContents, Segment};
+use cairn_proto::records::{KeptContents, Segment, checked_layout, wire_layout};
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 use futures_util::FutureExt;
@@ -12,7 +12,6 @@ use crate::clock::SystemClock;
 use crate::cluster_settings::establish;
 use crate::failure::Failure;
 use crate::jobs::RepairSettings;
-use crate::layouts::{checked_layout, wire_layout};
 use crate::leader_state::{Dependencies, LeaderState, Settings};
 use crate::ledger::Ledger;
 use crate::nodes::NodeTiming;

@@ -4,14 +4,13 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Blob, BlobState, Key};
+use cairn_proto::records::{Blob, BlobState, Key, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::problem::Problem;
 use crate::blobs::{Extended, check_extents};
 use crate::failure::StateError;
 use crate::keys;
-use crate::layouts::checked_layout;
 use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, key_text};
 
 /// Records of one page.

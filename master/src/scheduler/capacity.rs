@@ -1,7 +1,5 @@
 use cairn_codec::Layout;
 
-use super::placement::most_holes;
-
 /// User bytes that fit on nodes with this much room each, when every segment takes as many distinct nodes as it has
 /// chunks (or all there are, if segments may open with so many holes).
 ///
@@ -10,7 +8,7 @@ use super::placement::most_holes;
 /// uneven set of failure domains can strand room that is counted here.
 pub fn placeable_bytes(rooms: &[u64], layout: &Layout) -> u64 {
     let chunks = layout.chunks().min(rooms.len());
-    if chunks < layout.chunks() - most_holes(layout) {
+    if chunks < layout.chunks() - layout.most_holes() {
         return 0;
     }
     let given = |per_chunk: u64| -> u128 { rooms.iter().map(|&room| u128::from(room.min(per_chunk))).sum() };

@@ -55,11 +55,6 @@ fn named(missing: &[String]) -> String {
     }
 }
 
-/// Holes that a segment may have: one code chunk is always spare, so that the last lost node costs no data.
-pub fn most_holes(layout: &Layout) -> usize {
-    layout.code().saturating_sub(1)
-}
-
 /// Places the chunks of a new segment on distinct candidates, each with room for `room_bytes`, spread over failure
 /// domains, in random order. With fewer candidates than chunks, the rest are holes. `missing` names the nodes that do
 /// not serve, for the message.
@@ -71,7 +66,7 @@ pub fn place<R: Rng + ?Sized>(
     score: Score,
     random: &mut R,
 ) -> Result<Placement, CannotPlace> {
-    let needed = layout.chunks() - most_holes(layout);
+    let needed = layout.chunks() - layout.most_holes();
     if candidates.len() < needed {
         return Err(CannotPlace::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
     }
@@ -123,7 +118,7 @@ fn chunks_with_holes(layout: &Layout, holes: usize) -> impl Iterator<Item = bool
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, CannotPlace, Placement, Score, most_holes, named, place};
+    use super::{Candidate, CannotPlace, Placement, Score, named, place};
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
@@ -225,7 +220,7 @@ mod tests {
                         prop_assert!(candidate.free_bytes >= room);
                     }
                 }
-                Err(_) => prop_assert!(with_room < layout.chunks() - most_holes(&layout)),
+                Err(_) => prop_assert!(with_room < layout.chunks() - layout.most_holes()),
             }
         }
     }

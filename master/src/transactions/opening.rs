@@ -4,7 +4,7 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::late_node::NOT_ANSWERING;
-use cairn_proto::records::{ChunkPlace, Key};
+use cairn_proto::records::{ChunkPlace, Key, checked_layout, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
@@ -13,7 +13,6 @@ use crate::blobs::Precondition;
 use crate::clock::Clock;
 use crate::cluster_settings::ClusterSettings;
 use crate::failure::Failure;
-use crate::layouts::{checked_layout, wire_layout};
 use crate::leader_state::Settings;
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;

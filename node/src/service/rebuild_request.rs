@@ -1,5 +1,4 @@
-use cairn_codec::Layout;
-use cairn_proto::records::Segment;
+use cairn_proto::records::{Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
 
 use super::request::{chunk_index, invalid};
@@ -9,9 +8,7 @@ impl Rebuild {
     /// What is ordered, checked; its sources are reached by way of `peers`.
     pub(super) fn ordered(request: wire::RebuildChunkRequest, peers: &Peers) -> Result<Self, Refusal> {
         let segment = Segment::try_from(request.segment.ok_or_else(|| invalid("segment is missing"))?)?;
-        let wire::Layout { data, code, cell_size_bytes, stripe_size_bytes } = segment.layout;
-        let layout = Layout::new(data, code, cell_size_bytes, stripe_size_bytes)
-            .map_err(|error| Refusal::InvalidLayout { why: error.to_string() })?;
+        let layout = checked_layout(&segment.layout)?;
         let rebuilt = chunk_index(request.chunk_index)?;
         let chunk = segment.chunks.get(usize::from(rebuilt)).ok_or_else(|| invalid("no such chunk in the layout"))?;
         if chunk.cells == 0 || segment.length_bytes > layout.largest_length_bytes() {

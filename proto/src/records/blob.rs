@@ -4,6 +4,9 @@ use super::{Key, digest};
 use crate::ids::{BlobId, SegmentId, SessionId};
 use crate::{Refusal, wire};
 
+/// Extents that a blob may have. A writer whose commit would pass it rewrites the file as one.
+pub const EXTENTS_LIMIT: usize = 64;
+
 /// A run of whole rows of a segment; only the last row of a blob may be part-filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {

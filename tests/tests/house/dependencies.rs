@@ -4,7 +4,7 @@ use crate::SourceTree;
 
 /// Each member, and which of our crates it may use.
 const MAY_USE: [(&str, &[&str]); 6] = [
-    ("proto", &[]),
+    ("proto", &["cairn-codec"]),
     ("codec", &[]),
     ("master", &["cairn-proto", "cairn-codec"]),
     ("node", &["cairn-proto", "cairn-codec"]),
@@ -26,6 +26,21 @@ fn wrong_ways(tree: &SourceTree) -> Vec<String> {
         found.extend(wrong.map(|name| format!("{path}: {member} may not use {name}")));
     }
     found
+}
+
+/// The command line starts the daemons. The rest of `fs` knows them by the contract alone.
+fn daemons_in_the_client(tree: &SourceTree) -> Vec<String> {
+    let library = tree.files().filter(|file| {
+        file.path.starts_with("fs/src/") && !file.path.starts_with("fs/src/cli/") && file.path != "fs/src/cli.rs"
+    });
+    let wrong = library.filter(|file| ["cairn_master::", "cairn_node::"].iter().any(|name| file.text.contains(name)));
+    wrong.map(|file| format!("{}: only the command line may use the crate of a daemon", file.path)).collect()
+}
+
+#[test]
+fn the_client_library_uses_no_code_of_daemons() {
+    crate::assert_kept(daemons_in_the_client);
+    crate::assert_found(daemons_in_the_client, "fs/src/client.rs", "use cairn_master::Config;\n");
 }
 
 #[test]

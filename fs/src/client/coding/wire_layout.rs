@@ -1,11 +1,10 @@
 use cairn_codec::Layout;
-use cairn_master::layouts::checked_layout;
+use cairn_proto::records::checked_layout;
 use cairn_proto::wire;
 
 use crate::client::error::ClientError;
 
-pub(crate) use cairn_master::layouts::wire_layout as to_wire;
-pub(crate) use cairn_master::scheduler::most_holes as missing_allowed;
+pub(crate) use cairn_proto::records::wire_layout as to_wire;
 
 /// A layout that a peer named, checked.
 pub(crate) fn from_wire(peer: &str, layout: Option<&wire::Layout>) -> Result<Layout, ClientError> {

@@ -207,7 +207,7 @@ impl Connection {
         if !targets.iter().flatten().all(|target| distinct.insert(target.node)) {
             return Err(ClientError::protocol(PEER, "two chunks of a segment on one node"));
         }
-        if layout.chunks() - distinct.len() > wire_layout::missing_allowed(&layout) {
+        if layout.chunks() - distinct.len() > layout.most_holes() {
             return Err(ClientError::protocol(PEER, format!("{} targets for layout {layout}", distinct.len())));
         }
         let targets = with_transfer_plan(&layout, targets, relayed).map_err(|why| ClientError::protocol(PEER, why))?;

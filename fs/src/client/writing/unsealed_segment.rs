@@ -11,7 +11,7 @@ use super::sent_rows::SentRows;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use crate::client::client_session::{ClientSession, OpenTransaction};
-use crate::client::coding::{CellMark, wire_layout};
+use crate::client::coding::CellMark;
 use crate::client::error::ClientError;
 use crate::client::node::{PlannedTarget, TargetFailure};
 use crate::client::shared::Connection;
@@ -80,7 +80,7 @@ impl UnsealedSegment {
     /// Fails if more chunks are missing than the layout allows.
     pub(crate) fn check_losses(&self) -> Result<(), ClientError> {
         let losses = self.losses();
-        if losses.len() <= wire_layout::missing_allowed(self.coder.layout()) {
+        if losses.len() <= self.coder.layout().most_holes() {
             return Ok(());
         }
         let describe = |loss: &Loss| format!("{} ({})", loss.name, loss.failure);

@@ -1,7 +1,8 @@
 //! Layouts between the wire, where nothing is checked, and the codec, where everything is.
 
 use cairn_codec::Layout;
-use cairn_proto::{Refusal, wire};
+
+use crate::{Refusal, wire};
 
 /// The layout of a message, checked.
 pub fn checked_layout(layout: &wire::Layout) -> Result<Layout, Refusal> {
