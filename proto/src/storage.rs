@@ -2,12 +2,14 @@
 //! noticed before the database is opened. And the file that a backup of the masters is.
 
 mod backup_file;
+mod draft_file;
 mod manifest_mark;
 mod manifest_watch;
 mod replace_file;
 mod torn_record;
 
 pub use backup_file::{BackupFileError, BackupReader, BackupWriter};
+pub use draft_file::DraftFile;
 pub use manifest_mark::{ManifestError, check_manifest, forget_manifest};
 pub use manifest_watch::ManifestWatch;
 pub use replace_file::{DATA_DIR_MODE, create_data_dir, parent_of, replace_file, sync_dir};

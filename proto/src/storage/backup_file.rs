@@ -3,9 +3,8 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use tempfile::NamedTempFile;
 
-use super::{parent_of, sync_dir};
+use super::{DraftFile, parent_of, sync_dir};
 use crate::{MESSAGE_LIMIT_BYTES, wire};
 
 /// How every backup of the masters begins; the last byte is its format.
@@ -32,14 +31,14 @@ pub enum BackupFileError {
 /// bytes. The file has its name once it is whole.
 #[derive(Debug)]
 pub struct BackupWriter {
-    file: BufWriter<NamedTempFile>,
+    file: BufWriter<DraftFile>,
     path: PathBuf,
 }
 
 impl BackupWriter {
     /// Begins a backup, for nobody else to read.
     pub fn create(path: &Path, header: &wire::BackupHeader) -> io::Result<Self> {
-        let file = tempfile::Builder::new().prefix(".cairn-").tempfile_in(parent_of(path))?;
+        let file = DraftFile::create(path)?;
         let mut writer = Self { file: BufWriter::new(file), path: path.to_owned() };
         writer.file.write_all(MAGIC)?;
         writer.message(header)?;
@@ -63,7 +62,7 @@ impl BackupWriter {
     pub fn finish(self) -> io::Result<()> {
         let file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.as_file().sync_all()?;
-        file.persist(&self.path).map_err(|error| error.error)?;
+        file.publish()?;
         sync_dir(parent_of(&self.path))
     }
 }

@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::Attributes;
-use cairn_proto::storage::parent_of;
-use tempfile::NamedTempFile;
+use cairn_proto::storage::DraftFile;
 
 use crate::cli::output::{Failure, console};
 
-/// Where `cairn get` writes. A regular file appears whole, or not at all: the bytes go into a hidden
-/// file beside it that takes its name at the end.
+/// Where `cairn get` writes. A regular file appears whole, or not at all.
 #[derive(Debug)]
 pub(crate) enum GetTarget {
     /// Standard output.
@@ -27,10 +25,10 @@ pub(crate) enum GetTarget {
     Regular(RegularTarget),
 }
 
-/// A regular file that is being written under another name, which no other process takes.
+/// A regular file that is being written.
 #[derive(Debug)]
 pub(crate) struct RegularTarget {
-    file: NamedTempFile,
+    file: DraftFile,
     path: PathBuf,
     attributes: Attributes,
 }
@@ -83,7 +81,7 @@ impl GetTarget {
 
 impl RegularTarget {
     fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
-        let file = tempfile::Builder::new().prefix(".cairn-").tempfile_in(parent_of(&path));
+        let file = DraftFile::create(&path);
         Ok(Self { file: file.map_err(Failure::file("create", path.clone()))?, path, attributes: *attributes })
     }
 
@@ -92,7 +90,7 @@ impl RegularTarget {
         let finish = || {
             file.as_file().set_permissions(Permissions::from_mode(attributes.mode & 0o777))?;
             file.as_file().set_modified(modified(&attributes))?;
-            file.persist(&path).map_err(|error| error.error).map(drop)
+            file.publish()
         };
         finish().map_err(Failure::file("write", path.clone()))
     }
