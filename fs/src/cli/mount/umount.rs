@@ -23,6 +23,10 @@ impl UmountArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let path = mount_point(&self.path)?;
+        // Containers may share the names of sockets and have mounts of their own: the one that answers may be another's.
+        if !is_mounted(&path)? {
+            return Err(MountFailure::NotMounted(path).into());
+        }
         let Some(outcome) = ask_to_umount(&path).await.map_err(MountFailure::BrokenOff)? else {
             take_away_dead(&path)?;
             console::message(format_args!("took away what a dead mount left at {}", path.display()));
@@ -50,10 +54,28 @@ impl UmountArguments {
 
 /// Takes away a mount of ours that no process answers for.
 fn take_away_dead(path: &Path) -> Result<(), MountFailure> {
-    let is_there = || mounted_at(path).map(|entry| entry.is_some_and(|entry| entry.is_cairn()));
-    if !is_there().map_err(MountFailure::Table)? {
-        return Err(MountFailure::NotMounted(path.to_owned()));
-    }
     clear_stale(path)?;
-    if is_there().map_err(MountFailure::Table)? { Err(MountFailure::Elsewhere(path.to_owned())) } else { Ok(()) }
+    if is_mounted(path)? { Err(MountFailure::Elsewhere(path.to_owned())) } else { Ok(()) }
+}
+
+fn is_mounted(path: &Path) -> Result<bool, MountFailure> {
+    Ok(mounted_at(path).map_err(MountFailure::Table)?.is_some_and(|entry| entry.is_cairn()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MountFailure, UmountArguments};
+    use crate::cli::mount::control::ControlSocket;
+
+    #[tokio::test]
+    async fn a_mount_at_the_same_path_in_another_namespace_is_not_asked_to_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().canonicalize().unwrap();
+        let other = ControlSocket::bind(&path).unwrap();
+        let failure = tokio::select! {
+            _ = other.umount_request(|| true) => panic!("the other mount was asked"),
+            ended = UmountArguments { path: path.clone() }.run() => ended.unwrap_err(),
+        };
+        assert_eq!(failure.to_string(), MountFailure::NotMounted(path).to_string());
+    }
 }
