@@ -8,7 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .build_server(false)
         .bytes(".")
-        .codec_path("cairn_proto::transport::MessageCodec")
+        .codec_path("crate::bench::kv::etcd_codec::EtcdCodec")
         .compile_fds(descriptors)?;
     Ok(())
 }

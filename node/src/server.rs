@@ -11,8 +11,6 @@ use cairn_proto::wire::node_control_server::NodeControlServer;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::LayerExt;
-use tower::util::MapResponseLayer;
 
 use crate::config::{Config, InvalidConfig};
 use crate::connectors::Connectors;
@@ -26,7 +24,7 @@ use crate::rebuild::Peers;
 use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
 use crate::scrub::Scrubs;
-use crate::service::{ChunkService, ControlService, with_made_body};
+use crate::service::{ChunkService, ControlService};
 use crate::store::{BULK_FROM_BYTES, Compression, LogSyncing, MemoryShares, Store, StoreError, StoreOptions};
 use crate::stores::{DeviceStore, Stores};
 use crate::vitals::NodeVitals;
@@ -209,7 +207,6 @@ fn open_device(
 
 async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop: CancellationToken) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
-    let chunks = MapResponseLayer::new(with_made_body).named_layer(chunks);
     let control = NodeControlServer::new(ControlService::new(node));
     let services = Services::default().with(chunks).with(control).behind(door);
     transport::serve(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, STOP_LIMIT).await;

@@ -1,6 +1,5 @@
 //! What the node serves. Everything from the wire is checked in here before the store sees it.
 
-mod cell_body;
 mod chunks;
 mod control;
 mod read_stream;
@@ -9,7 +8,7 @@ mod refusal;
 mod relay_request;
 mod request;
 
-pub(crate) use chunks::{ChunkService, with_made_body};
+pub(crate) use chunks::ChunkService;
 pub(crate) use control::ControlService;
 
 use tonic::Status;

@@ -72,9 +72,9 @@ fn client(service: &Service) -> String {
         let (input, output) = messages(method);
         let (kind, request, answer) = match (method.client_streaming, method.server_streaming) {
             (false, false) => ("unary", input, output),
-            (false, true) => ("server_streaming", input, format!("tonic::Streaming<{output}>")),
+            (false, true) => ("server_streaming", input, format!("crate::transport::MessageStream<{output}>")),
             (true, false) => ("client_streaming", stream_of(&input), output),
-            (true, true) => ("streaming", stream_of(&input), format!("tonic::Streaming<{output}>")),
+            (true, true) => ("streaming", stream_of(&input), format!("crate::transport::MessageStream<{output}>")),
         };
         format!(
             "pub async fn {function}(&mut self, request: {request}) -> Result<Response<{answer}>, Status> {{
@@ -122,7 +122,7 @@ fn server(service: &Service) -> String {
     let methods = each(service, |method| {
         let (function, stream) = (&method.name, format!("{}Stream", method.proto_name));
         let (input, output) = messages(method);
-        let request = if method.client_streaming { format!("tonic::Streaming<{input}>") } else { input };
+        let request = if method.client_streaming { format!("crate::transport::MessageStream<{input}>") } else { input };
         let (declared, answer) = if method.server_streaming {
             let items = format!("tokio_stream::Stream<Item = Result<{output}, Status>> + Send + 'static");
             (format!("type {stream}: {items};\n"), format!("Self::{stream}"))

@@ -1,6 +1,5 @@
 //! How the processes of Cairn talk to one another: the settings of every connection, and what may stand in for TCP.
 
-mod answering;
 mod caller;
 mod calls;
 mod connector;
@@ -9,15 +8,14 @@ mod direct_channel;
 mod endpoint;
 mod held_address;
 mod measured_method;
-mod message_buffer;
-mod message_codec;
+mod messages;
+mod sending;
 mod served_connection;
 mod server;
 mod services;
 pub(crate) mod serving;
 mod silence;
 mod vigil;
-mod wire_message;
 
 use std::time::Duration;
 
@@ -28,14 +26,12 @@ pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use held_address::HeldAddress;
 pub(crate) use measured_method::MeasuredMethod;
-pub use message_buffer::{MessageBuffer, ReceivedMessage, framed, put_message_prefix};
-pub use message_codec::{MessageCodec, MessageEncoder};
+pub(crate) use messages::wire_message;
+pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub use served_connection::serve_connection;
 pub use server::{serve, serve_all, tcp_incoming};
 pub use services::Services;
 pub use vigil::{Gone, Vigil};
-pub(crate) use wire_message::wire_message;
-pub use wire_message::{AnyMessage, WireMessage};
 
 /// Bytes that a peer may send ahead on one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
@@ -44,6 +40,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// Largest HTTP/2 frame that is accepted: a whole cell or a batch fits in one. The default of 16 KiB costs a third of
 /// the throughput.
 const FRAME_BYTES: u32 = 1 << 20;
+/// Short messages that are ready at once are sent together, up to so many bytes.
+const SENT_TOGETHER_BYTES: usize = 32 << 10;
 /// Streams that one side gave up and that are remembered on a connection, so that what is on its way of them is passed over
 /// in silence. The HTTP/2 library would take it for an attack.
 const GIVEN_UP_STREAMS: usize = 1024;

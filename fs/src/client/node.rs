@@ -1,6 +1,5 @@
 //! Connections to storage nodes, which of them are avoided, and the cells that they send.
 
-mod chunk_messages;
 mod chunk_stream;
 mod latency_estimate;
 mod node_pool;

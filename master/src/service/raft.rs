@@ -3,13 +3,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::raft_server::{Raft, RaftServer};
 use cairn_proto::wire::snapshot_piece::Piece;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use futures_util::{Stream, StreamExt};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tonic::{Request, Response, Status, Streaming, async_trait};
+use tonic::{Request, Response, Status, async_trait};
 
 use crate::store::{Admission, Group, Introduction, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
 
@@ -40,7 +41,7 @@ impl RaftService {
         RaftServer::new(self).message_limit(BULK_MESSAGE_LIMIT_BYTES)
     }
 
-    async fn receive(&self, pieces: &mut Streaming<wire::SnapshotPiece>) -> Result<Received, Status> {
+    async fn receive(&self, pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Received, Status> {
         let first = next_piece(pieces).await?.and_then(|piece| piece.piece);
         let Some(Piece::Header(header)) = first else {
             return Err(invalid("a snapshot begins with its header"));
@@ -83,7 +84,7 @@ impl Raft for RaftService {
     /// Ends with this master's part in the group: an open stream would hold the stop of the server up.
     async fn stream_append(
         &self,
-        request: Request<Streaming<wire::AppendEntriesRequest>>,
+        request: Request<MessageStream<wire::AppendEntriesRequest>>,
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         let (group, admission) = (self.group.clone(), Arc::clone(&self.admission));
         let stopped = self.group.clone().stopped();
@@ -106,7 +107,7 @@ impl Raft for RaftService {
 
     async fn install_snapshot(
         &self,
-        request: Request<Streaming<wire::SnapshotPiece>>,
+        request: Request<MessageStream<wire::SnapshotPiece>>,
     ) -> Result<Response<wire::InstallSnapshotResponse>, Status> {
         let received = self.receive(&mut request.into_inner()).await?;
         let installed = self.group.install(received.vote, received.meta, received.files).await;
@@ -142,7 +143,7 @@ impl Raft for RaftService {
     }
 }
 
-async fn next_piece(pieces: &mut Streaming<wire::SnapshotPiece>) -> Result<Option<wire::SnapshotPiece>, Status> {
+async fn next_piece(pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Option<wire::SnapshotPiece>, Status> {
     let next = tokio::time::timeout(PIECE_DEADLINE, pieces.message()).await;
     next.map_err(|_| Status::deadline_exceeded("the sender of the snapshot paused for too long"))?
 }

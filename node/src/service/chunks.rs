@@ -2,19 +2,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
+use cairn_proto::transport::MessageStream;
 use cairn_proto::{Refusal, records, wire};
 use fail::fail_point;
 use futures_util::future::join;
-use tokio_stream::Empty;
 use tokio_util::sync::CancellationToken;
-use tonic::body::Body;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use wire::chunks_server::Chunks;
 use wire::get_chunk_request::Version;
 
-use super::cell_body::{CellBody, MadeBody};
 use super::detached;
-use super::read_stream::{ReadChunk, ReadPermits, ReadPurpose, ReadStream};
+use super::read_stream::{CellMessages, ReadChunk, ReadPermits, ReadPurpose, ReadStream};
 use super::relay_request::relay_targets;
 use super::request::{WriteTarget, check_commit, chunk_index, expected_tally, frames, invalid, row_ranges};
 use crate::admission::not_admitted;
@@ -36,7 +34,7 @@ impl ChunkService {
 impl Chunks for ChunkService {
     async fn put_chunk(
         &self,
-        request: Request<Streaming<wire::PutChunkRequest>>,
+        request: Request<MessageStream<wire::PutChunkRequest>>,
     ) -> Result<Response<wire::PutChunkResponse>, Status> {
         let node = Arc::clone(&self.node);
         let stored_cells = detached(take_in(node, request.into_inner())).await?;
@@ -52,8 +50,7 @@ impl Chunks for ChunkService {
         Ok(Response::new(answer))
     }
 
-    /// The cells go out in a body of their own, which the response carries: see [`with_made_body`].
-    type GetChunkStream = Empty<Result<wire::GetChunkResponse, Status>>;
+    type GetChunkStream = CellMessages;
 
     async fn get_chunk(
         &self,
@@ -70,23 +67,12 @@ impl Chunks for ChunkService {
         let permits = read_permits(&self.node, purpose).await;
         let cells = readable(&self.node, segment, request).await?;
         let chunk = ReadChunk { segment, sealed_chunk, cells, ranges };
-        let portions = ReadStream::start(&self.node, chunk, purpose, permits);
-        let mut response = Response::new(tokio_stream::empty());
-        response.extensions_mut().insert(MadeBody::new(CellBody::new(portions).await));
-        Ok(response)
-    }
-}
-
-/// Gives a response the body that the service made for it, in the place of the one that was generated.
-pub(crate) fn with_made_body(mut response: http::Response<Body>) -> http::Response<Body> {
-    match response.extensions_mut().remove::<MadeBody>().and_then(|made| made.take()) {
-        Some(body) => response.map(|_| Body::new(body)),
-        None => response,
+        Ok(Response::new(ReadStream::start(&self.node, chunk, purpose, permits).await))
     }
 }
 
 /// Takes in a stream of cells until its end, or the end of its session.
-async fn take_in(node: Arc<Node>, mut stream: Streaming<wire::PutChunkRequest>) -> Result<u64, Status> {
+async fn take_in(node: Arc<Node>, mut stream: MessageStream<wire::PutChunkRequest>) -> Result<u64, Status> {
     let Some(first) = stream.message().await? else { return Err(invalid("an empty stream").into()) };
     let target = WriteTarget::try_from(first.target)?;
     let session = require_writer(&node, &target)?;

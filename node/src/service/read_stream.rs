@@ -4,12 +4,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
+use cairn_proto::wire::GetChunkResponse;
+use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tonic::Status;
 
-use super::cell_body::Portion;
 use super::request::RowRange;
 use crate::node::Node;
 use crate::store::{Cells, StoreError};
@@ -22,6 +23,16 @@ const MESSAGES_AHEAD: usize = 1;
 
 /// A reader that takes nothing for so long loses its stream, and with it its share of the memory.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
+
+/// The answer to `GetChunk`.
+pub(super) type CellMessages = BoxStream<'static, Result<GetChunkResponse, Status>>;
+
+/// The cells of one message.
+struct Portion {
+    cells: Vec<Bytes>,
+    /// How the answer ends behind them; `None`: another portion follows.
+    end: Option<Result<(), Status>>,
+}
 
 /// Who reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,13 +71,14 @@ pub(super) struct ReadStream {
 struct Unheard;
 
 impl ReadStream {
-    /// Starts reading on a thread of its own; the portions come out of the receiver.
-    pub(super) fn start(
+    /// Starts reading on a thread of its own. Returns with the first message, so that a short answer goes to the socket
+    /// together, from its head to its end.
+    pub(super) async fn start(
         node: &Arc<Node>,
         chunk: ReadChunk,
         purpose: ReadPurpose,
         permits: ReadPermits,
-    ) -> mpsc::Receiver<Portion> {
+    ) -> CellMessages {
         let (portions, received) = mpsc::channel(MESSAGES_AHEAD);
         let node = Arc::clone(node);
         let stream = Self { node, chunk, purpose, portions, _permits: permits };
@@ -75,7 +87,7 @@ impl ReadStream {
             // A reader that is gone needs no answer.
             let _ = stream.send_all(&runtime);
         });
-        received
+        messages(received).await
     }
 
     fn send_all(&self, runtime: &Handle) -> Result<(), Unheard> {
@@ -95,7 +107,7 @@ impl ReadStream {
             bytes += frame.len();
             message.push(frame);
         }
-        self.send(runtime, message, Some(Status::ok("")))
+        self.send(runtime, message, Some(Ok(())))
     }
 
     fn refuse(&self, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), Unheard> {
@@ -106,11 +118,11 @@ impl ReadStream {
         if let Some(chunk_index) = self.chunk.sealed_chunk {
             self.node.scrubs.note(self.chunk.segment, chunk_index, &error.to_string());
         }
-        self.send(runtime, read, Some(Refusal::from(error).into()))
+        self.send(runtime, read, Some(Err(Refusal::from(error).into())))
     }
 
     /// Hands cells on, and with the last of them how the answer ends: both then go out together.
-    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Status>) -> Result<(), Unheard> {
+    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), Unheard> {
         let bytes = cells.iter().map(|cell| cell.len() as u64).sum();
         match self.purpose {
             ReadPurpose::Client => self.node.traffic.read(bytes),
@@ -127,5 +139,62 @@ impl ReadStream {
     fn wait_to_send(&self, runtime: &Handle, portion: Portion) -> Result<(), Unheard> {
         let sent = runtime.block_on(async { tokio::time::timeout(STALL_LIMIT, self.portions.send(portion)).await });
         sent.map_err(|_| Unheard)?.map_err(|_| Unheard)
+    }
+}
+
+async fn messages(mut portions: mpsc::Receiver<Portion>) -> CellMessages {
+    let first = portions.recv().await;
+    let messages = stream::try_unfold((first, portions), async |(mut portion, mut portions)| {
+        loop {
+            let Portion { cells, end } = portion.ok_or_else(|| Status::unavailable("reading was cut off"))?;
+            if !cells.is_empty() {
+                let rest = Some(Portion { cells: Vec::new(), end });
+                return Ok(Some((GetChunkResponse { cells }, (rest, portions))));
+            }
+            match end {
+                Some(end) => return end.map(|()| None),
+                None => portion = portions.recv().await,
+            }
+        }
+    });
+    messages.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::{FutureExt, StreamExt};
+    use tokio::sync::mpsc;
+    use tonic::{Code, Status};
+
+    use super::{Portion, messages};
+
+    fn portion(end: Option<Result<(), Status>>) -> Portion {
+        Portion { cells: vec![Bytes::from_static(b"cell")], end }
+    }
+
+    /// OK for each message, and the code of an error.
+    fn codes(portions: mpsc::Receiver<Portion>) -> Vec<Code> {
+        let codes = messages(portions).flatten_stream().map(|next| next.err().map_or(Code::Ok, |status| status.code()));
+        codes.collect().now_or_never().expect("nothing is waited for")
+    }
+
+    #[test]
+    fn an_answer_ends_at_once_as_its_last_portion_says() {
+        let refused = (Err(Status::not_found("a chunk")), vec![Code::Ok, Code::Ok, Code::NotFound]);
+        for (end, expected) in [(Ok(()), vec![Code::Ok, Code::Ok]), refused] {
+            let (sender, portions) = mpsc::channel(2);
+            sender.try_send(portion(None)).unwrap();
+            sender.try_send(portion(Some(end))).unwrap();
+            assert_eq!(codes(portions), expected);
+        }
+    }
+
+    #[test]
+    fn an_answer_that_nobody_ended_is_not_a_good_one() {
+        let (sender, portions) = mpsc::channel(1);
+        sender.try_send(portion(None)).unwrap();
+        drop(sender);
+        assert_eq!(codes(portions), [Code::Ok, Code::Unavailable]);
     }
 }

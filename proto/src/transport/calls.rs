@@ -8,17 +8,20 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::TryFutureExt;
+use http::header::{CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
 use prost::Message;
 use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic::codegen::Service;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
+use tower::ServiceExt;
 
-use super::wire_message::UntypedCodec;
-use super::{AnyMessage, DirectChannel, MessageCodec, WireMessage};
+use super::messages::{UntypedCodec, request_body};
+use super::{AnyMessage, DirectChannel, MessageStream, WireMessage};
 use crate::MESSAGE_LIMIT_BYTES;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -58,9 +61,9 @@ impl<Q, A> fmt::Debug for Method<Q, A> {
 /// What takes requests to a peer.
 #[derive(Debug, Clone)]
 pub enum Route {
-    /// For requests of one message.
+    /// For requests that end before their answer begins.
     Direct(DirectChannel),
-    /// For streams too.
+    /// Also for streams in both directions at once.
     Channel(Channel),
 }
 
@@ -99,19 +102,20 @@ impl Service<http::Request<Body>> for Route {
 /// Calls the methods of one peer.
 #[derive(Debug, Clone)]
 pub struct Calls {
-    grpc: Grpc<Route>,
+    route: Route,
+    limit_bytes: usize,
 }
 
 impl Calls {
     /// By `route`, with messages of up to [`MESSAGE_LIMIT_BYTES`].
     pub fn new(route: impl Into<Route>) -> Self {
-        Self { grpc: Grpc::new(route.into()) }.message_limit(MESSAGE_LIMIT_BYTES)
+        Self { route: route.into(), limit_bytes: MESSAGE_LIMIT_BYTES }
     }
 
     /// With another limit for each message, both ways.
     #[must_use]
     pub fn message_limit(self, limit_bytes: usize) -> Self {
-        Self { grpc: self.grpc.max_decoding_message_size(limit_bytes).max_encoding_message_size(limit_bytes) }
+        Self { limit_bytes, ..self }
     }
 
     /// Asks with one message, and is answered with one.
@@ -126,15 +130,16 @@ impl Calls {
 
     /// As [`Self::unary`], for messages of any type.
     pub async fn send(&mut self, path: &'static str, message: AnyMessage) -> Result<Response<Bytes>, Status> {
-        self.ready().await?;
-        self.grpc.unary(Request::new(message), PathAndQuery::from_static(path), UntypedCodec).await
+        let limit = self.limit_bytes;
+        let mut grpc = Grpc::new(self.ready().await?).max_decoding_message_size(limit).max_encoding_message_size(limit);
+        grpc.unary(Request::new(message), PathAndQuery::from_static(path), UntypedCodec).await
     }
 
     pub(crate) async fn server_streaming<Q, A>(
         &mut self,
         method: Method<Q, A>,
         request: Q,
-    ) -> Result<Response<Streaming<A>>, Status>
+    ) -> Result<Response<MessageStream<A>>, Status>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
@@ -151,26 +156,34 @@ impl Calls {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        self.ready().await?;
-        let path = PathAndQuery::from_static(method.path);
-        self.grpc.client_streaming(Request::new(requests), path, MessageCodec::<Q, A>::default()).await
+        self.streaming(method, requests).await?.into_inner().only().await.map(Response::new)
     }
 
     pub(crate) async fn streaming<Q, A>(
         &mut self,
         method: Method<Q, A>,
         requests: impl Stream<Item = Q> + Send + 'static,
-    ) -> Result<Response<Streaming<A>>, Status>
+    ) -> Result<Response<MessageStream<A>>, Status>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        self.ready().await?;
-        let path = PathAndQuery::from_static(method.path);
-        self.grpc.streaming(Request::new(requests), path, MessageCodec::<Q, A>::default()).await
+        let answer = self.open(method.path, request_body(requests, self.limit_bytes)).await?;
+        MessageStream::of_answer(answer, self.limit_bytes).map(Response::new)
     }
 
-    async fn ready(&mut self) -> Result<(), Status> {
-        self.grpc.ready().await.map_err(Status::from_error)
+    /// Begins a call, and waits for the head of its answer.
+    async fn open(&mut self, path: &'static str, messages: Body) -> Result<http::Response<Body>, Status> {
+        let request = http::Request::post(http::Uri::from_static(path))
+            .version(http::Version::HTTP_2)
+            .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
+            .header(TE, "trailers")
+            .body(messages)
+            .expect("the parts are constants");
+        self.ready().await?.call(request).await.map_err(Status::from_error)
+    }
+
+    async fn ready(&mut self) -> Result<&mut Route, Status> {
+        self.route.ready().await.map_err(Status::from_error)
     }
 }

@@ -15,7 +15,6 @@ use http::header::USER_AGENT;
 use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use http_body::{Body, Frame};
-use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 use tokio::time::timeout;
@@ -24,6 +23,8 @@ use tonic::codegen::Service;
 
 use super::caller::CALLER;
 use super::endpoint::{CONNECT_DEADLINE, endpoint};
+use super::messages::Pieces;
+use super::sending::{Batch, SendError, send};
 use super::silence::{Asking, silence};
 use super::{
     ByteStream, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME, InvalidAddress,
@@ -35,9 +36,9 @@ type AnyError = Box<dyn Error + Send + Sync>;
 /// Who may wait for the probe of another one to be over.
 const ASKING_LIMIT: usize = 16;
 
-/// A connection to one peer, for requests of one message: head and message leave together, from the task that asks.
-/// (A tonic channel passes each request through three tasks of its own, and sends the head by itself.) It is made at the
-/// first request and made again when it breaks. Clones share it.
+/// A connection to one peer, for requests that end before their answer begins. Head and first message leave together,
+/// from the task that asks. (A tonic channel passes each request through three tasks of its own, and sends the head by
+/// itself.) It is made at the first request and made again when it breaks. Clones share it.
 #[derive(Clone)]
 pub struct DirectChannel {
     shared: Arc<Shared>,
@@ -55,7 +56,7 @@ struct Shared {
 /// A connection that was made.
 #[derive(Clone)]
 struct Live {
-    sender: SendRequest<Bytes>,
+    sender: SendRequest<Pieces>,
     probes: mpsc::Sender<Asking>,
 }
 
@@ -100,8 +101,8 @@ impl Service<Request<tonic::body::Body>> for DirectChannel {
 
 impl Shared {
     async fn send(&self, request: Request<tonic::body::Body>) -> Result<Response<ReceivedBody>, AnyError> {
-        let (mut head, body) = request.into_parts();
-        let message = body.collect().await?.to_bytes();
+        let (mut head, mut body) = request.into_parts();
+        let first = Batch::of(&mut body).await?;
         let mut uri = head.uri.into_parts();
         uri.scheme = Some(Scheme::HTTP);
         uri.authority = Some(self.peer.clone());
@@ -110,9 +111,13 @@ impl Shared {
         let mut sender = self.live().await?.sender;
         let sent = sender.send_request(Request::from_parts(head, ()), false);
         // A connection that takes no more requests is no use to the next one either.
-        let (response, mut stream) = sent.inspect_err(|_| drop(self.live.lock().take()))?;
-        stream.send_data(message, true)?;
-        Ok(response.await?.map(ReceivedBody))
+        let (response, stream) = sent.inspect_err(|_| drop(self.live.lock().take()))?;
+        // Where the stream fails, the answer says why: a peer that refuses a request takes no more of it.
+        tokio::select! {
+            biased;
+            Err(SendError::Body(status)) = send(first, body, stream) => Err(status.into()),
+            response = response => Ok(response?.map(ReceivedBody)),
+        }
     }
 
     /// The connection there is, or a new one.
@@ -141,7 +146,7 @@ impl Shared {
         Some(Live { sender: sender.ready().await.ok()?, probes })
     }
 
-    async fn connect(&self) -> Result<(SendRequest<Bytes>, Connection<Box<dyn ByteStream>, Bytes>), AnyError> {
+    async fn connect(&self) -> Result<(SendRequest<Pieces>, Connection<Box<dyn ByteStream>, Pieces>), AnyError> {
         let stream = self.connector.dial(self.peer.as_str()).await?;
         let handshake = Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
@@ -159,7 +164,7 @@ impl Shared {
 
 /// Moves the bytes of a connection until it ends or its peer does not answer a probe. What is under way on it then fails.
 async fn keep(
-    mut connection: Connection<Box<dyn ByteStream>, Bytes>,
+    mut connection: Connection<Box<dyn ByteStream>, Pieces>,
     asked: mpsc::Receiver<Asking>,
     liveness: Liveness,
 ) {

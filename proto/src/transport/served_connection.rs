@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use h2::RecvStream;
 use h2::server::{Builder, Connection, SendResponse};
 use http::{Request, Response};
+use http_body::Body as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
-use super::answering::answer;
+use super::messages::Pieces;
+use super::sending::{Batch, SendError, send, unless_reset};
 use super::silence::silence;
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME, Liveness, ReceivedBody, STREAM_WINDOW_BYTES,
@@ -70,7 +71,7 @@ where
 async fn greet<T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     streams_limit: u32,
-) -> Result<Connection<T, Bytes>, h2::Error> {
+) -> Result<Connection<T, Pieces>, h2::Error> {
     Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -99,7 +100,7 @@ enum Event {
 
 struct Serving<S, T> {
     service: S,
-    connection: Connection<T, Bytes>,
+    connection: Connection<T, Pieces>,
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
     /// Whether requests can run beside one another. Where they cannot, tasks of their own would only cost time.
     has_threads: bool,
@@ -138,15 +139,32 @@ where
         ControlFlow::Continue(())
     }
 
-    fn take(&mut self, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
+    fn take(&mut self, request: Request<RecvStream>, respond: SendResponse<Pieces>) {
         let answering = self.service.call(request.map(|body| Body::new(ReceivedBody::new(body))));
-        let answering = answer(answering, respond);
+        let answering =
+            answer(answering, respond).unwrap_or_else(|error| tracing::debug!(%error, "an answer did not get through"));
         if self.has_threads {
             tokio::spawn(answering);
         } else {
             self.events.push(AssertUnwindSafe(answering).catch_unwind().map(|_| Event::Answered).boxed());
         }
     }
+}
+
+/// Sends the answer once there is one. If the peer gives the request up first, the work for it is dropped.
+async fn answer(
+    answering: impl Future<Output = Result<Response<Body>, Infallible>>,
+    mut respond: SendResponse<Pieces>,
+) -> Result<(), SendError> {
+    let Ok(response) = unless_reset(answering, |context| respond.poll_reset(context)).await?;
+    let (head, mut body) = response.into_parts();
+    let ends = body.is_end_stream();
+    let mut stream = respond.send_response(Response::from_parts(head, ()), ends)?;
+    if ends {
+        return Ok(());
+    }
+    let first = Batch::for_stream(&mut body, &mut stream).await?;
+    send(first, body, stream).await
 }
 
 #[cfg(test)]

@@ -5,16 +5,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use http::Response as HttpResponse;
+use http::header::CONTENT_TYPE;
 use prost::Message;
 use tokio_stream::Stream;
 use tonic::body::Body;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::server::Grpc;
-use tonic::{Extensions, Request, Response, Status, Streaming};
+use tonic::{Extensions, Request, Response, Status};
 use tower::service_fn;
 
-use super::wire_message::UntypedCodec;
-use super::{AnyMessage, MeasuredMethod, MessageCodec, WireMessage};
+use super::messages::{UntypedCodec, answer_body};
+use super::{AnyMessage, MeasuredMethod, MessageStream, WireMessage};
 use crate::security::{Caller, Guarded};
 
 /// The answer to a request, as soon as there is one.
@@ -76,15 +79,11 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
 {
-    let mut grpc = typed(limit_bytes);
-    let method = move |request: Request<Q>| {
-        let answering = admit(request.extensions(), request.get_ref()).map(|()| method(request));
-        async move { answering?.await }
-    };
-    Box::pin(async move {
-        let measured = measured.begin();
-        let answer = grpc.server_streaming(service_fn(method), request).await;
-        Ok(measured.answered(answer))
+    answer_stream(measured, limit_bytes, async move {
+        let (metadata, extensions, body) = Request::from_http(request).into_parts();
+        let message = MessageStream::of_request(body, limit_bytes).only().await?;
+        admit(&extensions, &message)?;
+        method(Request::from_parts(metadata, extensions, message)).await
     })
 }
 
@@ -92,23 +91,15 @@ pub(crate) fn client_streaming<Q, A, F>(
     measured: &'static MeasuredMethod,
     limit_bytes: usize,
     request: http::Request<Body>,
-    mut method: impl FnMut(Request<Streaming<Q>>) -> F + Send + 'static,
+    mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
 ) -> Answer
 where
     Q: Message + Guarded + Default + 'static,
     A: Message + 'static,
     F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
-    let mut grpc = typed(limit_bytes);
-    let method = move |request: Request<Streaming<Q>>| {
-        // Messages of a stream name no keys, so that all of a kind need the same.
-        let answering = admit(request.extensions(), &Q::default()).map(|()| method(request));
-        async move { answering?.await }
-    };
-    Box::pin(async move {
-        let measured = measured.begin();
-        let answer = grpc.client_streaming(service_fn(method), request).await;
-        Ok(measured.answered(answer))
+    streaming(measured, limit_bytes, request, move |request| {
+        method(request).map_ok(|answer| answer.map(|message| tokio_stream::once(Ok(message))))
     })
 }
 
@@ -116,7 +107,7 @@ pub(crate) fn streaming<Q, A, S, F>(
     measured: &'static MeasuredMethod,
     limit_bytes: usize,
     request: http::Request<Body>,
-    mut method: impl FnMut(Request<Streaming<Q>>) -> F + Send + 'static,
+    mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
 ) -> Answer
 where
     Q: Message + Guarded + Default + 'static,
@@ -124,26 +115,31 @@ where
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
 {
-    let mut grpc = typed(limit_bytes);
-    let method = move |request: Request<Streaming<Q>>| {
+    answer_stream(measured, limit_bytes, async move {
         // Messages of a stream name no keys, so that all of a kind need the same.
-        let answering = admit(request.extensions(), &Q::default()).map(|()| method(request));
-        async move { answering?.await }
-    };
-    Box::pin(async move {
-        let measured = measured.begin();
-        let answer = grpc.streaming(service_fn(method), request).await;
-        Ok(measured.answered(answer))
+        admit(request.extensions(), &Q::default())?;
+        method(Request::from_http(request).map(|body| MessageStream::of_request(body, limit_bytes))).await
     })
 }
 
-fn typed<Q, A>(limit_bytes: usize) -> Grpc<MessageCodec<A, Q>>
+fn answer_stream<A, S>(
+    measured: &'static MeasuredMethod,
+    limit_bytes: usize,
+    answering: impl Future<Output = Result<Response<S>, Status>> + Send + 'static,
+) -> Answer
 where
-    Q: Message + Default + 'static,
     A: Message + 'static,
+    S: Stream<Item = Result<A, Status>> + Send + 'static,
 {
-    let limit = Some(limit_bytes);
-    Grpc::new(MessageCodec::default()).apply_max_message_size_config(limit, limit)
+    Box::pin(async move {
+        let measured = measured.begin();
+        let answer = answering.await.map_or_else(Status::into_http, |messages| {
+            let mut answer = HttpResponse::new(answer_body(messages.into_inner(), limit_bytes));
+            answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+            answer
+        });
+        Ok(measured.answered(answer))
+    })
 }
 
 /// The answer to a request for a method that there is not.

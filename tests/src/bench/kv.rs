@@ -5,6 +5,7 @@ mod comparison;
 mod contestant;
 mod error;
 mod etcd_client;
+mod etcd_codec;
 mod etcd_members;
 mod load;
 mod measurement;

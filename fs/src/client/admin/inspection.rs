@@ -1,9 +1,9 @@
 use std::time::Duration;
 
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, WireRefusal, wire};
 use tokio::time::timeout;
-use tonic::Streaming;
 
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallKind};
@@ -18,7 +18,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 /// An fsck by the elected master, with its findings as they come.
 #[derive(Debug)]
 pub struct Inspection {
-    messages: Streaming<wire::FsckResponse>,
+    messages: MessageStream<wire::FsckResponse>,
 }
 
 impl Client {

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::admin_client::AdminClient;
 use cairn_proto::wire::snapshot_piece::Piece;
 use cairn_proto::{WireRefusal, wire};
 use tokio::time::timeout;
-use tonic::Streaming;
 
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallKind};
@@ -19,7 +19,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 /// All that the masters keep, as it is sent.
 #[derive(Debug)]
 pub struct MasterBackup {
-    pieces: Streaming<wire::SnapshotPiece>,
+    pieces: MessageStream<wire::SnapshotPiece>,
     is_whole: bool,
 }
 

@@ -2,10 +2,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::records::KeyChange;
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, WireRefusal, wire};
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::client::backoff::Backoff;
 use crate::client::error::ClientError;
@@ -50,7 +51,7 @@ pub enum WatchEvent {
 pub struct KeyWatch {
     connection: Arc<Connection>,
     pattern: String,
-    messages: Option<Streaming<wire::WatchResponse>>,
+    messages: Option<MessageStream<wire::WatchResponse>>,
     has_begun: bool,
     /// Every change up to here was told; none before the watch begins, or begins anew.
     position: Option<u64>,
@@ -201,7 +202,7 @@ async fn open(
     connection: &Connection,
     pattern: &str,
     after_index: Option<u64>,
-) -> Result<Streaming<wire::WatchResponse>, ClientError> {
+) -> Result<MessageStream<wire::WatchResponse>, ClientError> {
     let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index };
     loop {
         let call = Call { what: WHAT, deadline: Instant::now() + OPENING_LIMIT, kind: CallKind::Idempotent };

@@ -3,12 +3,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame, Layout};
-use cairn_proto::transport::Gone;
+use cairn_proto::transport::{Gone, MessageStream};
 use cairn_proto::{Refusal, WireRefusal, wire};
 
 use cairn_proto::ids::SegmentId;
 
-use super::chunk_messages::ChunkMessages;
 use super::node_pool::NodeConnections;
 use crate::client::coding::cell_id;
 use crate::client::transport;
@@ -79,10 +78,9 @@ impl From<tonic::Status> for ChunkFailure {
 #[derive(Debug)]
 pub(crate) struct ChunkStream {
     connections: Arc<NodeConnections>,
-    messages: ChunkMessages,
+    messages: MessageStream<wire::GetChunkResponse>,
     expected: VecDeque<ExpectedCell>,
     arrived: VecDeque<Bytes>,
-    pinned_bytes: usize,
 }
 
 /// The next cell, or what is wrong with it.
@@ -117,15 +115,15 @@ impl ChunkStream {
     ) -> Result<Self, ChunkFailure> {
         request.ranges = ranges(&expected);
         let is_small = expected.iter().map(|cell| cell.length).sum::<usize>() < SMALL_READ_BYTES;
-        let channel = if is_small { connections.small_reads() } else { connections.bulk_reads() };
-        let messages = connections.unless_gone(ChunkMessages::request(channel, &request)).await??;
-        Ok(Self { connections, messages, expected: expected.into(), arrived: VecDeque::new(), pinned_bytes: 0 })
+        let mut node = if is_small { connections.small() } else { connections.bulk_reads() };
+        let messages = connections.unless_gone(node.get_chunk(request)).await??.into_inner();
+        Ok(Self { connections, messages, expected: expected.into(), arrived: VecDeque::new() })
     }
 
     /// The next cell in the order asked; `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<NextCell>, ChunkFailure> {
         let frame = self.next_frame().await?;
-        let pinned_bytes = self.pinned_bytes;
+        let pinned_bytes = self.messages.pinned_bytes();
         Ok(frame.map(|frame| frame.map(|frame| ReceivedCell { payload: frame.payload(), pinned_bytes })))
     }
 
@@ -135,10 +133,8 @@ impl ChunkStream {
             return Ok(None);
         }
         while self.arrived.is_empty() {
-            let message = self.connections.unless_gone(self.messages.next()).await??;
-            let received = message.ok_or(ChunkFailure::EndedEarly)?;
-            self.pinned_bytes = received.pinned_bytes;
-            self.arrived = received.message.cells.into();
+            let message = self.connections.unless_gone(self.messages.message()).await??;
+            self.arrived = message.ok_or(ChunkFailure::EndedEarly)?.cells.into();
         }
         let cell = self.expected.pop_front().zip(self.arrived.pop_front());
         Ok(cell.map(|(expected, frame)| expected.check(frame)))

@@ -2,16 +2,14 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::transport::{Connector, DirectChannel, Gone, Liveness, Vigil, channel};
+use cairn_proto::transport::{Connector, DirectChannel, Gone, Liveness, Vigil};
 use cairn_proto::wire::chunks_client::ChunksClient;
-use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, wire};
 use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 use super::latency_estimate::LatencyEstimate;
 use super::recent_failures::RecentFailures;
@@ -56,7 +54,7 @@ pub(crate) struct NodePool {
 pub(crate) struct NodeConnections {
     small: DirectChannel,
     bulk_reads: DirectChannel,
-    bulk_writes: Channel,
+    bulk_writes: DirectChannel,
     pub(crate) write_streams: Arc<Semaphore>,
     vigil: Vigil,
     pub(crate) latency: Arc<LatencyEstimate>,
@@ -89,7 +87,7 @@ impl NodePool {
             vigil: Vigil::over(small.clone(), HANGS_AFTER),
             small,
             bulk_reads: connect()?,
-            bulk_writes: channel(&*self.connector, address, Liveness::WATCHED)?,
+            bulk_writes: connect()?,
             write_streams: Arc::new(Semaphore::new(WRITE_STREAMS_PER_NODE)),
             latency: Arc::clone(&self.latency),
             known: Arc::downgrade(&self.connections),
@@ -121,28 +119,19 @@ impl NodeConnections {
         others.map(|node| node.small.clone()).collect()
     }
 
-    pub(crate) fn small_reads(&self) -> DirectChannel {
-        self.small.clone()
+    pub(crate) fn small(&self) -> ChunksClient {
+        client(&self.small)
     }
 
-    pub(crate) fn bulk_reads(&self) -> DirectChannel {
-        self.bulk_reads.clone()
+    pub(crate) fn bulk_reads(&self) -> ChunksClient {
+        client(&self.bulk_reads)
     }
 
     pub(crate) fn bulk_writes(&self) -> ChunksClient {
-        ChunksClient::new(self.bulk_writes.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES)
+        client(&self.bulk_writes)
     }
+}
 
-    /// Seals a chunk; `is_small`: with few bytes in the request.
-    pub(crate) async fn seal(
-        &self,
-        request: wire::SealBlobRequest,
-        is_small: bool,
-    ) -> Result<Response<wire::SealBlobResponse>, Status> {
-        if is_small {
-            ChunksClient::new(self.small.clone()).seal_blob(request).await
-        } else {
-            self.bulk_writes().seal_blob(request).await
-        }
-    }
+fn client(channel: &DirectChannel) -> ChunksClient {
+    ChunksClient::new(channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES)
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame};
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::{Chunk, ChunkPlace};
-use cairn_proto::transport::{Services, serve, tcp_incoming};
+use cairn_proto::transport::{MessageStream, Services, serve, tcp_incoming};
 use cairn_proto::wire::chunks_server::{Chunks, ChunksServer};
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use futures_util::{Stream, StreamExt};
@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 /// Streams that one connection may have.
 const STREAMS: u32 = 1024;
@@ -231,7 +231,7 @@ impl Chunks for Service {
 
     async fn put_chunk(
         &self,
-        request: Request<Streaming<wire::PutChunkRequest>>,
+        request: Request<MessageStream<wire::PutChunkRequest>>,
     ) -> Result<Response<wire::PutChunkResponse>, Status> {
         self.admit("put", true).await?;
         let mut messages = request.into_inner();

@@ -241,9 +241,10 @@ impl TargetSender {
         };
         let is_small = self.pending_bytes <= SMALL_SEAL_BYTES;
         let connections = &self.target.connections;
+        let mut node = if is_small { connections.small() } else { connections.bulk_writes() };
         let (mut backoff, mut end) = (Backoff::new(), None);
         loop {
-            let cause = match connections.unless_gone(connections.seal(request.clone(), is_small)).await? {
+            let cause = match connections.unless_gone(node.seal_blob(request.clone())).await? {
                 Ok(answer) => {
                     let wire::SealBlobResponse { chunk, token } = answer.into_inner();
                     check_seal(chunk, expected)?;

@@ -1,8 +1,9 @@
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire;
 use cairn_proto::wire::raft_client::RaftClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 /// Requests that are under way at a time: each waits for its answer.
 const UNDER_WAY: usize = 1;
@@ -11,7 +12,7 @@ const UNDER_WAY: usize = 1;
 /// both sides its headers, deadline and end besides.
 pub(super) struct AppendStream {
     requests: mpsc::Sender<wire::AppendEntriesRequest>,
-    answers: Streaming<wire::AppendEntriesResponse>,
+    answers: MessageStream<wire::AppendEntriesResponse>,
 }
 
 impl AppendStream {

@@ -1,10 +1,10 @@
 //! Messages as one master sends them to another.
 
 use cairn_proto::ids::ClusterId;
+use cairn_proto::transport::MessageStream;
 use cairn_proto::wire;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use super::Cluster;
 
@@ -42,7 +42,7 @@ impl Cluster {
     pub(in crate::store::cluster_tests) async fn stream_appends(
         &self,
         number: usize,
-    ) -> (mpsc::Sender<wire::AppendEntriesRequest>, Streaming<wire::AppendEntriesResponse>) {
+    ) -> (mpsc::Sender<wire::AppendEntriesRequest>, MessageStream<wire::AppendEntriesResponse>) {
         let mut client = self.client(number);
         let (requests, sent) = mpsc::channel(2);
         let answers = client.stream_append(ReceiverStream::new(sent)).await.unwrap();

@@ -4,7 +4,16 @@ use bytes::{Buf, Bytes};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use super::message_codec::settings;
+use crate::transport::SENT_TOGETHER_BYTES;
+
+/// Room for a message before its length is known. Most messages are shorter; a longer one gets its room at once.
+const FIRST_ROOM_BYTES: usize = 512;
+
+/// Gives messages memory of their own size. By default tonic takes 8 KiB for each, both ways, which an allocator is slow
+/// to find, and which a value that is kept of a small message would hold on to.
+pub fn buffer_settings() -> BufferSettings {
+    BufferSettings::new(FIRST_ROOM_BYTES, SENT_TOGETHER_BYTES)
+}
 
 /// A message that one call carries. Around it a call has no types, so that only this crate compiles it, and only once.
 pub trait WireMessage: Send + Sync + 'static {
@@ -40,7 +49,7 @@ pub(crate) use wire_message;
 
 /// Carries messages that are bytes when they arrive.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct UntypedCodec;
+pub(crate) struct UntypedCodec;
 
 impl Codec for UntypedCodec {
     type Encode = AnyMessage;
@@ -66,7 +75,7 @@ impl Encoder for UntypedCodec {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        settings()
+        buffer_settings()
     }
 }
 
@@ -79,6 +88,6 @@ impl Decoder for UntypedCodec {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        settings()
+        buffer_settings()
     }
 }

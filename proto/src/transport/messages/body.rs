@@ -1,0 +1,76 @@
+//! The sending end of a stream of messages.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, Bytes};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt};
+use http::HeaderMap;
+use http_body::{Frame, SizeHint};
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::framing::framed;
+use super::pieces::Pieces;
+
+/// The body of a request. A message above the limit breaks it off.
+pub(crate) fn request_body<M: Message>(messages: impl Stream<Item = M> + Send + 'static, limit_bytes: usize) -> Body {
+    let messages = Some(messages.map(move |message| framed(&message, limit_bytes)).boxed());
+    Body::new(MessageBody { messages, current: Pieces::default(), is_answer: false })
+}
+
+/// The body of an answer. It ends with a status: the first error, or OK.
+pub(crate) fn answer_body<M: Message>(
+    messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
+    limit_bytes: usize,
+) -> Body {
+    let messages = Some(messages.map(move |message| framed(&message?, limit_bytes)).boxed());
+    Body::new(MessageBody { messages, current: Pieces::default(), is_answer: true })
+}
+
+struct MessageBody {
+    /// `None` after their end.
+    messages: Option<BoxStream<'static, Result<Pieces, Status>>>,
+    /// What is left of the message that is being sent.
+    current: Pieces,
+    is_answer: bool,
+}
+
+impl MessageBody {
+    fn end(&mut self, error: Option<Status>) -> Option<Result<Frame<Bytes>, Status>> {
+        self.messages = None;
+        if !self.is_answer {
+            return error.map(Err);
+        }
+        let mut trailers = HeaderMap::new();
+        let added = error.unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
+        Some(added.map(|()| Frame::trailers(trailers)))
+    }
+}
+
+impl http_body::Body for MessageBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        loop {
+            if let Some(piece) = self.current.pop() {
+                return Poll::Ready(Some(Ok(Frame::data(piece))));
+            }
+            let Some(messages) = &mut self.messages else { return Poll::Ready(None) };
+            match ready!(messages.poll_next_unpin(context)) {
+                Some(Ok(message)) => self.current = message,
+                end => return Poll::Ready(self.end(end.and_then(Result::err))),
+            }
+        }
+    }
+
+    /// The lower bound tells the sender that a message goes on, so that all of it leaves in one write.
+    fn size_hint(&self) -> SizeHint {
+        let mut hint = SizeHint::new();
+        hint.set_lower(self.current.remaining() as u64);
+        hint
+    }
+}

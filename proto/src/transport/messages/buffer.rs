@@ -1,0 +1,142 @@
+use bytes::{Buf, Bytes};
+use prost::Message;
+use tonic::Status;
+
+use super::pieces::Pieces;
+use super::{PREFIX_BYTES, check_length};
+
+/// Messages of a gRPC stream, decoded where the network left them: large `bytes` fields are slices of what arrived,
+/// unless they lie across two pieces. Compressed messages are refused: no peer was offered compression.
+#[derive(Debug)]
+pub(super) struct MessageBuffer {
+    pieces: Pieces,
+    /// Length of the message whose prefix was taken off.
+    due: Option<usize>,
+    limit_bytes: usize,
+}
+
+impl MessageBuffer {
+    /// Nothing has arrived. Messages longer than the limit are refused.
+    pub(super) fn new(limit_bytes: usize) -> Self {
+        Self { pieces: Pieces::default(), due: None, limit_bytes }
+    }
+
+    /// Takes in what arrived next.
+    pub(super) fn push(&mut self, piece: Bytes) {
+        self.pieces.push(piece);
+    }
+
+    /// The next message; `None` until all of it has arrived.
+    pub(super) fn pop<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
+        let length = match self.due {
+            Some(length) => length,
+            None if self.pieces.remaining() < PREFIX_BYTES => return Ok(None),
+            None => self.take_prefix()?,
+        };
+        if self.pieces.remaining() < length {
+            return Ok(None);
+        }
+        self.due = None;
+        self.pieces.largest_lent_bytes = 0;
+        let message = M::decode((&mut self.pieces).take(length));
+        message.map(Some).map_err(|error| Status::internal(format!("a message does not parse: {error}")))
+    }
+
+    /// The most that a field of the last message keeps in memory, as a slice of something larger.
+    pub(super) fn pinned_bytes(&self) -> usize {
+        self.pieces.largest_lent_bytes
+    }
+
+    /// Whether the stream may end here: no message has begun.
+    pub(super) fn is_empty(&self) -> bool {
+        self.due.is_none() && self.pieces.remaining() == 0
+    }
+
+    fn take_prefix(&mut self) -> Result<usize, Status> {
+        if self.pieces.get_u8() != 0 {
+            return Err(Status::unimplemented("a message is compressed, and nobody asked for that"));
+        }
+        let length = usize::try_from(self.pieces.get_u32()).unwrap_or(usize::MAX);
+        check_length(length, self.limit_bytes)?;
+        self.due = Some(length);
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Buf, Bytes, BytesMut};
+    use tonic::Code;
+
+    use super::MessageBuffer;
+    use crate::transport::messages::framing;
+    use crate::wire::GetChunkResponse;
+
+    fn message(sizes: &[usize]) -> GetChunkResponse {
+        let cell = |(number, size): (usize, &usize)| Bytes::from(vec![u8::try_from(number).unwrap(); *size]);
+        GetChunkResponse { cells: sizes.iter().enumerate().map(cell).collect() }
+    }
+
+    fn framed(message: &GetChunkResponse) -> Bytes {
+        let mut pieces = framing::framed(message, 1 << 20).unwrap();
+        pieces.copy_to_bytes(pieces.remaining())
+    }
+
+    fn messages() -> Vec<GetChunkResponse> {
+        vec![message(&[300, 0, 7]), message(&[]), message(&[1]), message(&[5_000, 5_000])]
+    }
+
+    #[test]
+    fn messages_come_out_as_they_went_in_however_the_bytes_were_cut() {
+        let stream: Vec<u8> = messages().iter().flat_map(framed).collect();
+        for piece_bytes in [1, 2, 3, 5, 6, 64, 301, 4_096, stream.len()] {
+            let mut buffer = MessageBuffer::new(1 << 20);
+            let mut popped = Vec::new();
+            for piece in stream.chunks(piece_bytes) {
+                buffer.push(Bytes::copy_from_slice(piece));
+                while let Some(received) = buffer.pop::<GetChunkResponse>().unwrap() {
+                    popped.push(received);
+                }
+            }
+            assert_eq!(popped, messages(), "in pieces of {piece_bytes}");
+            assert!(buffer.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_field_within_one_piece_is_not_copied() {
+        let stream = framed(&message(&[64 << 10, 64 << 10]));
+        let within = stream.as_ptr_range();
+        let mut buffer = MessageBuffer::new(1 << 20);
+        buffer.push(stream.clone());
+        let received = buffer.pop::<GetChunkResponse>().unwrap().unwrap();
+        assert!(received.cells.iter().all(|cell| within.contains(&cell.as_ptr())));
+        assert_eq!(buffer.pinned_bytes(), stream.len());
+    }
+
+    #[test]
+    fn a_message_that_is_cut_off_leaves_the_buffer_unfinished() {
+        let stream = framed(&message(&[100]));
+        for cut in 1..stream.len() {
+            let mut buffer = MessageBuffer::new(1 << 20);
+            buffer.push(stream.slice(..cut));
+            assert_eq!(buffer.pop::<GetChunkResponse>().unwrap(), None);
+            assert!(!buffer.is_empty(), "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn long_compressed_and_garbled_messages_are_refused() {
+        let refused = |bytes: &[u8]| {
+            let mut buffer = MessageBuffer::new(1 << 10);
+            buffer.push(Bytes::copy_from_slice(bytes));
+            buffer.pop::<GetChunkResponse>().unwrap_err().code()
+        };
+        assert_eq!(refused(&[0, 0xff, 0xff, 0xff, 0xff]), Code::OutOfRange);
+        assert_eq!(refused(&[1, 0, 0, 0, 0]), Code::Unimplemented);
+        // A field that is longer than its message, with more bytes behind it.
+        let mut garbled = BytesMut::from(&[0, 0, 0, 0, 2, 0x0a, 0x7f][..]);
+        garbled.extend_from_slice(&[0; 200]);
+        assert_eq!(refused(&garbled), Code::Internal);
+    }
+}

@@ -1,0 +1,75 @@
+use bytes::buf::UninitSlice;
+use bytes::{Buf, BufMut, BytesMut};
+use prost::Message;
+use tonic::Status;
+
+use super::pieces::Pieces;
+use super::{PREFIX_BYTES, SHARED_FROM_BYTES, check_length};
+
+/// Room for what lies between the shared fields of a long message; it grows where that is more.
+const ENVELOPE_BYTES: usize = 512;
+
+/// One message as a stream carries it. Each large `bytes` field is a piece of its own, and not copied.
+pub(super) fn framed(message: &impl Message, limit_bytes: usize) -> Result<Pieces, Status> {
+    let length = message.encoded_len();
+    check_length(length, limit_bytes)?;
+    let room = if length < SHARED_FROM_BYTES { PREFIX_BYTES + length } else { ENVELOPE_BYTES };
+    let mut writer = PieceWriter { pieces: Pieces::default(), tail: BytesMut::with_capacity(room) };
+    writer.put_u8(0);
+    writer.put_u32(u32::try_from(length).expect("every limit is far below 4 GiB"));
+    message.encode_raw(&mut writer);
+    writer.pieces.push(writer.tail.freeze());
+    Ok(writer.pieces)
+}
+
+/// What was written is `pieces`, and then `tail`.
+struct PieceWriter {
+    pieces: Pieces,
+    tail: BytesMut,
+}
+
+#[allow(unsafe_code)]
+// SAFETY: all memory that is handed out, and the count of it, is that of one `BytesMut`.
+unsafe impl BufMut for PieceWriter {
+    fn remaining_mut(&self) -> usize {
+        self.tail.remaining_mut()
+    }
+
+    unsafe fn advance_mut(&mut self, count: usize) {
+        // SAFETY: the caller has written so many bytes to `chunk_mut`, which is that of `tail`.
+        unsafe { self.tail.advance_mut(count) }
+    }
+
+    fn chunk_mut(&mut self) -> &mut UninitSlice {
+        self.tail.chunk_mut()
+    }
+
+    /// prost passes a `bytes` field here as `Bytes`, whose `copy_to_bytes` only counts a reference.
+    fn put<T: Buf>(&mut self, mut field: T) {
+        if field.remaining() < SHARED_FROM_BYTES {
+            return self.tail.put(field);
+        }
+        self.pieces.push(self.tail.split().freeze());
+        self.pieces.push(field.copy_to_bytes(field.remaining()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Buf, Bytes};
+    use prost::Message;
+
+    use super::framed;
+    use crate::wire::GetChunkResponse;
+
+    #[test]
+    fn a_framed_message_is_its_length_and_its_protobuf() {
+        for sizes in [vec![], vec![0], vec![127, 128], vec![65_568; 8], vec![5_000, 70_000, 9, 70_000, 5_000]] {
+            let cells = sizes.iter().zip(1..).map(|(size, byte)| Bytes::from(vec![byte; *size])).collect();
+            let message = GetChunkResponse { cells };
+            let mut pieces = framed(&message, 1 << 20).unwrap();
+            assert_eq!((pieces.get_u8(), pieces.get_u32() as usize), (0, message.encoded_len()));
+            assert!(pieces.copy_to_bytes(pieces.remaining()) == message.encode_to_vec(), "{sizes:?}");
+        }
+    }
+}

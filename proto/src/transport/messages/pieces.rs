@@ -1,0 +1,81 @@
+use std::collections::VecDeque;
+use std::io::IoSlice;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use super::SHARED_FROM_BYTES;
+
+/// Bytes in pieces, as one buffer.
+#[derive(Debug, Default)]
+pub(crate) struct Pieces {
+    queue: VecDeque<Piece>,
+    length: usize,
+    /// Size, on arrival, of the largest piece of which a slice was given out.
+    pub(super) largest_lent_bytes: usize,
+}
+
+/// What is left of bytes that arrived together; never empty.
+#[derive(Debug)]
+struct Piece {
+    bytes: Bytes,
+    arrived_bytes: usize,
+}
+
+impl Pieces {
+    pub(super) fn pop(&mut self) -> Option<Bytes> {
+        let piece = self.queue.pop_front()?;
+        self.length -= piece.bytes.len();
+        Some(piece.bytes)
+    }
+
+    pub(crate) fn push(&mut self, bytes: Bytes) {
+        if !bytes.is_empty() {
+            self.length += bytes.len();
+            self.queue.push_back(Piece { arrived_bytes: bytes.len(), bytes });
+        }
+    }
+}
+
+impl Buf for Pieces {
+    fn remaining(&self) -> usize {
+        self.length
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.queue.front().map_or(&[], |piece| &piece.bytes)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        for (slice, piece) in slices.iter_mut().zip(&self.queue) {
+            *slice = IoSlice::new(&piece.bytes);
+        }
+        slices.len().min(self.queue.len())
+    }
+
+    fn advance(&mut self, mut count: usize) {
+        assert!(count <= self.length, "advanced by {count}, past the {} bytes that are there", self.length);
+        self.length -= count;
+        while let Some(first) = self.queue.front_mut() {
+            if count < first.bytes.len() {
+                return first.bytes.advance(count);
+            }
+            count -= first.bytes.len();
+            self.queue.pop_front();
+        }
+    }
+
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        if let Some(first) = self.queue.front()
+            && (SHARED_FROM_BYTES..=first.bytes.len()).contains(&length)
+        {
+            let bytes = first.bytes.slice(..length);
+            self.largest_lent_bytes = self.largest_lent_bytes.max(first.arrived_bytes);
+            self.advance(length);
+            return bytes;
+        }
+        assert!(length <= self.length, "asked for {length} of {} bytes", self.length);
+        let mut bytes = BytesMut::with_capacity(length);
+        bytes.put(self.take(length));
+        bytes.freeze()
+    }
+}

@@ -1,0 +1,132 @@
+//! Sends the body of a request or an answer on an HTTP/2 stream, in few writes.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+use bytes::Buf;
+use futures_util::future::poll_immediate;
+use h2::{Reason, SendStream};
+use http::HeaderMap;
+use http_body::Body as _;
+use http_body_util::BodyExt;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::SENT_TOGETHER_BYTES;
+use super::messages::Pieces;
+
+/// What of a body leaves together: whole messages, and the end if that is known.
+pub(super) struct Batch {
+    data: Pieces,
+    then: Then,
+}
+
+enum Then {
+    More,
+    End,
+    Trailers(HeaderMap),
+}
+
+/// Why a body was not sent to its end.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendError {
+    #[error(transparent)]
+    Body(#[from] Status),
+    #[error(transparent)]
+    Stream(#[from] h2::Error),
+}
+
+impl Batch {
+    /// Waits for the next piece of a body, and adds what is ready behind it.
+    pub(super) async fn of(body: &mut Body) -> Result<Self, Status> {
+        let (mut data, mut next) = (Pieces::default(), body.frame().await);
+        let then = loop {
+            let Some(frame) = next else { break Then::End };
+            match frame?.into_data() {
+                Ok(piece) => data.push(piece),
+                Err(frame) => break frame.into_trailers().map_or(Then::More, Then::Trailers),
+            }
+            if data.remaining() >= SENT_TOGETHER_BYTES && body.size_hint().lower() == 0 {
+                break Then::More;
+            }
+            let Some(ready) = poll_immediate(body.frame()).await else { break Then::More };
+            next = ready;
+        };
+        Ok(Self { data, then })
+    }
+
+    /// As [`Self::of`], unless the peer gives the stream up first. A body that fails resets the stream.
+    pub(super) async fn for_stream(body: &mut Body, stream: &mut SendStream<Pieces>) -> Result<Self, SendError> {
+        let batch = unless_reset(Self::of(body), |context| stream.poll_reset(context)).await?;
+        Ok(batch.inspect_err(|_| stream.send_reset(Reason::INTERNAL_ERROR))?)
+    }
+}
+
+/// Sends a batch at once, and then the rest of its body as the peer takes it.
+pub(super) async fn send(mut batch: Batch, mut rest: Body, mut stream: SendStream<Pieces>) -> Result<(), SendError> {
+    loop {
+        let ends = matches!(batch.then, Then::End);
+        if ends || batch.data.has_remaining() {
+            stream.send_data(batch.data, ends)?;
+        }
+        match batch.then {
+            Then::More => batch = Batch::for_stream(&mut rest, &mut stream).await?,
+            Then::End => return Ok(()),
+            Then::Trailers(trailers) => return Ok(stream.send_trailers(trailers)?),
+        }
+        if batch.data.has_remaining() {
+            room(&mut stream).await?;
+        }
+    }
+}
+
+/// Waits until what was sent has left, and the peer takes more. An error if it gives the request up.
+async fn room(stream: &mut SendStream<Pieces>) -> Result<(), h2::Error> {
+    stream.reserve_capacity(1);
+    while stream.capacity() == 0 {
+        poll_fn(|context| stream.poll_capacity(context)).await.unwrap_or(Err(Reason::CANCEL.into()))?;
+    }
+    Ok(())
+}
+
+/// What `work` comes to; an error if the peer gives the request up first.
+pub(super) async fn unless_reset<F: Future>(
+    work: F,
+    mut poll_reset: impl FnMut(&mut Context<'_>) -> Poll<Result<Reason, h2::Error>>,
+) -> Result<F::Output, h2::Error> {
+    let mut work = pin!(work);
+    poll_fn(|context| match work.as_mut().poll(context) {
+        Poll::Ready(done) => Poll::Ready(Ok(done)),
+        Poll::Pending => poll_reset(context).map(|reason| Err(reason?.into())),
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Buf, Bytes};
+    use futures_util::{StreamExt, stream};
+    use prost::Message;
+
+    use super::{Batch, Then};
+    use crate::transport::messages::{answer_body, request_body};
+    use crate::wire::GetChunkResponse;
+
+    #[tokio::test]
+    async fn a_long_message_is_one_batch_and_the_next_is_not_asked_for() {
+        let message = GetChunkResponse { cells: vec![Bytes::from(vec![7; 64 << 10]); 8] };
+        let messages = stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("asked too early")));
+        let batch = Batch::of(&mut request_body(messages, 1 << 20)).await.unwrap();
+        assert_eq!(batch.data.remaining(), 5 + message.encoded_len());
+    }
+
+    #[tokio::test]
+    async fn short_messages_leave_with_their_end_and_wait_for_no_further_one() {
+        let three = || stream::iter(vec![Ok(GetChunkResponse::default()); 3]);
+        let whole = Batch::of(&mut answer_body(three(), 100)).await.unwrap();
+        assert!(matches!((whole.data.remaining(), whole.then), (15, Then::Trailers(_))));
+        let open = Batch::of(&mut answer_body(three().chain(stream::pending()), 100)).await.unwrap();
+        assert!(matches!((open.data.remaining(), open.then), (15, Then::More)));
+    }
+}

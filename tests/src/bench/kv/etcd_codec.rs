@@ -1,0 +1,25 @@
+use std::marker::PhantomData;
+
+use cairn_proto::transport::buffer_settings;
+use prost::Message;
+use tonic::codec::Codec;
+use tonic_prost::{ProstDecoder, ProstEncoder};
+
+/// Protobuf in buffers of the size that Cairn's client takes.
+#[derive(Debug, Default)]
+pub(crate) struct EtcdCodec<E, D>(PhantomData<(E, D)>);
+
+impl<E: Message + 'static, D: Message + Default + 'static> Codec for EtcdCodec<E, D> {
+    type Encode = E;
+    type Decode = D;
+    type Encoder = ProstEncoder<E>;
+    type Decoder = ProstDecoder<D>;
+
+    fn encoder(&mut self) -> ProstEncoder<E> {
+        ProstEncoder::new(buffer_settings())
+    }
+
+    fn decoder(&mut self) -> ProstDecoder<D> {
+        ProstDecoder::new(buffer_settings())
+    }
+}
