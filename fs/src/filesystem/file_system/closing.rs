@@ -6,13 +6,14 @@ use std::time::Duration;
 use cairn_proto::records::Key;
 
 use super::FileSystem;
-use crate::filesystem::FsError;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeTable;
 use crate::filesystem::kernel_cache::Forgotten;
+use crate::filesystem::kernel_pages::Reader;
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::session_table::SessionTable;
+use crate::filesystem::{FsError, Inode};
 
 /// Files kept in [`FileSystem::lost_files`]: the latest.
 const LOST_FILE_LIMIT: usize = 1000;
@@ -55,13 +56,18 @@ impl<S: BlobStore> FileSystem<S> {
                         self.finish(session).await;
                     }
                 }
-                if let Some(key) = self.inodes.end_reading(*inode, reader) {
-                    self.forget_name(&key);
-                }
+                self.end_reading(*inode, reader);
             }
             Handle::Directory(_) => return Err(FsError::IsDirectory),
         }
         Ok(())
+    }
+
+    /// A reader needs the bytes under an inode no more.
+    pub(super) fn end_reading(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
+        if let Some(key) = self.inodes.end_reading(inode, reader) {
+            self.forget_name(&key);
+        }
     }
 
     /// Files whose last bytes could not be committed at their release.

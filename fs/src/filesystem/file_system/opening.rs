@@ -219,27 +219,40 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn read_session(&self, session: Arc<WriteSession<S>>, caller: u32) -> Result<Opened, FsError> {
         let (inode, is_live) = (session.inode(), session.add_reader(caller));
-        let found = match self.last_commit(&session, is_live).await {
-            Ok(None) => check_caller().map(|()| None),
-            other => other,
-        };
-        if let Ok(None) = found {
+        let Some(committed) = self.read_last_commit(&session, is_live, caller).await.transpose() else {
             let (reader, pages) = (Reader::of_session(caller), session.pages(false));
             self.inodes.begin_reading(inode, &reader, None);
             let handle = self.handles.add(Handle::Reader { inode, reader, session: Some(session) });
             return Ok(Opened { handle, pages });
-        }
+        };
         if is_live {
             session.remove_reader();
             self.finish(&session).await;
         }
-        let blob = found?.ok_or(FsError::LookAgain)?;
-        check_caller()?;
-        let entry = blob.entry();
-        let reader = Reader::of_blob(blob, caller);
-        self.inodes.begin_reading(inode, &reader, Some(entry)).ok_or(FsError::LookAgain)?;
+        let reader = committed?;
+        check_caller().inspect_err(|_| self.end_reading(inode, &reader))?;
         let handle = self.handles.add(Handle::Reader { inode, reader, session: None });
         Ok(Opened { handle, pages: Pages::Renewed })
+    }
+
+    /// Begins to read [`Self::last_commit`]. `None` also if a writer has come meanwhile: this may be the caller's second
+    /// attempt, and it has no third.
+    async fn read_last_commit(
+        &self,
+        session: &WriteSession<S>,
+        is_live: bool,
+        caller: u32,
+    ) -> Result<Option<Arc<Reader<S::Blob>>>, FsError> {
+        let found = self.last_commit(session, is_live).await?;
+        check_caller()?;
+        let Some(blob) = found else { return Ok(None) };
+        let entry = blob.entry();
+        let reader = Reader::of_blob(blob, caller);
+        match self.inodes.begin_reading(session.inode(), &reader, Some(entry)) {
+            Some(_) => Ok(Some(reader)),
+            None if is_live => Ok(None),
+            None => Err(FsError::LookAgain),
+        }
     }
 
     /// What a session committed last, if nobody writes it: that is then read as any file is. `None`: the file as

@@ -5,10 +5,10 @@ use std::ffi::OsStr;
 
 use futures_util::poll;
 
-use super::kernel::{APPEND, CALLER, Kernel, READ, TRUNCATE, WRITE};
+use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::client::ClientError;
 use crate::filesystem::fake_store::Call;
-use crate::filesystem::{AttributeChange, FsError};
+use crate::filesystem::{AttributeChange, FsError, OpenMode};
 
 #[tokio::test]
 async fn a_reader_gets_what_was_added_while_its_writer_is_just_ending() {
@@ -62,6 +62,32 @@ async fn an_opening_that_a_writer_overtakes_is_made_again() {
     assert_eq!(opening.await, Err(FsError::LookAgain));
     let reader = kernel.open("f", READ).await.unwrap();
     assert_eq!(kernel.read(reader).await.unwrap(), b"new");
+}
+
+#[tokio::test]
+async fn an_opening_that_writers_overtake_twice_succeeds_at_the_kernels_only_retry() {
+    let kernel = Kernel::new();
+    let other = OpenMode { caller: CALLER + 1, ..WRITE };
+    kernel.store.put("f", b"old");
+    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.store.halt_after(0);
+    let mut first = Box::pin(kernel.files.open(inode, READ));
+    assert!(poll!(first.as_mut()).is_pending());
+    kernel.store.go_on();
+    let writer = kernel.files.open(inode, other).await.unwrap().handle;
+    kernel.write(writer, 0, &pattern(ROW, 1)).await.unwrap();
+    assert_eq!(first.await, Err(FsError::LookAgain));
+    kernel.close(writer).await.unwrap();
+
+    kernel.store.halt_after(0);
+    let mut retry = Box::pin(kernel.files.open(inode, READ));
+    assert!(poll!(retry.as_mut()).is_pending());
+    kernel.store.go_on();
+    let mut writing = Box::pin(kernel.files.open(inode, other));
+    assert!(poll!(writing.as_mut()).is_pending());
+    let reader = retry.await.unwrap().handle;
+    kernel.write(writing.await.unwrap().handle, 0, &pattern(ROW, 2)).await.unwrap();
+    assert_eq!(kernel.read(reader).await.unwrap(), pattern(ROW, 2));
 }
 
 #[tokio::test]
