@@ -6,6 +6,7 @@ mod key;
 mod key_change;
 mod layout;
 mod node;
+mod precondition;
 mod segment;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
@@ -14,6 +15,7 @@ pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_st
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
 pub use node::Node;
+pub use precondition::Precondition;
 pub use segment::{Chunk, ChunkPlace, Segment};
 
 use crate::Refusal;

@@ -3,11 +3,9 @@
 mod entries;
 mod key_watch;
 mod name_changes;
-mod precondition;
 mod values;
 
 pub use entries::ListPage;
 pub(crate) use entries::none_if_not_found;
 pub use key_watch::{KeyWatch, WatchEvent};
 pub use name_changes::{NAME_CHANGES_LIMIT, NameChange, NameChangeKind};
-pub use precondition::Precondition;

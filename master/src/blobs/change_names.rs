@@ -1,8 +1,8 @@
-use cairn_proto::records::{Attributes, Key};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::{Precondition, RenameRequest, Retired, plan_delete, plan_rename, plan_set_attributes};
+use super::{RenameRequest, Retired, plan_delete, plan_rename, plan_set_attributes};
 use crate::failure::{Failure, StateError};
 use crate::state::State;
 use crate::store::StoreSession;
@@ -15,7 +15,25 @@ const CHANGES_LIMIT: usize = 256;
 pub struct NameChange {
     kind: Kind,
     /// What must be under the key, or the old one of two.
-    precondition: Precondition,
+    expected: Option<ExpectedFile>,
+}
+
+/// The file that a change was meant for when it was answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ExpectedFile {
+    number: u64,
+    /// The file may only have grown since the blob of this serial.
+    serial: Option<u64>,
+}
+
+impl ExpectedFile {
+    fn check(self, key: &Key, entry: Option<KeyEntry>) -> Result<(), Refusal> {
+        let entry = entry.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
+        if entry.file != self.number || self.serial.is_some_and(|serial| entry.grown_since > serial) {
+            return Err(Refusal::KeyChanged { key: key.to_string() });
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,15 +59,16 @@ impl NameChange {
     }
 
     fn plan(&self, session: &mut StoreSession, retired: &mut Retired) -> Result<(), Failure> {
+        if let Some(expected) = self.expected {
+            let (Kind::Delete(key) | Kind::Rename(RenameRequest { from: key, .. }) | Kind::Attributes(key, _)) =
+                &self.kind;
+            expected.check(key, State(session).entry(key)?.map(|found| found.record))?;
+        }
         match &self.kind {
-            Kind::Delete(key) => plan_delete(session, key, self.precondition, retired).map(drop),
-            Kind::Rename(request) => {
-                let moved = State(session).entry(&request.from)?.map(|found| found.record);
-                self.precondition.check(&request.from, moved.as_ref())?;
-                plan_rename(session, request, retired).map(drop)
-            }
+            Kind::Delete(key) => plan_delete(session, key, Precondition::None, retired).map(drop),
+            Kind::Rename(request) => plan_rename(session, request, retired).map(drop),
             Kind::Attributes(key, attributes) => {
-                plan_set_attributes(session, key, self.precondition, *attributes).map(drop)
+                plan_set_attributes(session, key, Precondition::None, *attributes).map(drop)
             }
         }
     }
@@ -68,8 +87,8 @@ impl TryFrom<wire::NameChange> for NameChange {
             None => return Err(Refusal::InvalidRequest { why: "a change of a name without a change".to_owned() }),
         };
         let serial = (change.serial != 0).then_some(change.serial);
-        let precondition = if change.file == 0 { Precondition::None } else { Precondition::File(change.file, serial) };
-        Ok(Self { kind, precondition })
+        let expected = (change.file != 0).then_some(ExpectedFile { number: change.file, serial });
+        Ok(Self { kind, expected })
     }
 }
 
@@ -105,4 +124,27 @@ pub fn plan_change_names(
         refused.push(wire::RefusedChange { position, details: refusal.into_details() });
     }
     Ok(wire::ChangeNamesResponse { refused, applied_index: 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::Refusal;
+    use cairn_proto::ids::BlobId;
+    use cairn_proto::records::{Attributes, Key, KeyEntry};
+
+    use super::ExpectedFile;
+
+    #[test]
+    fn change_applies_to_a_grown_file_but_not_to_an_overwritten_one() {
+        let key = Key::try_from("a").unwrap();
+        let (blob, attributes) = (BlobId::generate(), Attributes::default());
+        let entry = Some(KeyEntry { blob, serial: 5, size_bytes: 0, attributes, file: 1, grown_since: 3 });
+        let check = |number, serial, entry| ExpectedFile { number, serial }.check(&key, entry);
+        let changed = Err(Refusal::KeyChanged { key: "a".to_owned() });
+        assert_eq!(check(1, None, entry), Ok(()));
+        assert_eq!(check(1, Some(4), entry), Ok(()));
+        assert_eq!(check(1, Some(2), entry), changed);
+        assert_eq!(check(2, None, entry), changed);
+        assert_eq!(check(1, None, None), Err(Refusal::KeyNotFound { key: "a".to_owned() }));
+    }
 }

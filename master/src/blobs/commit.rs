@@ -2,12 +2,12 @@ use std::collections::{HashMap, HashSet};
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, KeyEntry, Segment, checked_layout};
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
 
 use super::extents::{Extended, check_extents};
 use super::sealed::check_sealed;
-use super::{CommitRequest, Precondition, Retired};
+use super::{CommitRequest, Retired};
 use crate::failure::Failure;
 use crate::garbage::garbage_record;
 use crate::keys;
@@ -178,9 +178,7 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
 /// A segment that is not there was collected with the blob that the writer started from: the key was changed.
 fn gone(request: &CommitRequest, id: SegmentId) -> Refusal {
     match request.precondition {
-        Precondition::Blob(_) | Precondition::File(..) | Precondition::None => {
-            Refusal::KeyChanged { key: request.key.to_string() }
-        }
+        Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: request.key.to_string() },
         Precondition::Absent => invalid(format!("segment {id} does not exist")),
     }
 }

@@ -1,9 +1,7 @@
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId};
-use cairn_proto::records::{Attributes, EXTENTS_LIMIT, Extent, Key, Segment, checked_layout};
+use cairn_proto::records::{Attributes, EXTENTS_LIMIT, Extent, Key, Precondition, Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
-
-use super::Precondition;
 
 /// A request to make a blob visible, as far as it can be checked by itself.
 #[derive(Debug, Clone, PartialEq)]

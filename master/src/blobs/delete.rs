@@ -1,7 +1,7 @@
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
-use super::{Precondition, Retired};
+use super::Retired;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::State;

@@ -2,14 +2,14 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{ChunkPlace, Key};
+use cairn_proto::records::{ChunkPlace, Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::change_names::given_attributes;
 use super::commit::committed_already;
 use super::{
-    CommitContext, CommitRequest, ListRequest, LookUpTarget, NameChange, Origin, Precondition, RenameRequest, Retired,
-    list, look_up, plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
+    CommitContext, CommitRequest, ListRequest, LookUpTarget, NameChange, Origin, RenameRequest, Retired, list, look_up,
+    plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
 };
 use crate::clock::Clock;
 use crate::failure::Failure;

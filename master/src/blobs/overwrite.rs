@@ -1,10 +1,9 @@
 use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, Precondition};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Precondition;
 use crate::failure::Failure;
 use crate::state::State;
 

@@ -1,7 +1,6 @@
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
 use cairn_proto::{Refusal, wire};
 
-use super::Precondition;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::{State, encode};

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::late_node::NOT_ANSWERING;
-use cairn_proto::records::{ChunkPlace, Key, checked_layout, wire_layout};
+use cairn_proto::records::{ChunkPlace, Key, Precondition, checked_layout, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
 use super::{Begun, OpenTransaction, TransactionTable};
-use crate::blobs::Precondition;
 use crate::clock::Clock;
 use crate::cluster_settings::ClusterSettings;
 use crate::failure::Failure;

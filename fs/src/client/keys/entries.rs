@@ -1,11 +1,10 @@
 //! What keys point at: looked up, listed and changed.
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
-use super::precondition::Precondition;
 use crate::client::error::ClientError;
 use crate::client::shared::{Client, Connection};
 

@@ -1,11 +1,10 @@
 use std::collections::HashMap;
 
-use cairn_proto::records::{Attributes, Key};
+use cairn_proto::records::{Attributes, Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::precondition::Precondition;
 use crate::client::error::ClientError;
 use crate::client::shared::{Client, Connection};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::ids::{BlobId, TransactionId};
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment};
+use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Precondition, Segment};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::client::client_session::ClientSession;
 use crate::client::error::ClientError;
-use crate::client::keys::{NameChange, Precondition};
+use crate::client::keys::NameChange;
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::shared::{Client, Connection};
 

@@ -1,12 +1,11 @@
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry};
+use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Precondition};
 
 use super::blob_commit::BlobCommit;
 use super::segment_writer::SegmentWriter;
 use crate::client::error::ClientError;
-use crate::client::keys::Precondition;
 use crate::client::shared::Client;
 
 /// Writes a blob from front to back. Nothing is opened before the first byte; an empty blob touches no node.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
-use cairn_proto::records::Key;
+use cairn_proto::records::{Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
@@ -18,7 +18,6 @@ use crate::client::backoff::Backoff;
 use crate::client::client_session::{ClientSession, OpenTransaction, PreparedWrite};
 use crate::client::coding::wire_layout;
 use crate::client::error::ClientError;
-use crate::client::keys::Precondition;
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::node::{WriteTarget, with_transfer_plan};
 use crate::client::shared::{Client, Connection};

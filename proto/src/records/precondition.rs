@@ -1,19 +1,16 @@
-use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyEntry};
-use cairn_proto::{Refusal, wire};
+use super::{Key, KeyEntry};
+use crate::ids::BlobId;
+use crate::{Refusal, wire};
 
-/// What a mutation wants of its key.
+/// What a key must be for a mutation to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precondition {
-    /// Nothing.
+    /// Anything.
     None,
     /// The key must not exist.
     Absent,
     /// The key must point at this blob.
     Blob(BlobId),
-    /// The key must stand for the file of this number. With a serial: nothing but added bytes may have been written to it
-    /// since the blob of that serial.
-    File(u64, Option<u64>),
 }
 
 impl Precondition {
@@ -22,15 +19,20 @@ impl Precondition {
         let key = || key.to_string();
         match (self, entry) {
             (Self::Absent, Some(_)) => Err(Refusal::KeyExists { key: key() }),
-            (Self::Blob(_) | Self::File(..), None) => Err(Refusal::KeyNotFound { key: key() }),
+            (Self::Blob(_), None) => Err(Refusal::KeyNotFound { key: key() }),
             (Self::Blob(blob), Some(entry)) if entry.blob != blob => Err(Refusal::KeyChanged { key: key() }),
-            (Self::File(file, serial), Some(entry))
-                if entry.file != file || serial.is_some_and(|serial| entry.grown_since > serial) =>
-            {
-                Err(Refusal::KeyChanged { key: key() })
-            }
             _ => Ok(()),
         }
+    }
+
+    /// As requests carry it.
+    pub fn to_wire(self) -> Option<wire::Precondition> {
+        let condition = match self {
+            Self::None => return None,
+            Self::Absent => wire::precondition::Condition::Absent(wire::Absent {}),
+            Self::Blob(blob) => wire::precondition::Condition::Blob(blob.to_wire()),
+        };
+        Some(wire::Precondition { condition: Some(condition) })
     }
 }
 
@@ -49,9 +51,16 @@ impl TryFrom<Option<wire::Precondition>> for Precondition {
 #[cfg(test)]
 mod tests {
     use super::Precondition;
-    use cairn_proto::Refusal;
-    use cairn_proto::ids::BlobId;
-    use cairn_proto::records::{Attributes, Key, KeyEntry};
+    use crate::Refusal;
+    use crate::ids::BlobId;
+    use crate::records::{Attributes, Key, KeyEntry};
+
+    #[test]
+    fn each_precondition_survives_the_wire() {
+        for sent in [Precondition::None, Precondition::Absent, Precondition::Blob(BlobId::generate())] {
+            assert_eq!(Precondition::try_from(sent.to_wire()), Ok(sent));
+        }
+    }
 
     #[test]
     fn each_precondition_refuses_in_its_own_words() {
@@ -65,12 +74,6 @@ mod tests {
         let other = Precondition::Blob(BlobId::generate());
         assert_eq!(other.check(&key, Some(&entry)), Err(Refusal::KeyChanged { key: name() }));
         assert_eq!(Precondition::Blob(blob).check(&key, Some(&entry)), Ok(()));
-        assert_eq!(Precondition::File(2, None).check(&key, Some(&entry)), Err(Refusal::KeyChanged { key: name() }));
-        assert_eq!(Precondition::File(1, None).check(&key, Some(&entry)), Ok(()));
-        let grown = KeyEntry { serial: 5, grown_since: 3, ..entry };
-        assert_eq!(Precondition::File(1, Some(4)).check(&key, Some(&grown)), Ok(()), "it only grew since");
-        let written_over = Precondition::File(1, Some(2)).check(&key, Some(&grown));
-        assert_eq!(written_over, Err(Refusal::KeyChanged { key: name() }));
         assert_eq!(Precondition::Absent.check(&key, None), Ok(()));
         assert_eq!(Precondition::None.check(&key, None), Ok(()));
     }
