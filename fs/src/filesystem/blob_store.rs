@@ -100,6 +100,8 @@ pub trait BlobStore: Send + Sync + 'static {
 pub trait NameStore: BlobStore {
     /// Whether it does so with these keys, and everything may be done with them.
     fn owns(&self, keys: &[&Key]) -> impl Future<Output = bool> + Send;
+    /// An open blob, as it is once its key has these attributes.
+    fn with_attributes(blob: Self::Blob, attributes: Attributes) -> Self::Blob;
     /// Makes changes of names, one after the other; those that fail do not keep the others from being made.
     fn change_names(&self, changes: &[NameChange]) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send;
     /// As [`BlobStore::commit`], and changes names before. Answers what became of each change. If the commit fails, none is made.

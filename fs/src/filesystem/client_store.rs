@@ -27,6 +27,7 @@ pub struct ClientStore {
 
 /// A committed blob and the reader of one handle.
 pub struct ClientBlob {
+    entry: KeyEntry,
     found: Arc<FoundBlob>,
     reader: BlobReader,
 }
@@ -104,7 +105,7 @@ impl BlobStore for ClientStore {
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
         let Some(found) = self.client.look_up(&self.full(key)?).await? else { return Ok(None) };
         let found = Arc::new(found);
-        Ok(Some(ClientBlob { reader: self.client.reader(found.clone()), found }))
+        Ok(Some(ClientBlob { entry: *found.entry(), reader: self.client.reader(found.clone()), found }))
     }
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {
@@ -185,6 +186,11 @@ impl BlobStore for ClientStore {
 }
 
 impl NameStore for ClientStore {
+    fn with_attributes(mut blob: ClientBlob, attributes: Attributes) -> ClientBlob {
+        blob.entry.attributes = attributes;
+        blob
+    }
+
     async fn commit_after(
         &self,
         changes: &[NameChange],
@@ -252,7 +258,7 @@ impl OpenSegment for ClientSegment {
 
 impl OpenBlob for ClientBlob {
     fn entry(&self) -> KeyEntry {
-        *self.found.entry()
+        self.entry
     }
 
     fn extents(&self) -> Vec<Extent> {

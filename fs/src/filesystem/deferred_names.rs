@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::DirectoryAttributes;
-use super::blob_store::{BlobStore, Capacity, NameStore};
+use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, NameChangeKind, Precondition};
 use queue::{PATIENCE, Queue, Shown};
 use sender::Taken;
@@ -199,8 +199,16 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn open(&self, key: &Key) -> Result<Option<S::Blob>, ClientError> {
-        if let Some(Shown::Removed) = self.pending.shown(key) {
-            return Ok(None);
+        match self.pending.shown(key) {
+            Some(Shown::Removed) => return Ok(None),
+            // New attributes alone are not waited for: rsync opens each file between setting its times and its mode.
+            Some(Shown::Entry(shown)) => {
+                let blob = self.store.open(key).await?.map(|blob| S::with_attributes(blob, shown.attributes));
+                if blob.as_ref().is_some_and(|blob| blob.entry() == shown) {
+                    return Ok(blob);
+                }
+            }
+            Some(Shown::Moved) | None => {}
         }
         self.settle(key).await;
         self.store.open(key).await

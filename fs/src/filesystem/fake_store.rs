@@ -473,6 +473,11 @@ impl BlobStore for FakeStore {
 }
 
 impl NameStore for FakeStore {
+    fn with_attributes(mut blob: FakeBlob, attributes: Attributes) -> FakeBlob {
+        blob.entry.attributes = attributes;
+        blob
+    }
+
     async fn commit_after(
         &self,
         changes: &[NameChange],

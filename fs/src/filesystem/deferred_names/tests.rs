@@ -67,6 +67,24 @@ async fn whoever_needs_a_change_waits_for_it() {
     assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["a".to_owned()], 3));
 }
 
+#[tokio::test(start_paused = true)]
+async fn open_shows_new_attributes_without_waiting_for_them() {
+    let (store, names, _watch) = deferred().await;
+    let entry = names.entry(&key("a")).await.unwrap().unwrap();
+    let attributes = Attributes { mode: 0o601, ..entry.attributes };
+    let changed = names.set_attributes(&key("a"), &entry, attributes).await.unwrap();
+    assert_eq!(names.open(&key("a")).await.unwrap().unwrap().entry(), changed);
+    names.commit(commit("d"), FileChange::default()).await.unwrap();
+    assert_eq!((store.attributes("a"), store.calls(Call::ChangeNames)), (Some(attributes), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn open_never_gives_the_file_that_a_rename_replaces() {
+    let (_store, names, _watch) = deferred().await;
+    names.rename(&key("b"), &key("a"), false).await.unwrap();
+    assert_eq!(names.open(&key("a")).await.unwrap().unwrap().read(0, 9).await.unwrap(), "b");
+}
+
 /// An empty file.
 fn commit(name: &str) -> BlobCommit {
     BlobCommit {
