@@ -1,7 +1,9 @@
 use std::path::Path;
 
 use cairn_proto::storage::{ManifestError, ManifestWatch, check_manifest, drop_torn_record, forget_manifest};
-use rocksdb::{DB, DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteOptions, properties};
+use rocksdb::{
+    BlockBasedOptions, DB, DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteOptions, properties,
+};
 use tokio::sync::watch;
 
 use super::directory::IF_LOST;
@@ -20,6 +22,10 @@ const MANIFEST_BYTES: usize = 64 << 10;
 const MESSAGE_FILES: usize = 2;
 /// Bytes of one of them.
 const MESSAGE_FILE_BYTES: usize = 1 << 20;
+/// Size of a table's filter: one in a hundred absent keys passes it.
+const FILTER_BITS_PER_KEY: f64 = 10.0;
+/// Size of a memtable's filter, as a share of the memtable.
+const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 
 /// Tables that are merged at once: a matter of seconds.
 const MERGED_LIMIT_BYTES: u64 = 512 << 20;
@@ -158,5 +164,11 @@ fn options(create: bool, recovery: WalRecovery) -> Options {
     options.set_keep_log_file_num(MESSAGE_FILES);
     options.set_max_log_file_size(MESSAGE_FILE_BYTES);
     options.set_log_level(LogLevel::Warn);
+    // For each new file, every master makes sure that its key, its blob and its segment are absent.
+    let mut table = BlockBasedOptions::default();
+    table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
+    options.set_block_based_table_factory(&table);
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
     options
 }
