@@ -39,10 +39,9 @@ pub fn decode<M: Message + Default>(key: &[u8], value: &[u8]) -> Result<M, Damag
 }
 
 /// The key whose entry lies at `at`.
-pub fn key_text(at: &[u8]) -> Result<String, DamagedRecord> {
+pub fn key_text(at: &[u8]) -> Result<&str, DamagedRecord> {
     let text = at.strip_prefix(keys::KEYS).and_then(|text| std::str::from_utf8(text).ok());
-    let key = text.and_then(|text| Key::try_from(text).ok()).ok_or_else(|| damaged(at, &"not a key"))?;
-    Ok(key.as_str().to_owned())
+    text.filter(|text| Key::check(text).is_ok()).ok_or_else(|| damaged(at, &"not a key"))
 }
 
 /// A complaint about the record at `key`.

@@ -84,12 +84,12 @@ impl Page {
     fn add(&mut self, at: &Bytes, stored: &Stored<Bytes>, pattern: &Pattern) -> Result<(), StateError> {
         let key = key_text(at)?;
         self.looked_at += 1;
-        if pattern.matches(&key) {
-            let listed = wire::ListedKey { key: key.clone(), entry: Some(decode_entry(at, &stored.record)?) };
+        if pattern.matches(key) {
+            let listed = wire::ListedKey { key: key.to_owned(), entry: Some(decode_entry(at, &stored.record)?) };
             self.size_bytes += listed.encoded_len();
             self.answer.keys.push(listed);
         }
-        self.last = key;
+        key.clone_into(&mut self.last);
         Ok(())
     }
 }

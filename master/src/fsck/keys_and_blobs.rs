@@ -62,7 +62,7 @@ fn check_key(state: &State<'_>, at: &[u8], value: &[u8], problems: &mut Vec<Prob
         Some(found) if found.record.state != BlobState::Live => "the key points at a blob that is marked deleted",
         Some(_) => return Ok(()),
     };
-    problems.push(Problem::of_blob(FsckProblemKind::KeyWithoutBlob, blob, Some(key), why));
+    problems.push(Problem::of_blob(FsckProblemKind::KeyWithoutBlob, blob, Some(key.to_owned()), why));
     Ok(())
 }
 

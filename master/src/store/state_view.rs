@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use rocksdb::{DB, Direction, IteratorMode, ReadOptions, SnapshotWithThreadMode};
+use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
 
 use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, failed, index_of};
 use super::{ReadError, Versioned, View};
@@ -60,15 +60,21 @@ impl View for StateView {
         }
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(data_key(end));
-        let from = data_key(start);
-        let items = self.taken.snapshot.iterator_opt(IteratorMode::From(&from, Direction::Forward), options);
-        items
-            .take(limit)
-            .map(|item| {
-                let (key, stored) = item.map_err(failed)?;
-                let key = Bytes::from(key.into_vec()).slice(1..);
-                Ok((key, Versioned::decode(Bytes::from(stored.into_vec()))?))
-            })
-            .collect()
+        let mut items = self.taken.snapshot.raw_iterator_opt(options);
+        items.seek(data_key(start));
+        // One buffer for all records: allocating for each would cost more than reading it.
+        let (mut page, mut lengths) = (Vec::new(), Vec::new());
+        while lengths.len() < limit
+            && let Some(([_, key @ ..], stored)) = items.item()
+        {
+            page.extend_from_slice(key);
+            page.extend_from_slice(stored);
+            lengths.push((key.len(), stored.len()));
+            items.next();
+        }
+        items.status().map_err(failed)?;
+        let mut page = Bytes::from(page);
+        let record = |(key, stored)| Ok((page.split_to(key), Versioned::decode(page.split_to(stored))?));
+        lengths.into_iter().map(record).collect()
     }
 }

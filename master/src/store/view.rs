@@ -36,6 +36,6 @@ pub trait View: Send + Sync {
     /// The value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError>;
 
-    /// At most `limit` keys from `start` up to, but without, `end`, in order.
+    /// At most `limit` keys from `start` up to, but without, `end`, in order. They may share one buffer.
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Versioned)>, ReadError>;
 }

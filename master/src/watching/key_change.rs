@@ -10,7 +10,7 @@ use crate::store::Change;
 /// What a change of a record is to those who watch keys that match `pattern`; `None`: nothing.
 pub(super) fn key_change(change: &Change, pattern: &Pattern) -> Result<Option<wire::KeyChange>, StateError> {
     let key = key_text(&change.key)?;
-    if !pattern.matches(&key) {
+    if !pattern.matches(key) {
         return Ok(None);
     }
     let entry = |value: &Option<Bytes>| value.as_ref().map(|value| decode_entry(&change.key, value)).transpose();
@@ -21,5 +21,5 @@ pub(super) fn key_change(change: &Change, pattern: &Pattern) -> Result<Option<wi
         (Some(before), Some(after)) if before.blob == after.blob => ChangeKind::Attributes,
         (Some(_), Some(_)) => ChangeKind::Replaced,
     };
-    Ok(Some(wire::KeyChange { index: change.index, key, kind: kind.into(), entry: after }))
+    Ok(Some(wire::KeyChange { index: change.index, key: key.to_owned(), kind: kind.into(), entry: after }))
 }

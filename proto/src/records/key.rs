@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use crate::ids::BlobId;
 use crate::{Refusal, wire};
 
@@ -18,11 +20,25 @@ pub enum InvalidKey {
     Nul,
 }
 
-/// Name of a blob: UTF-8, 1 to 1,024 bytes, no NUL.
+/// Name of a blob: UTF-8, 1 to 1,024 bytes, no NUL. Clones share the text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(String);
+pub struct Key(Arc<str>);
 
 impl Key {
+    /// Refuses a text that is no key.
+    pub fn check(text: &str) -> Result<(), InvalidKey> {
+        if text.is_empty() {
+            return Err(InvalidKey::Empty);
+        }
+        if text.len() > KEY_LIMIT_BYTES {
+            return Err(InvalidKey::TooLong(text.len()));
+        }
+        if text.contains('\0') {
+            return Err(InvalidKey::Nul);
+        }
+        Ok(())
+    }
+
     /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -40,16 +56,7 @@ impl TryFrom<String> for Key {
     type Error = InvalidKey;
 
     fn try_from(text: String) -> Result<Self, InvalidKey> {
-        if text.is_empty() {
-            return Err(InvalidKey::Empty);
-        }
-        if text.len() > KEY_LIMIT_BYTES {
-            return Err(InvalidKey::TooLong(text.len()));
-        }
-        if text.contains('\0') {
-            return Err(InvalidKey::Nul);
-        }
-        Ok(Self(text))
+        text.as_str().try_into()
     }
 }
 
@@ -57,7 +64,7 @@ impl TryFrom<&str> for Key {
     type Error = InvalidKey;
 
     fn try_from(text: &str) -> Result<Self, InvalidKey> {
-        text.to_owned().try_into()
+        Self::check(text).map(|()| Self(text.into()))
     }
 }
 
