@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use uuid::Uuid;
 
 use super::raft::{SnapshotFiles, pieces};
-use super::state_database::position_of_checkpoint;
+use super::state::state_database::position_of_checkpoint;
 use super::{AdministrationError, LeaderStatus, ReplicatedStore, Store};
 
 impl ReplicatedStore {

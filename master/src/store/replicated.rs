@@ -10,10 +10,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tonic::async_trait;
 
-use super::directory::StoreDirectory;
-use super::identity::Identity;
+use super::disk::directory::StoreDirectory;
+use super::disk::identity::Identity;
 use super::raft::Peers;
-use super::state_store::StateStore;
+use super::state::state_store::StateStore;
 use super::{
     COMMAND_LIMIT_BYTES, ChangeHistory, Command, CommitError, Committed, Epoch, Group, Introduction, LeaderStatus,
     LeaseOptions, LogSize, MemberStatus, Operation, RaftProgress, ReadError, Store, View,

@@ -14,13 +14,13 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use super::super::open::open_with;
 use super::super::raft::LogLimits;
 use super::super::{
     Command, CommitError, Epoch, LeaderStatus, LeaseOptions, LogOptions, LogWriting, Member, ReplicatedStore, Store,
     StoreOptions,
 };
 use crate::clock::SystemClock;
+use crate::store::lifecycle::open::open_with;
 
 /// How long a test waits for what must happen.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::super::ReadError;
-use super::super::state_store::StateError;
+use crate::store::state::state_store::StateError;
 
 /// How long a write that found no room waits before it is made again.
 const RETRY_AFTER: Duration = Duration::from_millis(250);

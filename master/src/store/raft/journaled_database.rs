@@ -5,11 +5,11 @@ use std::sync::Arc;
 use fail::fail_point;
 use rocksdb::{DB, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
-use super::super::database::{Database, WalRecovery};
-use super::super::durable_files::create_dir;
-use super::super::journal::{Journal, RecordNumber};
 use super::FullDisk;
 use super::log_records::{JOURNALED_KEY, damaged, database};
+use crate::store::disk::database::{Database, WalRecovery};
+use crate::store::disk::durable_files::create_dir;
+use crate::store::disk::journal::{Journal, RecordNumber};
 
 /// The journal's directory in that of the instance.
 const JOURNAL_DIR: &str = "journal";

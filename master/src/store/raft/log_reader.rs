@@ -9,10 +9,10 @@ use openraft::storage::RaftLogReader;
 use parking_lot::Mutex;
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions};
 
-use super::super::database::Database;
 use super::log_records::{damaged, database, decode_entry, entry_key, index_of};
 use super::log_tail::LogTail;
 use super::{Entry, Types, Vote};
+use crate::store::disk::database::Database;
 
 /// Bytes of entries in one request to a follower, if more than one entry is sent.
 const REPLICATION_LIMIT_BYTES: usize = 4 << 20;

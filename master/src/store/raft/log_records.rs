@@ -10,10 +10,10 @@ use cairn_proto::wire;
 use prost::Message;
 use rocksdb::DB;
 
-use super::super::database::lacks_room;
 use super::convert::{log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use super::entry_convert::{entry_from_wire, entry_to_wire};
 use super::{Entry, LogId, Vote};
+use crate::store::disk::database::lacks_room;
 
 pub(super) const VOTE_KEY: &[u8] = b"v";
 pub(super) const COMMITTED_KEY: &[u8] = b"c";

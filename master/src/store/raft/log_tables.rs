@@ -1,7 +1,7 @@
 use std::sync::Weak;
 
-use super::super::database::Database;
 use super::log_records::{PURGED_KEY, entry_key, read_log_id};
+use crate::store::disk::database::Database;
 
 /// The tables of the log, for as long as it is open.
 #[derive(Clone)]

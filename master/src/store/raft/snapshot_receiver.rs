@@ -7,8 +7,8 @@ use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
 use uuid::Uuid;
 
-use super::super::durable_files::{create_dir, free_bytes};
 use super::snapshot::{FILES_LIMIT, PIECE_BYTES, SnapshotFiles};
+use crate::store::disk::durable_files::{create_dir, free_bytes};
 
 /// Bytes of a file's name.
 const NAME_LIMIT_BYTES: usize = 255;

@@ -12,12 +12,12 @@ use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
 use super::super::apply::{Applied, Overlay, apply};
-use super::super::state_database::position_of_checkpoint;
-use super::super::state_store::{StateError, StateStore};
 use super::super::{Change, KnownMasters, Outcome, Proposal, ReadError, RecentCommands};
 use super::convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
 use super::{Entry, FullDisk, LogId, SnapshotMeta, StoredMembership, Types};
+use crate::store::state::state_database::position_of_checkpoint;
+use crate::store::state::state_store::{StateError, StateStore};
 
 /// Entries applied by one write.
 const APPLY_BATCH_ENTRIES: usize = 64;

@@ -8,8 +8,8 @@ use openraft::type_config::TypeConfigExt;
 use tempfile::TempDir;
 
 use super::super::LogWriting;
-use super::super::state_store::StateStore;
 use super::{LogStore, StateMachine, Types};
+use crate::store::state::state_store::StateStore;
 
 struct Builder {
     writing: LogWriting,

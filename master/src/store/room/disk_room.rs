@@ -3,7 +3,7 @@ use std::path::Path;
 
 use cairn_proto::wire::DiskRoom;
 
-use super::super::durable_files::disk_bytes;
+use crate::store::disk::durable_files::disk_bytes;
 
 /// Share of the disk that stays free, one part in this many; so much do storage nodes leave, too.
 const FLOOR_PART: u64 = 20;

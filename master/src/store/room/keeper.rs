@@ -8,13 +8,13 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::super::durable_files::free_bytes;
 use super::super::raft::{FullDisk, LogTables};
-use super::super::state_store::StateStore;
 use super::super::{Group, LeaderStatus};
 use super::disk_room::{is_exhausted, measure};
 use super::reserve::StartReserve;
 use super::shortage::{Standpoint, shortage};
+use crate::store::disk::durable_files::free_bytes;
+use crate::store::state::state_store::StateStore;
 
 /// How often the disk is looked at. What comes in between must be little beside the floor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use cairn_proto::wire::DiskRoom;
 use nix::fcntl::{FallocateFlags, fallocate};
 
-use super::super::durable_files::remove_if_present;
+use crate::store::disk::durable_files::remove_if_present;
 
 const FILE: &str = "reserve";
 /// What a start takes before it gives as much back: log and state write what was in memory into tables, 16 MiB each, and

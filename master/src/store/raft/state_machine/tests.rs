@@ -12,12 +12,12 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
 use super::super::super::apply::{Applied, Overlay, Write, apply, encode_lease};
-use super::super::super::state_store::StateStore;
 use super::super::super::{CommandNumber, Epoch, Expected, LEASE_KEY, Operation, Outcome, Proposal, Versioned};
 use super::super::Entry;
 use super::super::convert::{log_id_from_wire, snapshot_meta_to_wire};
 use super::super::entry_convert::logged;
 use super::{Batch, PUT_OFF_LIMIT_ENTRIES, Progress, StateMachine};
+use crate::store::state::state_store::StateStore;
 
 const EPOCH: Epoch = Epoch(3);
 

@@ -1,4 +1,4 @@
-use super::{CommitError, Committed};
+use crate::store::{CommitError, Committed};
 
 /// What applying an entry of the log came to. A refusal is a value: every master comes to the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use cairn_proto::storage::sync_dir;
 use uuid::Uuid;
 
-use super::durable_files::{create_dir, rename_dir};
+use crate::store::disk::durable_files::{create_dir, rename_dir};
 
 /// The numbered generations of the state. Giving a directory its number is what makes it the state.
 #[derive(Debug, Clone)]

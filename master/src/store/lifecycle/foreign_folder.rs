@@ -5,8 +5,8 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::ClusterId;
 use futures_util::future::join_all;
 
-use super::raft::{IntroduceError, Peers};
-use super::{Group, Introduction};
+use crate::store::raft::{IntroduceError, Peers};
+use crate::store::{Group, Introduction};
 
 /// How often the others are asked for their cluster, until one is of this master's or most are of another.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);

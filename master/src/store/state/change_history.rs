@@ -4,7 +4,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Change;
+use crate::store::Change;
 
 /// Changes that are kept; the oldest go first.
 const CHANGES_LIMIT: usize = 65_536;

@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::apply::{AppliedState, Write, decode_lease};
-use super::durable_files::create_dir;
 use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
-use super::{
+use crate::lease::{LeaseRecord, SeenLease};
+use crate::store::apply::{AppliedState, Write, decode_lease};
+use crate::store::disk::durable_files::create_dir;
+use crate::store::{
     CLUSTER_KEY, Change, ChangeHistory, KnownMasters, LEASE_KEY, RECORD_FORMAT, ReadError, RecentCommands, View,
 };
-use crate::lease::{LeaseRecord, SeenLease};
 
 /// The applied state, and notices of what happens to it.
 pub(crate) struct StateStore {

@@ -6,9 +6,9 @@ use cairn_proto::ids::ClusterId;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::Group;
-use super::identity::Identity;
-use super::replicated::FatalError;
+use crate::store::Group;
+use crate::store::disk::identity::Identity;
+use crate::store::replicated::FatalError;
 
 /// Without its keeper a master would neither serve nor take part in elections, and nobody would know.
 pub(super) fn watch_keeper(keeper: JoinHandle<bool>, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {

@@ -8,13 +8,13 @@ use cairn_proto::storage::{BackupFileError, BackupReader};
 use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
 
-use super::directory::StoreDirectory;
-use super::identity::Identity;
 use super::open::{Stored, check, known_cluster};
-use super::raft::{LogStore, Peers, ReceiveError, SnapshotReceiver, StandIn, first_vote};
-use super::state_database::StateDatabase;
-use super::state_directory::StateDirectory;
-use super::{
+use crate::store::disk::directory::StoreDirectory;
+use crate::store::disk::identity::Identity;
+use crate::store::raft::{LogStore, Peers, ReceiveError, SnapshotReceiver, StandIn, first_vote};
+use crate::store::state::state_database::StateDatabase;
+use crate::store::state::state_directory::StateDirectory;
+use crate::store::{
     ChangeError, Command, CommitError, DirectoryError, Epoch, Group, IdentityError, LEASE_KEY, Member, OpenError,
     ReadError, StartError, StateError, StoreOptions, View,
 };
@@ -104,7 +104,7 @@ pub async fn recover(
 
 async fn go_on_alone(
     group: &Group,
-    state: &super::state_store::StateStore,
+    state: &crate::store::state::state_store::StateStore,
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<Vec<Member>, RecoverError> {
     let lost = group.leave_others().await?;
@@ -122,7 +122,7 @@ async fn go_on_alone(
 /// The epoch that commands have to be of.
 fn epoch(view: &dyn View) -> Result<Option<Epoch>, ReadError> {
     let Some(lease) = view.get(LEASE_KEY)? else { return Ok(None) };
-    Ok(Some(Epoch(super::apply::decode_lease(&lease.value)?.epoch)))
+    Ok(Some(Epoch(crate::store::apply::decode_lease(&lease.value)?.epoch)))
 }
 
 /// Puts the state of a backup into the empty folder of a master, which is then the only one of its group.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::introduction::{Introduced, Introduction};
-use super::raft::Peers;
-use super::{Group, StartError};
+use crate::store::introduction::{Introduced, Introduction};
+use crate::store::raft::Peers;
+use crate::store::{Group, StartError};
 use decide::{Verdict, decide};
 
 /// Pause between two rounds of asking.

@@ -5,20 +5,20 @@ use cairn_proto::ids::{BootId, ClusterId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::directory::{DirectoryError, StoreDirectory};
 use super::failures::{remember_cluster, watch_expulsion, watch_group, watch_keeper};
 use super::foreign_folder::in_foreign_group;
 use super::founding::Founding;
-use super::identity::{Identity, IdentityError};
-use super::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
 use super::removal::removed;
-use super::replicated::{FatalError, Parts, ReplicatedStore, Running};
-use super::room::{RoomKeeper, make_way, release_start_reserve};
-use super::state_store::{StateError, StateStore};
-use super::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
 use crate::lease::Life;
 use crate::lease::keeper::{Holder, LeaseKeeper, Watched};
 use crate::service::RaftService;
+use crate::store::disk::directory::{DirectoryError, StoreDirectory};
+use crate::store::disk::identity::{Identity, IdentityError};
+use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
+use crate::store::replicated::{FatalError, Parts, ReplicatedStore, Running};
+use crate::store::room::{RoomKeeper, make_way, release_start_reserve};
+use crate::store::state::state_store::{StateError, StateStore};
+use crate::store::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
 
 /// Why a store cannot be opened.
 #[derive(Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 
-use super::apply::{AppliedState, Write};
-use super::{ReadError, WATCHED_PREFIX};
+use crate::store::apply::{AppliedState, Write};
+use crate::store::{ReadError, WATCHED_PREFIX};
 
 /// What one command did to one watched record.
 #[derive(Debug, Clone, PartialEq, Eq)]

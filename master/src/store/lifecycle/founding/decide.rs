@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 
 use cairn_proto::wire::MemberStanding;
 
-use super::super::introduction::{Introduced, Introduction};
-use super::super::raft::Peer;
+use crate::store::introduction::{Introduced, Introduction};
+use crate::store::raft::Peer;
 
 /// What a master that belongs to no group is to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,8 +93,8 @@ mod tests {
     use cairn_proto::ids::MasterId;
     use cairn_proto::wire::MemberStanding;
 
-    use super::super::super::Member;
     use super::{Introduced, Introduction, Verdict, decide};
+    use crate::store::Member;
 
     fn introduction(id: u64, founders: &[u64]) -> Introduction {
         Introduction {

@@ -3,8 +3,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::Versioned;
-use super::apply::Write;
+use crate::store::Versioned;
+use crate::store::apply::Write;
 
 /// Longest value that is kept.
 const VALUE_LIMIT_BYTES: usize = 4 << 10;

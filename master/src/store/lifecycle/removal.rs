@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use cairn_proto::wire::MemberStanding;
 
-use super::raft::Peers;
-use super::{Group, Introduction};
+use crate::store::raft::Peers;
+use crate::store::{Group, Introduction};
 
 /// How often a master without a vote asks the others whether it was removed.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);

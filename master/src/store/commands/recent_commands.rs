@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use cairn_proto::wire;
 use cairn_proto::wire::recent_command::Outcome as WireOutcome;
 
-use super::{CommandNumber, Epoch, Outcome};
+use crate::store::{CommandNumber, Epoch, Outcome};
 
 /// The numbered commands of the latest lease of a master that numbered them, and what became of them: they may come again.
 /// Part of the state: every master has the same at the same log index.

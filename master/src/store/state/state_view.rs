@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
 
 use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, failed, index_of};
-use super::{ReadError, Versioned, View};
+use crate::store::{ReadError, Versioned, View};
 
 /// A snapshot of the state; copies share it.
 #[derive(Clone)]

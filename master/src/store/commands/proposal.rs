@@ -1,6 +1,6 @@
 use cairn_proto::ids::{CommandId, MasterId};
 
-use super::{CommandNumber, Epoch, Operation};
+use crate::store::{CommandNumber, Epoch, Operation};
 
 /// A command on its way through the log, checked.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 
-use super::{Expected, Operation};
+use crate::store::{Expected, Operation};
 
 /// Operations that apply together or not at all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Command {
         self.push(Operation::PutAtIndex { prefix: prefix.into(), value: value.into() })
     }
 
-    /// The operations in order; [`CommitError::ConditionFailed`](super::CommitError) counts them from 0.
+    /// The operations in order; [`CommitError::ConditionFailed`](crate::store::CommitError) counts them from 0.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }

@@ -9,10 +9,10 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Options, WriteBatch};
 use tokio::sync::watch;
 
-use super::apply::{AppliedState, Write};
-use super::database::{Database, DatabaseError, WalRecovery, lacks_room, synced, unsynced};
 use super::recent_values::RecentValues;
-use super::{KnownMasters, ReadError, RecentCommands, Versioned};
+use crate::store::apply::{AppliedState, Write};
+use crate::store::disk::database::{Database, DatabaseError, WalRecovery, lacks_room, synced, unsynced};
+use crate::store::{KnownMasters, ReadError, RecentCommands, Versioned};
 
 /// In front of every key of the state.
 pub(super) const DATA_PREFIX: u8 = b'd';

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use cairn_proto::transport::TcpConnector;
 
-use super::{
+use crate::clock::SystemClock;
+use crate::store::{
     LEASE_KEY, LeaderStatus, LeaseOptions, LogOptions, LogWriting, Member, OpenError, ReadError, ReplicatedStore,
     Store, StoreOptions,
 };
-use crate::clock::SystemClock;
 
 fn options(dir: &Path, master: u64) -> StoreOptions {
     let member = Member { id: master, name: "master".to_owned(), address: "127.0.0.1:1".to_owned() };

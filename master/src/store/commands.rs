@@ -1,0 +1,9 @@
+//! What goes into the log, and what becomes of it.
+
+pub(super) mod command;
+pub(super) mod command_number;
+pub(super) mod commit_error;
+pub(super) mod operation;
+pub(super) mod outcome;
+pub(super) mod proposal;
+pub(super) mod recent_commands;

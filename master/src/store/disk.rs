@@ -1,0 +1,7 @@
+//! A master's folder, and the files and databases in it.
+
+pub(super) mod database;
+pub(super) mod directory;
+pub(super) mod durable_files;
+pub(super) mod identity;
+pub(super) mod journal;

@@ -1,0 +1,10 @@
+//! The applied state in RocksDB, its snapshots and its latest changes.
+
+pub(super) mod change;
+pub(super) mod change_history;
+pub(super) mod known_masters;
+mod recent_values;
+pub(super) mod state_database;
+pub(super) mod state_directory;
+pub(super) mod state_store;
+mod state_view;
