@@ -7,8 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Types;
 
 /// How long a request that only tells how far the log is committed may wait for entries to travel with. A follower
-/// applies so much later while nothing else is written, and nobody waits for that but an elected master that does
-/// not lead Raft.
+/// applies so much later while nothing else is written, and nobody waits for that.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
 
 /// Lets the notice of a commit travel with the entries that come next, which halves the requests under load.
