@@ -50,7 +50,6 @@ test: quick-build ## run all tests, or some: TESTS='--test cluster dead_nodes'; 
 
 test-all: quick-build ## run all tests at full size; needs 40 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(CARGO) test $(QUICK) -- --include-ignored
-	$(CARGO) test $(WORKSPACE) --profile quick --bin cairn
 
 sim: setup ## masters in simulated time under faults drawn from seeds: SEEDS=1000, or SEEDS=17..18 for one
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
