@@ -44,6 +44,7 @@ mod key_watcher;
 mod machine;
 mod mount;
 mod options;
+mod stop_at_drop;
 mod watchdog;
 
 pub use dev_cluster::{COMMAND_DEADLINE, DevCluster};
@@ -54,3 +55,4 @@ pub use machine::Machine;
 pub use mount::Mount;
 pub use options::ClusterOptions;
 pub use process::Process;
+pub use stop_at_drop::StopAtDrop;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::binary::{cairn_program, profile_directory};
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{Finished, Machine, fuse};
+use cairn_tests::{Finished, Machine, StopAtDrop, fuse};
 
 /// The version that wrote `formats/1`.
 const EARLIER: &str = "b327958";
@@ -17,6 +17,8 @@ const EARLIER_PROGRAM: &str = "CAIRN_OTHER";
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const DEADLINE: Duration = Duration::from_mins(3);
 const FILE_BYTES: u64 = 500_000;
+/// Exit code of a start that the masters did not count in time.
+const NOT_READY: i32 = 5;
 
 /// Builds the earlier version from the history of this repository, once.
 fn earlier_program() -> PathBuf {
@@ -58,12 +60,24 @@ impl Cluster<'_> {
 
     /// Stops a daemon in order, and starts it with another program.
     #[track_caller]
-    fn exchange(&self, daemon: &str, program: &Path) {
+    fn restart(&self, daemon: &str, program: &Path) -> Finished {
         let pid = std::fs::read_to_string(self.dir.join("run").join(format!("{daemon}.pid"))).unwrap();
         let pid = pid.split_whitespace().next().unwrap();
         let stop = format!("kill -TERM {pid}; while kill -0 {pid} 2>/dev/null; do sleep 0.05; done");
         Finished::of(Command::new("bash").args(["-c", &stop]), DEADLINE).expect_success();
-        self.dev(program, &["start", daemon]).expect_success();
+        self.dev(program, &["start", daemon])
+    }
+
+    /// Restarts a daemon with another program, and waits for the cluster.
+    #[track_caller]
+    fn exchange(&self, daemon: &str, program: &Path) {
+        let mut started = self.restart(daemon, program);
+        // The earlier masters keep a node suspect if it answers a heartbeat before it joins. The guide has the remedy.
+        let has_earlier_masters = daemon.starts_with("node") && program == cairn_program();
+        if has_earlier_masters && started.code() == Some(NOT_READY) {
+            started = self.restart(daemon, program);
+        }
+        started.expect_success();
         self.run(&cairn_program(), &["ready", "--wait", "--timeout", "60s"]).expect_success();
     }
 
@@ -105,11 +119,12 @@ fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
                 files
             })
         });
+        let stopping = StopAtDrop(&stop);
         let exchange_all = |program: &Path| names.iter().for_each(|name| cluster.exchange(name, program));
         exchange_all(&now);
         fuse::notice("every daemon is of this version");
         exchange_all(&earlier);
-        stop.store(true, Ordering::Relaxed);
+        drop(stopping);
         for client in clients {
             for file in client.join().unwrap() {
                 cluster.get(&earlier, &file);

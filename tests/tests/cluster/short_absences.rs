@@ -12,7 +12,7 @@ use cairn_tests::binary::cairn_program;
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
 use cairn_tests::workload::{SourceFile, random_file, sum_of_bytes};
-use cairn_tests::{COMMAND_DEADLINE, Finished, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, Finished, Machine, StopAtDrop, wait};
 use nix::sys::signal::Signal;
 
 /// From the return of a node until all is whole: what found no node is tried again after a minute.
@@ -62,15 +62,6 @@ impl Cairn {
                 nodes.iter().filter(|node| node.state == "active").count() == NODES
             }
         });
-    }
-}
-
-/// Ends what goes on until told to, also if the test fails meanwhile.
-struct StopAtDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopAtDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use cairn_tests::bench::make_keys;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, StopAtDrop, fuse, tools};
 
 const LISTINGS: u32 = 5;
 /// Stands behind the name of a key that stays, so that keys come and go between those.
@@ -49,13 +49,14 @@ fn a_listing_shows_each_key_that_stays_once_while_others_come_and_go() {
     let (ends, changes) = (AtomicBool::new(false), AtomicU32::new(0));
     let listings: Vec<(String, u32)> = std::thread::scope(|scope| {
         let passing = scope.spawn(|| add_and_remove(other.path(), keys, &ends, &changes));
+        let stopping = StopAtDrop(&ends);
         let list = |_| {
             let before = changes.load(Ordering::Acquire);
             let listing = tools::shell("ls -U", &cluster.mount_path(), tools::BULK_DEADLINE);
             (listing, changes.load(Ordering::Acquire) - before)
         };
         let listings: Vec<_> = (0..LISTINGS).map(list).collect();
-        ends.store(true, Ordering::Release);
+        drop(stopping);
         passing.join().expect("keys can be added and removed");
         listings.into_iter().map(|(listing, changed)| (listing.expect_success().text(), changed)).collect()
     });
