@@ -152,8 +152,11 @@ impl<S: BlobStore> Listing<S> {
             let stamp = sessions.stamp();
             (store.list(after, PAGE_KEYS).await?, stamp)
         };
-        let next = listed.continue_after.clone();
-        self.ahead = next.map(|after| PageAhead::ask(store, after, PAGE_KEYS, sessions.stamp()));
+        if let Some(after) = listed.continue_after.clone() {
+            self.ahead = Some(PageAhead::ask(store, after, PAGE_KEYS, sessions.stamp()));
+            // A new task waits for the thread that spawned it. The request should leave before this page is worked on.
+            tokio::task::yield_now().await;
+        }
         Ok((listed, stamp))
     }
 }

@@ -1,5 +1,7 @@
 //! What keys point at: looked up, listed and changed.
 
+use std::sync::Arc;
+
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
 use cairn_proto::wire;
@@ -57,11 +59,19 @@ impl Client {
         let answer = self.connection.overview("list keys", MetadataClient::LIST, request);
         let answer = answer.await?;
         self.connection.open_segments.observe_index(answer.applied_index);
-        let keys = answer.keys.into_iter().map(|listed| checked_entry(&listed.key, listed.entry));
-        let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        self.connection.key_cache.insert_listed(answer.applied_index, &keys);
+        let mut keys = Vec::with_capacity(answer.keys.len());
+        for listed in answer.keys {
+            keys.push(checked_entry(&listed.key, listed.entry)?);
+        }
         let more = (!answer.continue_after.is_empty()).then_some(answer.continue_after);
-        let more = more.map(Key::try_from).transpose().map_err(|error| ClientError::protocol("master", error))?;
+        let more = more.map(Key::try_from).transpose().map_err(|error| ClientError::protocol(PEER, error))?;
+        if more.is_some() {
+            // The request for the next page must not wait for the cache, which takes answers in any order.
+            let (connection, keys) = (Arc::clone(&self.connection), keys.clone());
+            tokio::spawn(async move { connection.key_cache.insert_listed(answer.applied_index, &keys) });
+        } else {
+            self.connection.key_cache.insert_listed(answer.applied_index, &keys);
+        }
         Ok(ListPage { keys, continue_after: more })
     }
 

@@ -182,3 +182,25 @@ async fn known_entries_are_served_while_all_keys_are_watched() {
     drop(watch);
     assert_eq!(client.known_entry(&key("before")), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_page_of_a_listing_is_cached() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let begun = cluster.master.state.lock().index;
+    tell(&cluster.master, vec![message(begun, vec![])], ToldEnd::Silence);
+    let (client, writer) = (cluster.client().await, cluster.client().await);
+    let mut watch = client.watch("");
+    assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: begun }));
+    for name in ["first", "last"] {
+        put(&writer, name, &bytes(100)).await.unwrap();
+    }
+    let first = client.list("", None, 1).await.unwrap();
+    let last = client.list("", first.continue_after.as_ref(), 1).await.unwrap();
+    assert_eq!(client.known_entry(&key("last")), Some(last.keys[0].1));
+    let cached = async {
+        while client.known_entry(&key("first")) != Some(first.keys[0].1) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_mins(1), cached).await.expect("the first page is cached");
+}
