@@ -112,19 +112,18 @@ impl BigFile {
         Ok(if second { middle..length } else { 0..middle })
     }
 
-    /// Reads `length` bytes at so many random pages of a range, fewer if the deadline passes.
+    /// Fills `reads` from random pages of a range, until the deadline passes.
     pub(super) fn read_randomly(
         &self,
         range: Range<u64>,
-        length: usize,
-        count: u32,
+        mut reads: RandomReads,
         deadline: Deadline,
     ) -> Result<RandomReads, WorkError> {
         let mut generator = SmallRng::seed_from_u64(SEED);
+        let length = reads.length;
         let last = range.end.saturating_sub(length as u64).max(range.start);
-        let mut read = || {
+        let read = || {
             let file = File::open(&self.0)?;
-            let mut reads = RandomReads { length, offsets: Vec::new(), bytes: vec![0; length * count as usize] };
             for place in reads.bytes.chunks_exact_mut(length) {
                 if deadline.has_passed() {
                     break;
@@ -146,6 +145,11 @@ impl BigFile {
 }
 
 impl RandomReads {
+    /// Room for `count` reads of `length` bytes. It is not zeroed memory, whose page faults would count as reading.
+    pub(super) fn prepare(length: usize, count: u32) -> Self {
+        Self { length, offsets: Vec::new(), bytes: vec![u8::MAX; length * count as usize] }
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         (self.offsets.len() * self.length) as u64
     }

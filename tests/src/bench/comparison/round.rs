@@ -25,6 +25,13 @@ const MEDIUM_FILE_BYTES: usize = 300 << 10;
 const RANDOM_READ_BYTES: usize = 128 << 10;
 const RANDOM_SMALL_READ_BYTES: usize = 4 << 10;
 
+/// What a row needs, made before its clock starts.
+enum Prepared {
+    Nothing,
+    Copy(TreeCopy),
+    Random(RandomReads),
+}
+
 /// What a row did, and what of it is still to be compared.
 struct Done {
     /// Bytes or files, as the row counts.
@@ -58,8 +65,7 @@ pub(super) struct Round<'subject> {
     sets: Sets,
     /// How much of the big file was read cold, and can be warm.
     read_cold: u64,
-    /// What `rsync` is about to copy, and how many files it copied.
-    copying: Option<TreeCopy>,
+    /// How many files `rsync` copied.
     copied: u64,
 }
 
@@ -88,7 +94,7 @@ impl<'subject> Round<'subject> {
             synced: set("synced"),
             synced_threads: set("synced-threads"),
         };
-        Self { subject, number, amount, folder, pieces, sets, read_cold: 0, copying: None, copied: 0 }
+        Self { subject, number, amount, folder, pieces, sets, read_cold: 0, copied: 0 }
     }
 
     /// Measures the rows in order. `tell` gets each figure at once.
@@ -112,12 +118,10 @@ impl<'subject> Round<'subject> {
         nix::unistd::sync();
         let stored_before = if row.unit() == Unit::Stored { self.subject.stored_bytes() } else { 0 };
         let daemons = self.subject.daemons()?;
-        if row == Row::Rsync {
-            self.copying = Some(TreeCopy::prepare(self.pieces, self.amount.copied_files)?);
-        }
+        let prepared = self.prepare(row)?;
         let meter = Meter::start(&daemons);
         let start = Instant::now();
-        let done = self.work(row)?;
+        let done = self.work(row, prepared)?;
         let took = start.elapsed();
         let costs = meter.stop(row.writes().then(|| self.user_bytes(row, done.amount)));
         self.check(row, &done.evidence)?;
@@ -140,10 +144,26 @@ impl<'subject> Round<'subject> {
         }
     }
 
-    fn work(&mut self, row: Row) -> Result<Done, WorkError> {
-        match row.unit() {
-            Unit::Mib => self.bytes(row, Deadline::after(self.limit(row))),
-            Unit::Files | Unit::Stored => self.files(row, Deadline::after(self.limit(row))),
+    fn prepare(&self, row: Row) -> Result<Prepared, WorkError> {
+        let random = |length, count| Prepared::Random(RandomReads::prepare(length, count));
+        Ok(match row {
+            Row::Rsync => Prepared::Copy(TreeCopy::prepare(self.pieces, self.amount.copied_files)?),
+            Row::ReadRandom => random(RANDOM_READ_BYTES, self.amount.random_reads),
+            Row::ReadRandomSmall => random(RANDOM_SMALL_READ_BYTES, self.amount.random_small_reads),
+            _ => Prepared::Nothing,
+        })
+    }
+
+    fn work(&mut self, row: Row, prepared: Prepared) -> Result<Done, WorkError> {
+        let deadline = Deadline::after(self.limit(row));
+        match (prepared, row.unit()) {
+            (Prepared::Copy(tree), _) => {
+                self.copied = tree.copy(&self.folder, deadline)?;
+                Ok(Done { amount: self.copied, evidence: Evidence::Copied })
+            }
+            (Prepared::Random(reads), _) => self.read_randomly(row, reads, deadline),
+            (Prepared::Nothing, Unit::Mib) => self.bytes(row, deadline),
+            (Prepared::Nothing, Unit::Files | Unit::Stored) => self.files(row, deadline),
         }
     }
 
@@ -161,10 +181,6 @@ impl<'subject> Round<'subject> {
             Row::WritePages => big(row).write_pages(self.pieces, amount.stream_mib, deadline).map(Done::plain),
             Row::WriteStreams => self.write_streams(deadline),
             Row::ReadStreams => self.read_streams(deadline),
-            Row::ReadRandom => self.read_randomly(false, RANDOM_READ_BYTES, amount.random_reads, deadline),
-            Row::ReadRandomSmall => {
-                self.read_randomly(true, RANDOM_SMALL_READ_BYTES, amount.random_small_reads, deadline)
-            }
             _ => self.read_big(row, deadline),
         }
     }
@@ -198,17 +214,14 @@ impl<'subject> Round<'subject> {
         Ok(Done { amount: read.iter().map(|(_, bytes)| bytes).sum(), evidence: Evidence::Read(read) })
     }
 
-    fn read_randomly(&self, second: bool, length: usize, reads: u32, deadline: Deadline) -> Result<Done, WorkError> {
+    /// Each row has its own half of the file, so that both are cold.
+    fn read_randomly(&self, row: Row, reads: RandomReads, deadline: Deadline) -> Result<Done, WorkError> {
         let file = big_file(&self.folder, Row::Write, 0);
-        let reads = file.read_randomly(file.half(second)?, length, reads, deadline)?;
+        let reads = file.read_randomly(file.half(row == Row::ReadRandomSmall)?, reads, deadline)?;
         Ok(Done { amount: reads.bytes(), evidence: Evidence::Random(reads) })
     }
 
     fn files(&mut self, row: Row, deadline: Deadline) -> Result<Done, WorkError> {
-        if let Some(copying) = self.copying.take() {
-            self.copied = copying.copy(&self.folder, deadline)?;
-            return Ok(Done { amount: self.copied, evidence: Evidence::Copied });
-        }
         let (wanted, pieces, sets) = (self.amount.small_files, self.pieces, &mut self.sets);
         let known = || sets.synced.count() + sets.synced_threads.count();
         match row {
