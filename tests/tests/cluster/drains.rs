@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, StopAtDrop, tools, wait, workload};
 
 /// From an order to its end, on a machine that has other work too.
 const DEADLINE: Duration = Duration::from_mins(5);
@@ -69,16 +69,13 @@ fn a_node_is_drained_under_writes_and_removed() {
         let cluster = &cluster;
         let stop = &stop;
         let writers = WRITERS.map(|writer| scope.spawn(move || write_on(cluster, writer, stop)));
-        // The writers end whatever comes of it.
-        let drained = std::panic::catch_unwind(|| {
-            cluster.run(&["node", "drain", "node-3", "--yes"]).expect_success();
-            wait_drained(cluster, "node-3");
-        });
-        stop.store(true, Ordering::Relaxed);
+        let writing = StopAtDrop(stop);
+        cluster.run(&["node", "drain", "node-3", "--yes"]).expect_success();
+        wait_drained(cluster, "node-3");
+        drop(writing);
         for writer in writers {
             files.extend(writer.join().expect("no write failed"));
         }
-        drained.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
     wait_drained(&cluster, "node-3");
     let refused = cluster.run(&["node", "drain", "node-4", "--yes"]).expect_code(5);
