@@ -16,6 +16,7 @@ const IN_USE: &str = r"
 /// Mounts, kills the process of the mount, and clears what it left: by unmounting, then by mounting again.
 const DEAD: &str = r"
     dies() {
+        : > log # Not left to the child: the line of the mount before could be read first.
         cairn mount m > log 2>&1 & mount=$!
         until grep -q '^mounted at' log; do kill -0 $mount; done
         echo alive > m/f; kill -9 $mount; wait $mount || true
