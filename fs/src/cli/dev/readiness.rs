@@ -31,8 +31,8 @@ pub(crate) async fn wait_ready(
             tokio::select! {
                 end = supervision.next_end() => {
                     let end = end?;
-                    match removed_master(daemons, &end, &observer).await {
-                        Some(master) => board.settle(master, ServiceState::Removed, ""),
+                    match removed_daemon(daemons, &end, &mut observer).await {
+                        Some(daemon) => board.settle(daemon, ServiceState::Removed, &how_to_return(directory, daemon)),
                         None => return Err(supervision.early_end(&end, directory)),
                     }
                 }
@@ -98,10 +98,15 @@ async fn look(
     Ok(())
 }
 
-/// The master that has ended because it was taken out of the group, if that is why.
-async fn removed_master<'a>(daemons: &'a [Daemon], end: &DaemonEnd, observer: &Observer) -> Option<&'a Daemon> {
-    let master = daemons.iter().find(|daemon| daemon.name == end.name && daemon.kind == DaemonKind::Master)?;
-    observer.misses_master(&master.name).await.then_some(master)
+/// The daemon that has ended because it was taken out of the cluster, if that is why.
+async fn removed_daemon<'a>(daemons: &'a [Daemon], end: &DaemonEnd, observer: &mut Observer) -> Option<&'a Daemon> {
+    let daemon = daemons.iter().find(|daemon| daemon.name == end.name)?;
+    let is_removed = match daemon.kind {
+        DaemonKind::Master => observer.misses_master(&daemon.name).await,
+        DaemonKind::Node => matches!(observer.look().await.service_state(daemon), Some(ServiceState::Removed)),
+        DaemonKind::Mount => false,
+    };
+    is_removed.then_some(daemon)
 }
 
 /// How a removed node can join again; a removed master cannot.
