@@ -1,5 +1,5 @@
 //! A directory of files in memory, mounted by FUSE, with nothing behind it: what the kernel's way to such a file system
-//! allows on a machine, and so what no mount there can surpass.
+//! allows on a machine.
 
 mod adapter;
 mod files;

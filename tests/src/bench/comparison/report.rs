@@ -37,7 +37,7 @@ impl Report {
         let mut text = format!(
             "{}\n\nMedian (lowest..highest) of the rounds. A row ends at its size or after {} s: big files have {big_mib} MiB, each of \
              4 streams {stream_mib} MiB, the huge one {huge_mib} MiB or what is written in {} s, sets {small_files} files of 4 KiB. \
-             Memory is a mount by FUSE with nothing behind it, which no mount can surpass. The better peer is the one with the better median, of a synced row among those that are seen to sync; a ratio is the \
+             Memory is a mount by FUSE with nothing behind it. The better peer is the one with the better median, of a synced row among those that are seen to sync; a ratio is the \
              median of those of the rounds.\n",
             self.machine.line(),
             row_limit.as_secs(),
