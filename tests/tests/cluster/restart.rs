@@ -3,7 +3,7 @@
 use std::fs;
 
 use cairn_tests::status::ListedNode;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, Process, fuse, tools, wait, workload};
 
 #[test]
 fn after_killing_everything_at_once_all_files_read_right() {
@@ -69,21 +69,47 @@ fn a_cluster_stopped_and_started_on_the_same_folder_has_its_keys() {
     tools::assert_got(&cluster, &file);
 }
 
+fn node_state(cluster: &DevCluster, name: &str) -> String {
+    let listed: Vec<ListedNode> = cluster.run(&["node", "list", "--json"]).expect_success().json();
+    listed.into_iter().find(|node| node.name == name).expect("the node is listed").state
+}
+
+fn drain(cluster: &DevCluster, name: &str) {
+    cluster.run(&["node", "drain", name, "--yes"]).expect_success();
+    wait::until_true(&format!("{name} is empty"), COMMAND_DEADLINE, || node_state(cluster, name) == "drained");
+}
+
+#[test]
+fn a_cluster_starts_whose_removed_node_ends_before_another_is_ready() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small().nodes(4).layout("2+1"));
+    let first_life = cluster.process("node-3");
+    drain(&cluster, "node-3");
+    cluster.run(&["node", "remove", "node-3", "--yes"]).expect_success();
+    first_life.kill_if_alive();
+    cluster.freeze("node-4");
+    wait::until_true("node-4 is missed", COMMAND_DEADLINE, || node_state(&cluster, "node-4") != "active");
+
+    let pid_file = cluster.dir().join("run/node-3.pid");
+    let started = std::thread::scope(|scope| {
+        let starting = scope.spawn(|| cluster.start_command(COMMAND_DEADLINE));
+        let second_life = || Process::from_pid_file(&pid_file).filter(|process| *process != first_life);
+        wait::until("node-3 is started again", COMMAND_DEADLINE, second_life).wait_gone(COMMAND_DEADLINE);
+        cluster.thaw("node-4");
+        starting.join().unwrap().expect_success()
+    });
+    assert!(started.stderr.lines().any(|line| line.contains("node-3") && line.contains("removed")), "{started}");
+    assert_eq!(node_state(&cluster, "node-4"), "active");
+}
+
 #[test]
 fn a_cluster_starts_again_whose_nodes_and_masters_are_not_all_to_serve() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(6).layout("2+1"));
     let file = workload::random_file(&cluster.folder("source"), "file", 3_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
-    let state = |name: &str| {
-        let listed: Vec<ListedNode> = cluster.run(&["node", "list", "--json"]).expect_success().json();
-        listed.into_iter().find(|node| node.name == name).map(|node| node.state)
-    };
-    for name in ["node-2", "node-3"] {
-        cluster.run(&["node", "drain", name, "--yes"]).expect_success();
-        let is_drained = || state(name).as_deref() == Some("drained");
-        wait::until_true(&format!("{name} is empty"), COMMAND_DEADLINE, is_drained);
-    }
+    drain(&cluster, "node-2");
+    drain(&cluster, "node-3");
     cluster.run(&["node", "remove", "node-3", "--yes"]).expect_success();
     cluster.run(&["node", "maintenance", "node-4", "--for", "1h"]).expect_success();
     let elected = cluster.elected();
