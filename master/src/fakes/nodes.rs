@@ -20,6 +20,8 @@ pub(crate) struct FakeNode {
     /// It takes calls and never answers.
     pub(crate) stuck: bool,
     pub(crate) limit_bytes: u64,
+    /// What it reports, whatever it holds.
+    pub(crate) used_bytes: u64,
     pub(crate) locality: Vec<wire::Label>,
     pub(crate) refusing_writes: String,
     pub(crate) admitted: BTreeSet<SessionId>,
@@ -62,6 +64,7 @@ impl FakeNodes {
             missed_calls: 0,
             stuck: false,
             limit_bytes: 1 << 30,
+            used_bytes: 0,
             locality: Vec::new(),
             refusing_writes: String::new(),
             admitted: BTreeSet::new(),
@@ -170,7 +173,7 @@ fn info(address: &str, node: &FakeNode) -> wire::NodeInfo {
         devices: vec![wire::Device {
             name: "disk".to_owned(),
             limit_bytes: node.limit_bytes,
-            used_bytes: 0,
+            used_bytes: node.used_bytes,
             reserved_bytes: 0,
         }],
         state: wire::NodeState::Active.into(),

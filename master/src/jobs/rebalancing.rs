@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use balance::Move;
-use balance::{Balance, BalancedNode};
+use balance::{Balance, BalancedNode, ReportedFills};
 
 use super::Reconstruction;
 use crate::clock::Clock;
@@ -39,8 +39,10 @@ const MOVES_PER_ROUND: usize = 32;
 const MOVES_AT_ONCE: usize = 2;
 /// Segments that one round looks at.
 const SEGMENTS_PER_ROUND: usize = 1024;
-/// How often it is looked whether nodes differ, at most: each time, every segment is read.
+/// Shortest time between two looks at how full the nodes are. Each look reads every segment.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two looks while the nodes report no change. A commit changes records, and may change no report.
+const QUIET_LOOK_INTERVAL: Duration = Duration::from_mins(10);
 /// How much longer than a look the pause after it is, at least.
 const LOOK_PAUSES: u32 = 20;
 /// How long nothing is tried after a pass over all segments that found nothing to move, although nodes differ.
@@ -60,8 +62,25 @@ pub struct Rebalancing {
 enum Pass {
     /// None is under way, nor begins before a time.
     Resting { until: Option<Instant> },
+    /// The last look found no reason for one.
+    Even(LastLook),
     /// The next segments are from here on.
     Running { from: Bytes, balance: Balance, has_moved: bool },
+}
+
+/// When the records were last counted, and what the nodes reported then.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct LastLook {
+    ended: Instant,
+    took: Duration,
+    reported: ReportedFills,
+}
+
+impl LastLook {
+    fn is_outdated(&self, reported: &ReportedFills, now: Instant) -> bool {
+        let interval = if reported.differ_from(&self.reported) { LOOK_INTERVAL } else { QUIET_LOOK_INTERVAL };
+        now >= self.ended + interval.max(LOOK_PAUSES * self.took)
+    }
 }
 
 /// What one page of segments came to.
@@ -133,10 +152,11 @@ impl Rebalancing {
         let pass = self.pass.lock().clone();
         let (from, mut balance, has_moved) = match pass {
             Pass::Resting { until } if until.is_some_and(|until| now < until) => return Ok(0),
-            Pass::Resting { .. } => {
-                let balance = self.balance().await?;
+            Pass::Even(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
+            Pass::Resting { .. } | Pass::Even(_) => {
+                let (balance, look) = self.look().await?;
                 if !balance.is_uneven() {
-                    *self.pass.lock() = self.resting_after_look(now);
+                    *self.pass.lock() = Pass::Even(look);
                     return Ok(0);
                 }
                 (Bytes::from_static(keys::SEGMENTS), balance, false)
@@ -158,18 +178,24 @@ impl Rebalancing {
     /// After the last segment: once more from the first, on what the records say then, until the nodes are even or nothing
     /// is left that may move.
     async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<Pass, Failure> {
-        let balance = self.balance().await?;
+        let (balance, look) = self.look().await?;
         Ok(match has_moved {
-            _ if balance.is_even() => self.resting_after_look(self.clock.now()),
+            _ if balance.is_even() => Pass::Even(look),
             true => Pass::Running { from: Bytes::from_static(keys::SEGMENTS), balance, has_moved: false },
             false => Pass::Resting { until: Some(now + FRUITLESS_PAUSE) },
         })
     }
 
-    /// Until the next look, when one was begun at `begun`.
-    fn resting_after_look(&self, begun: Instant) -> Pass {
-        let now = self.clock.now();
-        Pass::Resting { until: Some(now + LOOK_INTERVAL.max(LOOK_PAUSES * now.duration_since(begun))) }
+    async fn look(&self) -> Result<(Balance, LastLook), Failure> {
+        // Reports first: what changes during the count then brings on the next look.
+        let (begun, reported) = (self.clock.now(), self.reported_fills());
+        let balance = self.balance().await?;
+        let ended = self.clock.now();
+        Ok((balance, LastLook { ended, took: ended.duration_since(begun), reported }))
+    }
+
+    fn reported_fills(&self) -> ReportedFills {
+        ReportedFills::of(&self.nodes.candidates().0)
     }
 
     async fn carry_out(&self, chosen: Vec<(SegmentId, Move)>) -> Vec<Result<bool, Failure>> {

@@ -11,6 +11,29 @@ const WHOLE: u128 = 1_000_000;
 const START_GAP: u64 = 50_000;
 /// Down to this, they go on. The difference keeps what comes and goes from starting it again.
 const STOP_GAP: u64 = 25_000;
+/// A smaller change of the fill that a node reports is no reason to count its chunks again.
+const REPORTED_STEP: u64 = 5_000;
+
+fn fill_level(bytes: u64, limit_bytes: u64) -> u64 {
+    u64::try_from(u128::from(bytes) * WHOLE / u128::from(limit_bytes.max(1))).unwrap_or(u64::MAX)
+}
+
+/// How full the nodes say they are. It lags behind deletions, so it only tells when the records are worth counting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ReportedFills(BTreeMap<NodeId, u64>);
+
+impl ReportedFills {
+    pub(super) fn of(candidates: &[Candidate]) -> Self {
+        let fill = |node: &Candidate| fill_level(node.limit_bytes.saturating_sub(node.free_bytes), node.limit_bytes);
+        Self(candidates.iter().map(|candidate| (candidate.node, fill(candidate))).collect())
+    }
+
+    /// Whether a node came or went, or got noticeably fuller or emptier.
+    pub(super) fn differ_from(&self, earlier: &Self) -> bool {
+        let mut pairs = self.0.values().zip(earlier.0.values());
+        !self.0.keys().eq(earlier.0.keys()) || pairs.any(|(now, then)| now.abs_diff(*then) > REPORTED_STEP)
+    }
+}
 
 /// A node that chunks may come to or go from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,8 +49,7 @@ pub(super) struct BalancedNode {
 impl BalancedNode {
     /// How full it is with so many bytes, in millionths.
     fn fill_with(&self, bytes: u64) -> u64 {
-        let part = u128::from(bytes) * WHOLE / u128::from(self.candidate.limit_bytes.max(1));
-        u64::try_from(part).unwrap_or(u64::MAX)
+        fill_level(bytes, self.candidate.limit_bytes)
     }
 
     fn fill(&self) -> u64 {

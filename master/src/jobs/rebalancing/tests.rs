@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{LOOK_INTERVAL, QUIET_LOOK_INTERVAL};
 use crate::fakes::World;
 use crate::keys;
 
@@ -34,6 +35,25 @@ async fn uneven() -> World {
     world.hear_nodes().await;
     world.leader.reconstruction().round().await.unwrap();
     world
+}
+
+/// Nodes that were even at the last look. Their records now call for moves, and they report the same fill as then.
+async fn uneven_since_the_last_look() -> World {
+    let world = uneven().await;
+    for limit_bytes in [1000 * LIMIT_BYTES, LIMIT_BYTES] {
+        for number in 1..=8 {
+            world.nodes.with(number, |node| node.limit_bytes = limit_bytes);
+        }
+        assert_eq!(moved_after(&world, LOOK_INTERVAL).await, 0);
+    }
+    world
+}
+
+/// Chunks that the next round moves, after some time.
+async fn moved_after(world: &World, time: Duration) -> usize {
+    tokio::time::advance(time).await;
+    world.hear_nodes().await;
+    world.leader.rebalancing().round().await.unwrap()
 }
 
 /// Moves what is to be moved; answers how many chunks that were.
@@ -82,6 +102,28 @@ async fn it_stops_when_told_to_and_goes_on_under_the_next_master() {
     world.leader.reconstruction().round().await.unwrap();
     even_out(&world).await;
     assert!(gap(&world).await <= WITHIN);
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_are_rarely_scanned_while_nodes_report_no_change() {
+    let world = uneven_since_the_last_look().await;
+    world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 1000);
+    assert_eq!(moved_after(&world, QUIET_LOOK_INTERVAL / 2).await, 0);
+    assert!(moved_after(&world, QUIET_LOOK_INTERVAL / 2).await > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_are_scanned_when_a_node_reports_another_fill() {
+    let world = uneven_since_the_last_look().await;
+    world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 100);
+    assert!(moved_after(&world, LOOK_INTERVAL).await > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn segments_are_scanned_when_a_node_joins() {
+    let world = uneven_since_the_last_look().await;
+    add(&world, 9).await;
+    assert!(moved_after(&world, LOOK_INTERVAL).await > 0);
 }
 
 #[tokio::test(start_paused = true)]
