@@ -145,7 +145,7 @@ fn a_cell_is_named_by_segment_stripe_row_and_chunk() {
 
 proptest! {
     #[test]
-    fn what_was_framed_is_parsed(id in ids(), payload in collection::vec(any::<u8>(), 1..2000)) {
+    fn frame_round_trips_with_its_id_payload_and_crc(id in ids(), payload in collection::vec(any::<u8>(), 1..2000)) {
         let frame = Frame::parse(Frame::from_payload(&id, &payload).into_bytes())?;
         prop_assert_eq!(frame.id(), id);
         prop_assert_eq!(frame.payload(), payload);

@@ -76,7 +76,7 @@ mod tests {
     const SESSION: SessionId = SessionId(8);
 
     #[test]
-    fn nobody_writes_unadmitted() {
+    fn session_is_refused_until_admitted() {
         let admission = Admission::new(BootId::generate());
         assert_eq!(admission.require(SESSION).unwrap_err(), not_admitted(SESSION));
         admission.admit(SESSION).unwrap();

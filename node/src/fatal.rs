@@ -63,7 +63,7 @@ mod tests {
     use super::Fatal;
 
     #[tokio::test]
-    async fn the_first_cause_is_kept_and_wakes_who_waits() {
+    async fn first_fatal_cause_is_kept_and_wakes_waiters() {
         let fatal = Fatal::new();
         let waiting = tokio::spawn({
             let fatal = fatal.clone();

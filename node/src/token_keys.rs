@@ -40,7 +40,7 @@ mod tests {
     use super::HeardTokenKeys;
 
     #[test]
-    fn nobody_reads_before_a_master_has_said_who_may() {
+    fn read_token_check_fails_until_a_master_has_been_heard() {
         let (heard, segment) = (HeardTokenKeys::default(), SegmentId::generate());
         let check = |token: &[u8]| heard.check(segment.as_bytes(), token).is_ok();
         assert!(!check(&[]));

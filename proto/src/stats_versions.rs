@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_left_out_and_what_moves_all_the_time_is_told() {
+    fn unchanged_stats_omit_node_info_and_still_carry_counters() {
         let versions = StatsVersions::default();
         let first = versions.answer(0, full());
         assert!(!first.unchanged && first.node.is_some() && first.version != 0);

@@ -38,7 +38,7 @@ mod tests {
     use super::{MACHINE, Machine};
 
     #[test]
-    fn who_is_alone_shares_with_nobody() {
+    fn exclusive_and_shared_machine_locks_exclude_each_other() {
         let alone = Machine::alone();
         assert!(MACHINE.try_read().is_err());
         drop(alone);

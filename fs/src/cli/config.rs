@@ -128,14 +128,14 @@ mod tests {
     const NODE: &str = "name = 'n'\ndir = '/n'\nlisten = '127.0.0.1:1'\nmasters = ['127.0.0.1:2']\n";
 
     #[test]
-    fn files_are_checked_for_who_reads_them() {
+    fn config_check_detects_master_node_and_client_files() {
         assert_eq!(checked(MASTER).unwrap(), Reader::Master);
         assert_eq!(checked(NODE).unwrap(), Reader::Node);
         assert_eq!(checked("masters = ['a:1']").unwrap(), Reader::Client);
     }
 
     #[test]
-    fn what_a_daemon_would_refuse_is_refused() {
+    fn config_check_rejects_invalid_files() {
         for wrong in [MASTER.replace("id = 1, ", "id = 2, "), NODE.replace("['127.0.0.1:2']", "[]"), "a".to_owned()] {
             checked(&wrong).expect_err(&wrong);
         }

@@ -420,7 +420,7 @@ mod tests {
     use super::open_mode;
 
     #[test]
-    fn who_only_writes_shares_pages_unless_the_kernel_can_bypass_them() {
+    fn write_only_open_uses_page_cache_unless_kernel_can_bypass_it() {
         let only_writes = |flags, bypasses| open_mode(OpenFlags(flags), bypasses, 1).only_writes;
         assert!(only_writes(O_WRONLY, true) && !only_writes(O_WRONLY, false) && !only_writes(O_RDWR, true));
     }

@@ -125,7 +125,7 @@ print("right")
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s07_whoever_has_a_file_open_sees_what_others_write_past_its_pages() {
+async fn s07_open_handles_and_mappings_see_writes_through_other_handles() {
     let Some(mounted) = mounted().await else { return };
     assert_eq!(mounted.succeeds(&format!("python3 - <<'END'{OPENED_TOGETHER}END")).await, "right\n");
     mounted.unmount().await;

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_there_goes_where_there_is_room_and_nothing_of_the_segment() {
+    fn drain_plan_targets_nodes_with_room_and_no_chunk_of_the_segment() {
         let nodes = [node(1, 0, None), node(2, 50, None), node(3, 50, None), node(4, 15, None), node(5, 14, None)];
         let segments = [segment([1, 2, 3]), segment([1, 2, 3]), segment([2, 3, 4])];
         let plan = plan(&nodes, &segments);

@@ -271,7 +271,7 @@ async fn a_dead_node_with_chunks_is_removed_only_if_the_loss_is_accepted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_only_dead_nodes_have_is_counted_as_lost() {
+async fn node_removal_counts_blobs_lost_once_parity_is_exceeded() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;

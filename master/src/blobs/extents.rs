@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_blob_is_refused() {
+    fn extent_check_rejects_inconsistent_extents() {
         let (ids, known) = known(&[3 * ROW, ROW + 5]);
         let refused = |extents: &[Extent], size: u64| check_extents(extents, size, &known).is_err();
         assert!(refused(&[extent(ids[0], 0, 2, 2 * ROW)], 2 * ROW + 1), "wrong sum");

@@ -110,7 +110,7 @@ async fn a_copy_of_a_change_that_arrives_late_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_decided_while_keys_were_overwritten_does_not_apply_once_they_are_not() {
+async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;

@@ -51,7 +51,7 @@ fn listening_outside_loopback_needs_a_word() {
 }
 
 #[test]
-fn what_cannot_work_is_refused() {
+fn config_with_invalid_layout_timing_or_member_id_is_rejected() {
     let layout = config("listen = \"127.0.0.1:0\"\nlayout = \"0+2\"").settings();
     assert!(matches!(layout, Err(InvalidConfig::Layout(_))));
     let timing = config("listen = \"127.0.0.1:0\"\ntiming = { node_dead = \"1s\" }").settings();

@@ -216,7 +216,7 @@ async fn one_inspection_is_made_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_hangs_up_ends_the_inspection() {
+async fn inspection_ends_when_the_client_disconnects() {
     let world = World::new(6).await;
     let inspection = world.leader.inspector().begin().unwrap();
     let (sender, messages) = mpsc::channel(MESSAGES);

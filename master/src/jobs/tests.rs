@@ -189,7 +189,7 @@ async fn garbage_of_an_earlier_life_of_a_node_is_gone_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_aborted_transaction_wrote_is_deleted() {
+async fn chunks_of_an_aborted_transaction_are_collected() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", true).await.unwrap();

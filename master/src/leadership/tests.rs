@@ -181,7 +181,7 @@ async fn open_session(leader: Arc<LeaderState>) -> Result<wire::OpenSessionRespo
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_lapsed_term_has_in_the_log_is_known_to_the_next() {
+async fn command_logged_in_a_lapsed_term_is_visible_to_the_next_term() {
     let master = LoneMaster::start();
     let lapsed = master.leader().await;
     master.stall().await;
@@ -195,7 +195,7 @@ async fn what_a_lapsed_term_has_in_the_log_is_known_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_lapsed_term_proposes_after_the_next_election_never_applies() {
+async fn proposal_of_a_lapsed_term_is_refused_after_the_next_election() {
     let master = LoneMaster::start();
     let lapsed = master.leader().await;
     master.stall().await;

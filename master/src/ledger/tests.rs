@@ -148,7 +148,7 @@ async fn a_plan_that_writes_nothing_is_not_committed() {
 }
 
 #[tokio::test]
-async fn who_gives_up_waiting_for_its_turn_leaves_the_line() {
+async fn cancelled_transaction_leaves_the_command_queue() {
     let ledger = fakes::ledger();
     let mut command = Command::new();
     command.put(&b"count"[..], "1");

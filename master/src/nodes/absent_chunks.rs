@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn with_too_many_those_that_are_known_count_and_the_others_are_looked_for_once_there_is_room() {
+    fn absent_chunk_table_is_bounded_and_reports_skipped_nodes_later() {
         let mut absent = AbsentChunks::default();
         let damaged = |segment| DamagedChunk { segment, chunk: 0 };
         let known = SegmentId::generate();

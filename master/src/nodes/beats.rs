@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nobody_is_asked_twice_at_a_time_or_left_out(
+        fn heartbeats_never_overlap_for_a_node_and_skip_no_node(
             delays in proptest::collection::vec(0_u64..3000, 1..40),
             places in proptest::collection::vec(any::<u32>(), 40),
         ) {

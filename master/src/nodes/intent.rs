@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn maintenance_with_invalid_duration_or_on_a_draining_node_is_refused() {
         for duration in [Duration::ZERO, MAINTENANCE_LIMIT + HOUR] {
             let refused = decide_intent(&node(NodeState::Active), Intent::Maintenance { duration }, 1);
             assert!(matches!(refused, Err(Refusal::InvalidRequest { .. })), "{refused:?}");

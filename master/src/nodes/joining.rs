@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_administrator_wants_outlives_a_restart() {
+    fn intended_state_survives_a_node_restart() {
         let mut info = joining();
         let mut recorded = registered(&info);
         recorded.intended_state = NodeState::Draining;

@@ -71,7 +71,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_promised_can_be_placed(rooms in proptest::collection::vec(0u64..30, 3..9)) {
+        fn placeable_bytes_match_placement_one_by_one(rooms in proptest::collection::vec(0u64..30, 3..9)) {
             let layout = layout(2, 2);
             prop_assert_eq!(placeable_bytes(&rooms, &layout), placed_one_by_one(&rooms, &layout));
         }

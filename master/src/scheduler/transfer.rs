@@ -92,7 +92,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_sent_and_what_is_relayed_make_up_all_targets(
+        fn transfer_plan_enters_each_remote_datacenter_once_and_relays_inside(
             targets in proptest::collection::vec(place(), 1..12),
             home in 0u8..4,
         ) {

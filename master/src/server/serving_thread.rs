@@ -61,7 +61,7 @@ mod tests {
     use super::{Services, ServingThread};
 
     #[tokio::test]
-    async fn it_ends_when_nobody_hands_it_connections_any_more() {
+    async fn serving_thread_ends_when_its_connection_channel_closes() {
         let (sender, connections) = mpsc::channel(1);
         let thread = ServingThread::start(Services::default(), connections, CancellationToken::new()).unwrap();
         drop(sender);

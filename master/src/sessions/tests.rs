@@ -73,7 +73,7 @@ async fn a_session_whose_end_did_not_commit_lives_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_expired_session_held_is_free_although_the_next_one_could_not_be_ended() {
+async fn expired_session_frees_its_locks_even_if_the_next_expiry_fails() {
     let world = World::new(6).await;
     let (first, second) = (world.session().await, world.session().await);
     world.open(first, 1, "held", true).await.unwrap();

@@ -122,7 +122,7 @@ async fn when_the_elected_master_dies_another_serves_in_a_later_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_loses_the_lead_of_raft_serves_no_more_and_the_next_leader_does_at_once() {
+async fn raft_leader_change_moves_service_without_waiting_for_lease_expiry() {
     // Nobody waits until this lease runs out.
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn with_too_many_another_pass_is_wanted_after_those_that_are_known() {
+    fn findings_overflow_requests_another_pass_once_they_are_cleared() {
         let mut findings = Findings::default();
         for _ in 0..=FINDINGS_LIMIT {
             findings.add(SegmentId::generate(), 0);

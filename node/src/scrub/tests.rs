@@ -58,7 +58,7 @@ async fn a_pass_is_carried_out_at_whatever_moment_of_another_it_was_ordered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_is_forgotten_and_a_damaged_table_left_while_a_pass_is_under_way() {
+async fn scrub_drops_stale_findings_and_retires_a_generation_mid_pass() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
     scrub.store.leave_generation(0).unwrap();
@@ -88,7 +88,7 @@ async fn a_pass_goes_on_where_the_last_was_broken_off_and_an_ordered_one_begins_
 }
 
 #[tokio::test]
-async fn what_was_verified_is_kept_before_a_pass_is_held_up_and_stopped() {
+async fn scrub_position_is_saved_before_a_throttled_pass_stops() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
     let (_, turn) = scrub.next_pass();

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_correct_client_asks_for_is_refused() {
+    fn invalid_relay_targets_are_rejected() {
         let (this, target) = (NodeId::generate(), target());
         let other = Target { segment: SegmentId::generate(), ..target };
         let to_itself = wire::RelayTarget { node: this.to_wire(), ..relay(&target, 1) };

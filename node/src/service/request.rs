@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_correct_peer_sends_is_refused() {
+    fn invalid_chunk_index_tally_or_segment_id_is_rejected() {
         assert!(chunk_index(255).is_err());
         assert_eq!(chunk_index(254), Ok(254));
         assert!(expected_tally(None).is_err());

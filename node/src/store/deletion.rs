@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_left_of_an_abandoned_rebuild_goes_before_the_next_one_begins() {
+    async fn abandoned_rebuild_must_be_dropped_before_the_next_one_writes() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let mut abandoned = rebuilt(&Chunk::new(1), 6);

@@ -290,7 +290,7 @@ async fn a_chunk_deleted_while_it_is_put_right_stays_deleted() {
 }
 
 #[tokio::test]
-async fn what_a_repair_that_broke_off_has_left_is_never_read() {
+async fn leftover_of_an_interrupted_repair_is_detected_and_repaired() {
     let dir = tempfile::tempdir().unwrap();
     let chunks = closed_store(dir.path(), 1).await;
     let store = open(dir.path());

@@ -124,7 +124,7 @@ async fn a_stale_digest_or_a_foreign_chunk_index_is_told_apart() {
 }
 
 #[tokio::test]
-async fn what_was_not_sealed_is_gone_after_reopening_and_its_space_too() {
+async fn unsealed_chunk_is_dropped_and_its_space_freed_on_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let empty = allocated_bytes(dir.path());
@@ -140,7 +140,7 @@ async fn what_was_not_sealed_is_gone_after_reopening_and_its_space_too() {
 }
 
 #[tokio::test]
-async fn what_was_deleted_just_before_the_end_of_a_process_gives_its_space_back_in_a_later_one() {
+async fn space_of_chunks_deleted_before_shutdown_is_freed_after_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let empty = {
         drop(open(dir.path()));

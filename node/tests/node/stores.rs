@@ -171,7 +171,7 @@ async fn the_end_of_a_session_drops_what_is_open_on_every_device() {
 }
 
 #[tokio::test]
-async fn what_the_node_must_remember_is_on_every_device() {
+async fn system_record_is_written_to_every_device() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     stores.keep_system_record("epochs", "7".into()).await.unwrap();

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_used_for_longer_than_a_burst_is_lost() {
+    fn idle_bucket_accumulates_at_most_one_burst() {
         let start = Instant::now();
         let mut bucket = TokenBucket::new(RATE, start);
         let later = start + Duration::from_mins(1);
@@ -83,7 +83,7 @@ mod tests {
         }
 
         #[test]
-        fn whoever_keeps_to_less_than_the_rate_never_waits(takes in vec(1_u64..1000, 1..60)) {
+        fn caller_below_the_rate_never_waits(takes in vec(1_u64..1000, 1..60)) {
             let mut now = Instant::now();
             let mut bucket = TokenBucket::new(RATE, now);
             for bytes in takes {

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn credentials_parse_error_names_the_missing_part() {
         let authority = Authority::create().unwrap();
         let text = authority.issue(Peer::Node).unwrap();
         let (certificate, key) = text.split_at(text.find("-----BEGIN PRIVATE").unwrap());

@@ -58,7 +58,7 @@ mod tests {
     use super::{SecretFileError, read_secret, write_secret};
 
     #[test]
-    fn what_every_user_can_read_is_refused() {
+    fn world_readable_secret_file_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
         write_secret(&path, "secret").unwrap();

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rocksdb_refuses_by_itself_is_left_to_it() {
+    fn manifest_check_leaves_missing_manifest_or_bad_current_to_rocksdb() {
         let dir = tempfile::tempdir().unwrap();
         database(dir.path(), 7, 100);
         mark(dir.path());

@@ -45,7 +45,7 @@ mod tests {
     use crate::transport::TcpConnector;
 
     #[tokio::test]
-    async fn what_names_no_address_is_not_dialled() {
+    async fn uri_without_an_address_is_not_dialled() {
         let Err(error) = Dialler(TcpConnector).call(Uri::from_static("/service")).await else { panic!("dialled") };
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert_eq!(error.to_string(), "/service names no address");

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_serves_is_refused_as_unimplemented() {
+    async fn unknown_service_path_returns_unimplemented() {
         for path in ["/", "/cairn.Values", "/cairn.Value/Get", "/cairn.Others/Get", "//Get"] {
             let status = Status::from_header_map(ask(path).await.headers()).unwrap();
             assert_eq!(status.code(), Code::Unimplemented, "{path}");

@@ -96,7 +96,7 @@ fn a_value_that_nobody_wrote_is_caught() {
 }
 
 #[test]
-fn what_was_not_answered_may_happen_late_or_never_but_once_and_for_good() {
+fn unanswered_append_may_apply_late_or_never_but_is_not_undone() {
     let late = |value: &str| [lost_append(1, 1, "a"), append(2, 2, 3, "b"), get(2, 100, 101, value)];
     for value in ["b", "ab", "ba"] {
         check(&late(value), STEPS).unwrap();
@@ -117,7 +117,7 @@ fn many_appends_at_once_are_put_in_the_order_that_a_later_get_saw() {
 }
 
 #[test]
-fn what_answers_show_spares_trying_other_orders() {
+fn checker_uses_read_results_to_stay_within_its_step_budget() {
     // All at once, three times over: each time one get tells the order, and a put makes an end.
     let mut operations = Vec::new();
     for round in 0..3 {

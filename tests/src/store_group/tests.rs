@@ -5,7 +5,7 @@ use crate::history::History;
 use crate::recording_client::RecordingClient;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_there_when_every_master_crashed() {
+async fn acknowledged_appends_survive_a_crash_of_all_masters() {
     let limits = LogLimits { snapshot_every: 50, kept_log: 10, purge_batch: 1 };
     let mut group = StoreGroup::start(&GroupOptions { size: 3, limits, seed: 1 }).await;
     let client = RecordingClient::new(1, group.client(1).await, &History::default());

@@ -23,7 +23,7 @@ with open("f", "rb") as file:
 "#;
 
 #[test]
-fn what_is_changed_in_a_mapping_stays_in_place_though_the_file_was_opened_to_append() {
+fn mmap_write_stays_in_place_on_a_file_opened_for_append() {
     if !fuse::is_usable() {
         return;
     }

@@ -123,7 +123,7 @@ fn s52_locks_exclude_programs_of_one_mount_and_s53_so_do_transactions() {
 }
 
 #[test]
-fn s53_what_a_database_acknowledged_outlives_its_mount() {
+fn s53_acknowledged_sqlite_rows_survive_a_killed_mount() {
     let Some((_machine, cluster)) = cluster(&["sqlite3"]) else { return };
     let (first, acknowledged) = (cluster.mount("first"), cluster.folder("acknowledged").join("rows"));
     succeeds("sqlite3 db 'create table t(a)'", first.path());

@@ -173,7 +173,7 @@ fn empty(folder: &Path) {
 }
 
 #[test]
-fn what_people_type_does_the_same_on_the_mount_as_on_a_local_directory() {
+fn shell_commands_behave_the_same_on_the_mount_and_a_local_directory() {
     if !fuse::is_usable() {
         return;
     }

@@ -148,7 +148,7 @@ fn s50_a_mount_is_told_what_is_changed_elsewhere() {
 }
 
 #[test]
-fn s50_what_a_mount_knows_of_a_file_never_outlives_what_another_did_to_it() {
+fn s50_cached_file_is_invalidated_by_changes_on_another_mount() {
     if !fuse::is_usable() {
         return;
     }

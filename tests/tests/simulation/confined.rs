@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_ever_is_not_waited_for() {
+    fn blocked_run_is_reported_as_a_hang_after_the_limit() {
         let (held, never) = mpsc::channel::<()>();
         let limit = Duration::from_millis(10);
         assert_eq!(confined(limit, move || never.recv().is_ok()), Err(Unfinished::Hangs(limit)));

@@ -82,7 +82,7 @@ mod tests {
     const READ: u64 = 128 << 10;
 
     #[test]
-    fn nothing_is_kept_for_who_has_read_it_all() {
+    fn read_ahead_keeps_nothing_once_the_whole_file_is_read() {
         let mut ahead = ReadAhead::new(4 * READ);
         let keeps = |ahead: &mut ReadAhead, number: u64| ahead.on_read(&(number * READ..(number + 1) * READ)).keep_from;
         assert_eq!([0, 1, 3].map(|number| keeps(&mut ahead, number)), [0; 3], "one read is still to come");

@@ -56,7 +56,7 @@ async fn changes_are_seen_here_at_once_and_made_soon_in_one_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_needs_a_change_waits_for_it() {
+async fn list_open_and_sync_wait_for_deferred_name_changes() {
     let (store, names, _watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
     assert_eq!(names.list(None, 10).await.unwrap().keys.len(), 2);
@@ -161,7 +161,7 @@ async fn without_a_watch_or_the_right_to_it_a_change_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_others_write_under_a_name_after_it_was_changed_here_stays() {
+async fn deferred_delete_and_rename_spare_files_rewritten_by_others() {
     let (store, names, _watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
     names.rename(&key("b"), &key("c"), false).await.unwrap();

@@ -48,7 +48,7 @@ async fn s45_a_copy_over_an_existing_file_replaces_it_at_the_commit() {
 }
 
 #[tokio::test]
-async fn s45_what_is_not_committed_or_goes_behind_other_bytes_is_copied_by_reading() {
+async fn s45_copy_from_uncommitted_source_or_onto_data_yields_source_bytes() {
     let kernel = Kernel::new();
     let (source, copy) = (kernel.open("from", WRITE).await.unwrap(), kernel.open("to", WRITE).await.unwrap());
     kernel.write(source, 0, b"uncommitted").await.unwrap();

@@ -17,7 +17,7 @@ fn unknown() -> ClientError {
 }
 
 #[tokio::test]
-async fn s05_what_stands_against_writing_shows_at_open() {
+async fn s05_open_for_writing_fails_without_space_masters_or_nodes() {
     let kernel = Kernel::new();
     kernel.store.put("old", b"old");
     let unreachable = || ClientError::Unreachable { what: "open", masters: "a".into(), why: "refused".into() };
@@ -87,7 +87,7 @@ async fn s21_a_failed_second_generation_leaves_the_first() {
 }
 
 #[tokio::test]
-async fn s20_what_a_release_cannot_commit_is_listed_as_lost() {
+async fn s20_file_is_listed_as_lost_when_commit_at_release_fails() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"lost").await.unwrap();

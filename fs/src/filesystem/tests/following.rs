@@ -242,7 +242,7 @@ async fn s49_nothing_is_kept_while_a_file_is_written_here() {
 }
 
 #[tokio::test]
-async fn s49_a_change_that_is_told_reaches_who_has_the_directory_open() {
+async fn s49_watch_event_invalidates_listing_only_while_directory_is_open() {
     let mut here = Followed::new().await;
     let entry = here.entry("f").await;
     let opened = here.kernel.files.open_directory();
@@ -294,7 +294,7 @@ async fn requests_of_reading(here: &Followed, name: &str) -> (usize, usize) {
 }
 
 #[tokio::test]
-async fn what_is_known_of_a_name_is_not_asked_for() {
+async fn stat_of_a_cached_name_sends_no_entry_request() {
     let here = Followed::new().await;
     let entry = here.entry("f").await;
     here.kernel.store.know("f", true);

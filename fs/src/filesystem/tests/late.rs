@@ -92,7 +92,7 @@ async fn change_once(kernel: &Kernel, change: AttributeChange) -> Result<(), FsE
 }
 
 #[tokio::test]
-async fn s60_what_a_program_was_told_had_failed_does_not_happen_later() {
+async fn s60_operation_reported_as_failed_is_not_applied_later() {
     for mode in [READ, WRITE, APPEND, TRUNCATE] {
         check(&format!("{mode:?}"), async |kernel| kernel.open("f", mode).await).await;
     }

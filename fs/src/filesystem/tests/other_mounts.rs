@@ -135,7 +135,7 @@ async fn known(mount: &Kernel) -> Inode {
 }
 
 #[tokio::test]
-async fn s09_who_reads_to_the_end_goes_on_with_what_is_appended() {
+async fn s09_reader_at_eof_sees_later_appends_on_both_mounts() {
     let here = Kernel::new();
     let there = here.other_mount();
     let bytes = pattern(ROW + 10, 1);

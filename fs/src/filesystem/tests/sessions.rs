@@ -153,7 +153,7 @@ async fn s64_a_length_set_before_the_bytes_come_costs_nothing() {
 }
 
 #[tokio::test]
-async fn s64_what_is_missing_of_a_set_length_is_zeros_at_the_commit() {
+async fn s64_file_extended_by_truncate_is_zero_filled_at_commit() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
     let handle = kernel.open("f", WRITE).await.unwrap();

@@ -204,7 +204,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(CASES))]
 
     #[test]
-    fn what_is_named_is_always_there_and_in_the_end_nothing_else(steps in vec(step(), 1..60)) {
+    fn sweep_keeps_referenced_chunks_and_eventually_deletes_all_orphans(steps in vec(step(), 1..60)) {
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         runtime.block_on(check(&steps));
     }

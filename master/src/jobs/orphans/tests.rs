@@ -32,7 +32,7 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_segment_names_goes_and_what_one_names_stays() {
+async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
     let world = World::new(6).await;
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
@@ -44,7 +44,7 @@ async fn what_no_segment_names_goes_and_what_one_names_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_record_names_and_its_node_does_not_list_is_made_there() {
+async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut ids = Vec::new();
@@ -61,7 +61,7 @@ async fn what_a_record_names_and_its_node_does_not_list_is_made_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_live_session_may_still_commit_stays_until_it_is_aborted_or_over() {
+async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();

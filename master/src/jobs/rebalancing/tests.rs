@@ -90,7 +90,7 @@ async fn nodes_that_are_added_are_filled_from_the_others_and_then_all_stays_stil
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_stops_when_told_to_and_goes_on_under_the_next_master() {
+async fn rebalancing_stop_and_resume_survive_elections() {
     let world = uneven().await;
     world.leader.rebalancing().set_stopped(true).await.unwrap();
     let world = world.elect_again().await;
@@ -127,7 +127,7 @@ async fn segments_are_scanned_when_a_node_joins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_missing_is_rebuilt_first() {
+async fn rebalancing_moves_nothing_while_repairs_are_pending() {
     let world = uneven().await;
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_all_there_is_not_damaged() {
+    fn segment_with_all_chunks_present_has_no_damage() {
         assert_eq!(damage(&whole(), &[], &[]), None);
         let small =
             segment([(Some(1), true), (None, false), (None, false), (None, false), (Some(5), true), (Some(6), true)]);
@@ -167,14 +167,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_cannot_be_repaired() {
+    fn segment_with_too_few_chunks_has_no_repair_step() {
         let lost = damage(&whole(), &[1], &[2, 3]).unwrap();
         assert_eq!(lost.spare, -1);
         assert_eq!(lost.next(), None);
     }
 
     #[test]
-    fn what_is_leaving_can_be_read_and_comes_after_what_is_missing() {
+    fn leaving_chunk_counts_as_readable_and_moves_after_missing_ones() {
         let leaving = |segment: &Segment, leaving: &[u8], gone: &[u8]| {
             Damage::of(segment, |place| match place.node.as_bytes()[0] {
                 number if leaving.contains(&number) => Leaving,

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_off_waits_for_its_time_whatever_is_heard_of_it() {
+    fn postponed_repair_keeps_its_delay_when_pushed_again() {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
         let [failed, other] = [(); 2].map(|()| SegmentId::generate());
         let later = now + Duration::from_secs(10);

@@ -160,7 +160,7 @@ async fn a_repair_that_breaks_off_is_tried_again_without_a_survey() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_read_waits_until_its_nodes_are_back() {
+async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
     let world = World::new(9).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -245,7 +245,7 @@ async fn a_chunk_that_could_not_be_put_right_is_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_put_off_is_tried_again_when_somebody_says_so() {
+async fn postponed_repair_is_retried_on_start_healing() {
     let world = World::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
@@ -265,7 +265,7 @@ async fn what_was_put_off_is_tried_again_when_somebody_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_says_of_chunks_that_are_not_its_own_is_left_alone() {
+async fn damage_report_for_chunks_not_recorded_on_the_node_is_ignored() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;

@@ -224,7 +224,7 @@ fn only_the_raft_leader_takes_a_lease() {
 }
 
 #[test]
-fn who_loses_the_lead_serves_no_more_and_releases_the_lease_for_the_next_one() {
+fn master_that_loses_raft_leadership_stops_serving_and_releases_lease() {
     let (me, start) = (life(), Instant::now());
     let mut lease = elected(me, start);
     lease.lead(false, start + ms(100));
@@ -241,7 +241,7 @@ fn who_loses_the_lead_serves_no_more_and_releases_the_lease_for_the_next_one() {
 }
 
 #[test]
-fn who_leads_again_serves_in_a_new_epoch_at_once() {
+fn master_that_regains_raft_leadership_acquires_a_new_epoch_at_once() {
     let (me, start) = (life(), Instant::now());
     let mut lease = elected(me, start);
     lease.lead(false, start + ms(100));

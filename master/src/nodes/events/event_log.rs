@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_is_the_last_of_the_two() {
+    fn event_stands_until_its_counterpart_is_logged() {
         let mut log = EventLog::default();
         let stands = |log: &EventLog| log.stands(NodeEventKind::Damaged, NodeEventKind::Repaired);
         assert!(!stands(&log));

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_administrator_wants_is_told_and_what_follows_from_it_is_not() {
+    fn intent_change_emits_an_event_and_the_resulting_state_change_none() {
         let active = node_record();
         let draining = Node { intended_state: NodeState::Draining, ..active.clone() };
         assert_eq!(kinds(&active, &draining), [NodeEventKind::Draining]);

@@ -79,7 +79,7 @@ async fn a_stop_that_was_announced_and_data_that_was_lost_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_administrator_does_is_told() {
+async fn maintenance_drain_and_removal_are_logged_as_node_events() {
     let world = World::new(8).await;
     let set = async |wanted| {
         world.leader.administration().set_intent(id(1), wanted, Duration::from_mins(10)).await.unwrap();
@@ -101,7 +101,7 @@ async fn what_an_administrator_does_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_is_not_let_in_as_a_node_is_one_event_and_strangers_are_none() {
+async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
     let world = World::new(1).await;
     let mut copy = world.nodes.info(1);
     copy.address = "127.0.0.1:9999".to_owned();

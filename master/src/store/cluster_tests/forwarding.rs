@@ -67,7 +67,7 @@ async fn a_command_that_comes_again_applies_once_also_by_way_of_another_leader_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_no_master_forwards_is_refused() {
+async fn forwarded_command_that_is_malformed_or_of_another_epoch_is_refused() {
     let cluster = Cluster::start(1, LogOptions::default()).await;
     let (elected, epoch) = cluster.steady().await;
     let header = cluster.header(0, 0);

@@ -41,7 +41,7 @@ async fn every_master_keeps_the_same_changes_in_the_order_of_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_came_by_a_snapshot_has_no_history_and_what_follows_has() {
+async fn watch_history_of_a_follower_starts_after_its_installed_snapshot() {
     let mut cluster = Cluster::start_with(3, FEW_ENTRIES, LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;
     let absent = (cluster.number_of(&elected) + 1) % 3;

@@ -61,7 +61,7 @@ fn a_blind_write_waits_for_conditions_on_its_key() {
 }
 
 #[test]
-fn nobody_overtakes_who_waits() {
+fn later_command_does_not_overtake_a_waiting_writer() {
     let queue = CommandQueue::default();
     let first = queue.enter(claims(&[(1, Use::Condition)]));
     let mut writer = queue.enter(claims(&[(1, Use::Both)]));
@@ -74,7 +74,7 @@ fn nobody_overtakes_who_waits() {
 }
 
 #[test]
-fn who_gives_up_waiting_lets_the_next_one_through() {
+fn cancelled_waiter_unblocks_the_next_command() {
     let queue = CommandQueue::default();
     let first = queue.enter(claims(&[(1, Use::Condition), (2, Use::Both)]));
     let given_up = queue.enter(claims(&[(1, Use::Both), (2, Use::Both)]));
@@ -128,7 +128,7 @@ fn conflict(one: &[(u8, Use)], other: &[(u8, Use)]) -> bool {
 proptest! {
     /// A command runs exactly when it conflicts with nobody who came before it on any key and is still there.
     #[test]
-    fn who_runs_is_who_conflicts_with_nobody_before(steps in proptest::collection::vec(step(), 1..60)) {
+    fn command_runs_exactly_when_no_earlier_command_conflicts(steps in proptest::collection::vec(step(), 1..60)) {
         let queue = CommandQueue::default();
         let mut there: Vec<There> = Vec::new();
         for step in steps {

@@ -111,7 +111,7 @@ fn change_journal(dir: &Path, change: impl FnOnce(&mut [u8])) {
 }
 
 #[tokio::test]
-async fn what_was_reported_durable_is_there_after_a_crash() {
+async fn durable_log_state_survives_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let vote = Vote::from_leader_id(LeaderId { term: 7, node_id: 2 }, true);
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
@@ -206,7 +206,7 @@ async fn an_append_that_leaves_a_hole_is_refused() {
 }
 
 #[tokio::test]
-async fn what_was_reported_durable_needs_nothing_that_closing_writes() {
+async fn durable_log_state_survives_repeated_crashes_without_close() {
     let dir = tempfile::tempdir().unwrap();
     let vote = Vote::from_leader_id(LeaderId { term: 7, node_id: 2 }, true);
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();

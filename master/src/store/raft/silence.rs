@@ -69,13 +69,13 @@ mod tests {
     const LAST_MOMENT: Duration = Duration::from_millis(super::ELECTION_TIMEOUT_MAX_MS - 1);
 
     #[test]
-    fn who_hears_a_majority_speaks() {
+    fn leader_with_a_recent_quorum_ack_may_send() {
         assert!(may_speak(Duration::ZERO));
         assert!(may_speak(LAST_MOMENT));
     }
 
     #[test]
-    fn who_hears_none_is_silent_and_speaks_by_turns() {
+    fn leader_without_quorum_alternates_between_silence_and_sending() {
         assert!(!may_speak(FOLLOWERS_LEASE));
         assert!(!may_speak(LAST_MOMENT + TURN));
         assert!(may_speak(LAST_MOMENT + MOMENT + TURN));

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_fill_the_disk_is_refused_before_it_is_sent() {
+    fn snapshot_larger_than_free_space_is_refused_before_transfer() {
         let incoming = tempfile::tempdir().unwrap();
         let huge = wire::SnapshotFile { size_bytes: u64::MAX, ..file("a", b"") };
         let refused = SnapshotReceiver::begin(incoming.path(), vec![huge.clone(), huge]).map(drop).unwrap_err();

@@ -104,7 +104,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn who_does_not_vote_or_says_nothing_of_its_disk_is_no_reason() {
+    fn learners_and_members_without_disk_report_cause_no_shortage() {
         let learner = |id| MemberStatus { role: MemberRole::Learner, ..master(id, 0) };
         assert_eq!(shortage(FROM, &[master(1, 99), learner(2), learner(3)]), None);
         let older = |id| MemberStatus { room: None, ..master(id, 0) };

@@ -72,7 +72,7 @@ async fn a_key_that_was_read_and_changed_since_refuses_the_commit() {
 }
 
 #[tokio::test]
-async fn what_is_written_without_being_read_does_not_conflict() {
+async fn blind_append_does_not_conflict_with_a_concurrent_append() {
     let store = store_with(&[(1, "a")]).await;
     let mut session = session(&store);
     session.append(key(1), "c");
@@ -84,7 +84,7 @@ async fn what_is_written_without_being_read_does_not_conflict() {
 }
 
 #[tokio::test]
-async fn what_is_read_from_the_view_is_no_condition() {
+async fn read_through_the_view_adds_no_commit_condition() {
     let store = store_with(&[(1, "a")]).await;
     let mut session = session(&store);
     value(session.view(), 1);

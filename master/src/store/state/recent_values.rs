@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_is_not_replaced_by_what_was_found() {
+    fn cached_write_is_not_replaced_by_an_older_lookup_result() {
         let recent = RecentValues::default();
         recent.note(&[(Bytes::from("a"), Some(versioned(5, 3)))], 5);
         recent.keep(b"a", &versioned(4, 3));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_stays_and_the_rest_goes() {
+    fn cache_stays_bounded_and_keeps_recently_used_entries() {
         let recent = RecentValues::with_limit(8 * (ENTRY_OVERHEAD_BYTES + 2));
         recent.note(&[(Bytes::from("a"), Some(versioned(1, 1)))], 1);
         for index in 2..100_u64 {
@@ -210,7 +210,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_found_is_what_the_state_of_that_index_has(
+        fn cache_hit_matches_the_state_at_the_requested_index(
             batches in batches(),
             lookups in proptest::collection::vec((any::<u8>(), any::<u8>()), 60),
         ) {

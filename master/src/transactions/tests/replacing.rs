@@ -70,7 +70,7 @@ async fn the_next_master_replaces_what_it_did_not_open() {
 /// What a commit does not name of what was written to is cleared: chunks of lost nodes and of replacements that were
 /// lost themselves.
 #[tokio::test(start_paused = true)]
-async fn what_lies_at_the_lost_node_is_garbage_after_the_commit() {
+async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
     let world = World::new(7).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();

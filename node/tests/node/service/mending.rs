@@ -175,7 +175,7 @@ async fn a_cell_that_is_met_by_a_reader_is_reported_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_too_few_others_have_stays_as_it_is() {
+async fn mending_with_too_few_intact_sources_fails_and_leaves_the_damage() {
     let mut cluster = cluster().await;
     for node in 0..3 {
         cluster.damage(node, &[33]).await;

@@ -34,7 +34,7 @@ async fn a_deposed_masters_orders_are_refused_even_after_a_restart() {
 }
 
 #[tokio::test]
-async fn what_a_master_said_of_its_state_is_told_to_the_next_also_after_a_restart_and_to_one_that_is_older() {
+async fn highest_state_mark_survives_restart_and_is_sent_to_a_stale_master() {
     let dir = tempfile::tempdir().unwrap();
     let master = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
     let mut node = TestNode::start_with(dir.path(), &master).await;

@@ -62,7 +62,7 @@ async fn hostile_reads_are_refused() {
 }
 
 #[tokio::test]
-async fn what_nobody_waits_for_is_read_at_the_rate_of_the_background() {
+async fn background_read_is_limited_to_the_background_bandwidth() {
     let dir = tempfile::tempdir().unwrap();
     let master = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
     let slow = Config { background_bandwidth: ByteSize::mib(16), ..config(dir.path(), &[master.address.to_string()]) };
@@ -95,7 +95,7 @@ async fn what_nobody_waits_for_is_read_at_the_rate_of_the_background() {
 }
 
 #[tokio::test]
-async fn what_clients_write_and_read_is_counted() {
+async fn traffic_stats_count_bytes_read_and_written_by_clients() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = TestNode::start(dir.path()).await;
     let chunk = node.sealed_chunk(3).await;

@@ -234,7 +234,7 @@ async fn a_chunk_that_is_moved_is_read_once_and_made_from_others_only_if_that_fa
 }
 
 #[tokio::test]
-async fn what_is_not_as_recorded_is_not_kept() {
+async fn rebuilt_chunk_with_digest_mismatch_is_discarded() {
     let mut cluster = Cluster::start().await;
     let mut request = cluster.request(1);
     request.segment.as_mut().unwrap().chunks[1].digest = vec![7; 32].into();

@@ -138,7 +138,7 @@ async fn a_copy_of_another_life_of_data_or_process_is_left_behind() {
 }
 
 #[tokio::test]
-async fn what_no_correct_client_asks_to_be_passed_on_is_refused() {
+async fn put_that_relays_to_the_node_itself_is_refused() {
     let mut pair = Pair::start().await;
     let to_itself = wire::RelayTarget { node: pair.first.info.id.clone(), ..pair.relay() };
     let refused = pair.put(1, to_itself).await.unwrap_err();

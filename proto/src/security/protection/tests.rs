@@ -95,7 +95,7 @@ async fn each_end_knows_the_other_and_the_guard_decides() {
 }
 
 #[tokio::test]
-async fn who_speaks_plain_text_is_a_stranger() {
+async fn plaintext_caller_is_identified_as_stranger() {
     let (authority, guard) = (Authority::create().unwrap(), Arc::new(OnlyA::default()));
     let address = serve(&authority, guard).await;
     assert_eq!(ask(Arc::new(TcpConnector), &address, "a").await.unwrap(), "Caller(Stranger)");

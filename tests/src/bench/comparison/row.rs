@@ -172,7 +172,7 @@ mod tests {
     use super::Row;
 
     #[test]
-    fn what_a_row_needs_is_measured_before_it() {
+    fn row_dependencies_are_ordered_before_the_row() {
         for row in Row::all() {
             assert!(row.needs().iter().all(|needed| needed < row && needed.phase() <= row.phase()), "{row:?}");
         }

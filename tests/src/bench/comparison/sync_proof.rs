@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_a_majority_of_masters_and_every_node_that_counts() {
+    fn sync_proof_needs_a_master_majority_and_every_required_node() {
         assert!(cairn(8 << 20, 2, 6, true).holds());
         assert!(!cairn(8 << 20, 1, 6, true).holds());
         assert!(!cairn(8 << 20, 3, 5, true).holds());

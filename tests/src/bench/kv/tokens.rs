@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_writer_did_not_append_is_no_tally() {
+    fn tally_rejects_foreign_out_of_range_or_truncated_tokens() {
         assert_eq!(tally(8, 3..6, &value(&[3])), None);
         assert_eq!(tally(7, 3..6, &value(&[6])), None);
         assert_eq!(tally(7, 3..6, &value(&[3])[1..]), None);

@@ -21,7 +21,7 @@ async fn lose_chunk(world: &World, key: &str, chunk: usize) -> (ChunkPlace, Dama
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_does_not_have_is_made_there_again_once_it_is_noted() {
+async fn absent_chunk_is_rebuilt_in_place_once_noted() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -93,7 +93,7 @@ async fn a_node_that_lacks_more_than_can_be_remembered_is_looked_through_again_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_absent_on_a_node_that_was_wiped_since_takes_no_room() {
+async fn absent_chunks_of_a_wiped_node_free_their_table_slots() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -106,7 +106,7 @@ async fn what_was_absent_on_a_node_that_was_wiped_since_takes_no_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_absent_at_an_election_is_found_by_the_next_master_in_the_same_sweep() {
+async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;

@@ -253,7 +253,7 @@ fn a_file_that_is_missing_cut_or_anothers_is_refused() {
 }
 
 #[test]
-fn what_a_user_stores_does_not_pass_for_a_record() {
+fn record_forged_inside_a_payload_is_not_replayed() {
     let mut forged = Vec::new();
     // Records of every number that could be due, of a segment with another salt.
     for number in 1..20 {
