@@ -96,12 +96,13 @@ fn a_value_that_nobody_wrote_is_caught() {
 }
 
 #[test]
-fn unanswered_append_may_apply_late_or_never_but_is_not_undone() {
+fn unanswered_append_applies_at_most_once_and_is_not_undone() {
     let late = |value: &str| [lost_append(1, 1, "a"), append(2, 2, 3, "b"), get(2, 100, 101, value)];
     for value in ["b", "ab", "ba"] {
         check(&late(value), STEPS).unwrap();
     }
     assert_violation(&[lost_append(1, 1, "a"), get(2, 2, 3, "a"), get(2, 4, 5, "")]);
+    assert_violation(&[lost_append(1, 1, "a"), get(2, 2, 3, "aa")]);
     // It cannot have happened before it was sent off.
     assert_violation(&[get(2, 1, 2, "a"), lost_append(1, 3, "a")]);
 }

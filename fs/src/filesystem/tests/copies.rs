@@ -53,9 +53,12 @@ async fn s45_copy_from_uncommitted_source_or_onto_data_yields_source_bytes() {
     let (source, copy) = (kernel.open("from", WRITE).await.unwrap(), kernel.open("to", WRITE).await.unwrap());
     kernel.write(source, 0, b"uncommitted").await.unwrap();
     kernel.copy(source, copy).await.unwrap();
+    kernel.flush(copy).await.unwrap();
+    assert_eq!(kernel.elsewhere("to").unwrap(), b"uncommitted");
+    kernel.write(source, 0, b"UN").await.unwrap();
     kernel.flush(source).await.unwrap();
     kernel.copy(source, copy).await.unwrap();
     kernel.close(source).await.unwrap();
     kernel.close(copy).await.unwrap();
-    assert_eq!(kernel.elsewhere("to").unwrap(), b"uncommitted");
+    assert_eq!(kernel.elsewhere("to").unwrap(), b"UNcommitted");
 }

@@ -3,12 +3,15 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use cairn_proto::ids::{BootId, NodeId, SessionId, TransactionId};
+use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::{Refusal, wire};
 
 use super::{named, nodes_of};
 use crate::failure::Failure;
 use crate::fakes::{World, refusal};
+use crate::garbage::garbage_of;
+use crate::state::State;
+use crate::store::Store;
 
 fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
@@ -75,10 +78,13 @@ async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
     let target = replace(&world, session, &opened).await.unwrap();
-    opened.targets[0] = target;
+    let lost = std::mem::replace(&mut opened.targets[0], target);
     let request = world.written(session, 1, "a", &opened, 20_000);
+    let segment = SegmentId::from_wire(&request.sealed.as_ref().unwrap().id).unwrap();
     world.leader.blobs().commit(request).await.unwrap();
     assert_eq!(world.count(crate::keys::GARBAGE), 1);
+    let garbage = garbage_of(&State(world.store.view().unwrap().as_ref()), segment).unwrap();
+    assert_eq!(garbage.iter().map(|place| place.node.to_wire()).collect::<Vec<_>>(), [lost.id]);
 }
 
 #[tokio::test(start_paused = true)]
