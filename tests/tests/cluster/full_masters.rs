@@ -22,8 +22,10 @@ const FLOOR: &str = "its floor of 64.0 MiB";
 const VALUE_BYTES: usize = 1 << 20;
 /// More values than fit.
 const VALUES: u64 = 256;
-/// In which masters that can make room have made it.
+/// In which masters that can make room have mostly made it. On a busy machine they pause for up to a minute.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How often masters are filled again because they made room later than that.
+const REFILLS: usize = 5;
 const NOT_READY: i32 = 5;
 /// Elections, and what is done to have room again.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -58,10 +60,10 @@ impl Scene {
         self.runtime.block_on(Client::connect(ClientOptions::new(self.cluster.addresses(), "test"))).unwrap()
     }
 
-    /// Puts values until no more are taken, although the masters make room; says how many there are, and why there are no
-    /// more.
-    fn fill_with_values(&self, client: &Client) -> (u64, ClientError) {
-        for number in 0..VALUES {
+    /// Puts values behind the first `stored` until no more are taken, although the masters make room; says how many there
+    /// are, and why there are no more.
+    fn fill_with_values(&self, client: &Client, stored: u64) -> (u64, ClientError) {
+        for number in stored..VALUES {
             let value = Bytes::from(random_bytes(number, VALUE_BYTES));
             let put = || self.runtime.block_on(client.put_value(&value_key(number), value.clone()));
             if let Err(refused) = put()
@@ -99,16 +101,26 @@ fn masters_full_of_values_refuse_more_and_take_it_again_once_there_is_room() {
     }
 
     let client = scene.client();
-    let (values, refused) = scene.fill_with_values(&client);
-    println!("refused after {values} values: {refused}");
-    assert!(matches!(&refused, ClientError::NoSpace { why } if why.contains(FLOOR)), "{refused}");
-    let put = scene.cairn(&["kv", "put", "another", "value"]).expect_code(1);
-    assert!(put.stderr.contains(FLOOR) && put.stderr.contains("delete files or add space"), "{put}");
     let source = scene.cluster.root().join("new");
     fs::write(&source, "new").unwrap();
-    let copy = tools::copy(&source, mount.path()).expect_failure();
+    let mut values = 0;
+    let refusals = (0..=REFILLS).find_map(|_| {
+        let (stored, refused) = scene.fill_with_values(&client, values);
+        values = stored;
+        println!("refused after {values} values: {refused}");
+        assert!(matches!(&refused, ClientError::NoSpace { why } if why.contains(FLOOR)), "{refused}");
+        let put = scene.cairn(&["kv", "put", "another", "value"]);
+        let answers = [put, tools::copy(&source, mount.path()), scene.cairn(&["ready"])];
+        if answers[1].succeeded() {
+            fs::remove_file(mount.path().join("new")).unwrap();
+        }
+        Some(answers).filter(|answers| !answers.iter().any(Finished::succeeded))
+    });
+    let [put, copy, ready] = refusals.expect("full masters refuse values and files, and are not ready");
+    let put = put.expect_code(1);
+    assert!(put.stderr.contains(FLOOR) && put.stderr.contains("delete files or add space"), "{put}");
     assert!(copy.stderr.contains("No space left on device"), "{copy}");
-    assert!(scene.cairn(&["ready"]).expect_code(NOT_READY).stderr.contains(FLOOR));
+    assert!(ready.expect_code(NOT_READY).stderr.contains(FLOOR));
 
     assert_eq!(fs::read_to_string(mount.path().join("kept")).unwrap(), "kept");
     fs::remove_file(mount.path().join("deleted")).unwrap();
