@@ -17,6 +17,13 @@ const BUSY_SWEEP_LIMIT: Duration = Duration::from_mins(2);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 const LEFT_LIMIT_BYTES: u64 = 16 << 20;
 
+fn lease_epoch(cluster: &DevCluster) -> u64 {
+    wait::until("a master is elected", STOP_LIMIT, || {
+        let leader = Some(cluster.run(&["master", "leader", "--json"])).filter(Finished::succeeded)?;
+        leader.json::<serde_json::Value>()["epoch"].as_u64()
+    })
+}
+
 #[test]
 fn s44_a_mount_that_died_is_cleared_by_the_next_at_the_same_place() {
     if !fuse::is_usable() {
@@ -87,7 +94,9 @@ fn a_mount_killed_in_mid_copy_leaves_no_key_and_gives_its_space_back() {
     let scale = Scale::from_environment();
     let (size, sweep_limit) = (scale.big_file_bytes, if scale == FULL { SWEEP_LIMIT } else { BUSY_SWEEP_LIMIT });
     let lost = workload::random_file(&source, "lost", size, 2);
-    let before = cluster.stored_bytes();
+    // Its write-back would hold up the masters' syncs on the same disk.
+    std::fs::File::open(&lost.path).and_then(|file| file.sync_all()).unwrap();
+    let (before, epoch) = (cluster.stored_bytes(), lease_epoch(&cluster));
 
     let (copy, killed_at) = std::thread::scope(|scope| {
         let copy = scope
@@ -105,7 +114,12 @@ fn a_mount_killed_in_mid_copy_leaves_no_key_and_gives_its_space_back() {
     no_key("right after the kill");
 
     let left = (SESSION_TIMEOUT + sweep_limit).saturating_sub(killed_at.elapsed());
-    let back = wait::within(left, || (cluster.stored_bytes() <= before + LEFT_LIMIT_BYTES).then_some(()));
+    let back_within = |time| wait::within(time, || (cluster.stored_bytes() <= before + LEFT_LIMIT_BYTES).then_some(()));
+    let back = back_within(left).or_else(|| {
+        // Each election gives the session its full timeout again.
+        let elections = u32::try_from(lease_epoch(&cluster) - epoch).unwrap();
+        back_within(SESSION_TIMEOUT * elections)
+    });
     let stored = cluster.stored_bytes();
     assert!(
         back.is_some(),
