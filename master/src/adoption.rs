@@ -41,7 +41,7 @@ pub struct Adoption {
 
 /// The chunks of one segment, as nodes list them.
 #[derive(Debug, Default)]
-struct Found {
+struct SegmentChunks {
     transaction: Option<TransactionId>,
     /// By their place in every row.
     chunks: BTreeMap<usize, Chunk>,
@@ -51,8 +51,8 @@ struct Found {
 
 /// What nodes list, as far as each of them that answers has told.
 #[derive(Debug, Default)]
-struct Page {
-    found: BTreeMap<SegmentId, Found>,
+struct ListedSegments {
+    found: BTreeMap<SegmentId, SegmentChunks>,
     continue_after: Option<SegmentId>,
 }
 
@@ -108,10 +108,10 @@ impl Adoption {
     }
 
     /// At most `limit` chunks of each node that answers, by segment.
-    async fn look(&self, start_after: Option<SegmentId>, limit: u32) -> Result<Page, Failure> {
+    async fn look(&self, start_after: Option<SegmentId>, limit: u32) -> Result<ListedSegments, Failure> {
         let nodes = self.nodes.answering();
         let lists = nodes.iter().map(|node| self.nodes.orders().list_with_commits(node, start_after, limit));
-        let (mut page, mut listed) = (Page::default(), Vec::new());
+        let (mut page, mut listed) = (ListedSegments::default(), Vec::new());
         for (node, list) in nodes.iter().zip(join_all(lists).await) {
             let list = match list {
                 Ok(list) => list,
@@ -141,7 +141,7 @@ impl Adoption {
     }
 
     /// Whether no record names, or is about to name, any chunk of a segment, and nobody gave it up.
-    fn is_unknown(&self, state: &State<'_>, segment: SegmentId, found: &Found) -> Result<bool, StateError> {
+    fn is_unknown(&self, state: &State<'_>, segment: SegmentId, found: &SegmentChunks) -> Result<bool, StateError> {
         let Some(transaction) = found.transaction else { return Ok(false) };
         let is_claimed = state.exists(&keys::segment(segment))?
             || state.exists(&keys::aborted(transaction.session, segment))?
@@ -151,7 +151,7 @@ impl Adoption {
     }
 }
 
-impl Found {
+impl SegmentChunks {
     fn add(&mut self, node: &Node, listed: wire::ListedChunk) -> Result<(), Refusal> {
         let missing = || Refusal::InvalidRequest { why: "transaction of a listed chunk is missing".to_owned() };
         let transaction = TransactionId::from(listed.transaction.ok_or_else(missing)?);

@@ -69,7 +69,7 @@ pub(crate) enum RebuildError {
 }
 
 /// Rows that are read together: full ones, or the last.
-struct Piece {
+struct RowRun {
     rows: Vec<u64>,
     row_length: usize,
 }
@@ -135,7 +135,7 @@ impl Rebuild {
 
     /// The rows of which the chunk has a cell. A last row that is not full is a piece of its own, as fewer chunks may
     /// have a cell of it.
-    fn pieces(&self) -> Vec<Piece> {
+    fn pieces(&self) -> Vec<RowRun> {
         let rows = self.layout.row_count(self.length_bytes);
         let full_rows = self.length_bytes / self.layout.row_size_bytes() as u64;
         let rows_at_once = (PIECE_BYTES / self.layout.row_size_bytes()).max(1);
@@ -145,12 +145,12 @@ impl Rebuild {
         let has_cell = |row_length: usize| self.layout.cell_length(row_length, usize::from(self.chunk_index)) > 0;
         full.chain(last)
             .filter(|(_, row_length)| has_cell(*row_length))
-            .map(|(rows, row_length)| Piece { rows, row_length })
+            .map(|(rows, row_length)| RowRun { rows, row_length })
             .collect()
     }
 
     /// The chunk's cells of some rows, and how much was read for them.
-    async fn read(&self, coder: &Coder, piece: Piece) -> Result<(Vec<Frame>, u64), RebuildError> {
+    async fn read(&self, coder: &Coder, piece: RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
         if let Some(copied) = self.copy(&piece).await {
             return Ok(copied);
         }
@@ -168,7 +168,7 @@ impl Rebuild {
     }
 
     /// A cell is damaged where it is: in its row, and in no other, one of another chunk takes its place.
-    async fn read_row_by_row(&self, coder: &Coder, piece: &Piece) -> Result<(Vec<Frame>, u64), RebuildError> {
+    async fn read_row_by_row(&self, coder: &Coder, piece: &RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
         let (mut frames, mut read_bytes) = (Vec::with_capacity(piece.rows.len()), 0);
         for row in &piece.rows {
             let (made, read) = self.read_row(coder, *row, piece.row_length).await?;
@@ -179,7 +179,7 @@ impl Rebuild {
     }
 
     async fn read_row(&self, coder: &Coder, row: u64, row_length: usize) -> Result<(Vec<Frame>, u64), RebuildError> {
-        let piece = Piece { rows: vec![row], row_length };
+        let piece = RowRun { rows: vec![row], row_length };
         let mut damaged: Vec<usize> = Vec::new();
         loop {
             let chosen = self.choose(row_length, &damaged)?;
@@ -195,7 +195,7 @@ impl Rebuild {
     }
 
     /// The chunk's cells of some rows from where it is now. `None`: they are to be made from others.
-    async fn copy(&self, piece: &Piece) -> Option<(Vec<Frame>, u64)> {
+    async fn copy(&self, piece: &RowRun) -> Option<(Vec<Frame>, u64)> {
         let original = self.original.as_ref().filter(|original| original.failure().is_none())?;
         let cells = original.read(self, &piece.rows, piece.row_length).await.ok()?;
         let read_bytes = cells.iter().map(|cell| cell.len() as u64).sum();
@@ -212,7 +212,7 @@ impl Rebuild {
         if chosen.len() < needed { Err(self.too_few()) } else { Ok(chosen) }
     }
 
-    fn frames(&self, coder: &Coder, piece: &Piece, chosen: &[&Source], cells: &[Vec<Bytes>]) -> (Vec<Frame>, u64) {
+    fn frames(&self, coder: &Coder, piece: &RowRun, chosen: &[&Source], cells: &[Vec<Bytes>]) -> (Vec<Frame>, u64) {
         let read_bytes = cells.iter().flatten().map(|cell| cell.len() as u64).sum();
         let frame = |(number, row): (usize, &u64)| {
             let have: Vec<(usize, &[u8])> =

@@ -59,7 +59,7 @@ pub enum JoinError {
     Identity(#[from] IdentityError),
 }
 
-enum Outcome {
+enum JoinOutcome {
     /// The masters are at these addresses.
     Joined(ClusterId, Vec<String>),
     /// Another master may be the elected one; its address, if known.
@@ -117,18 +117,18 @@ impl Registration {
         loop {
             let master = self.ring.current().to_owned();
             match self.attempt(&master).await? {
-                Outcome::Joined(cluster, masters) => {
+                JoinOutcome::Joined(cluster, masters) => {
                     self.node.adopt(cluster)?;
                     self.remember(masters).await;
                     tracing::info!(%cluster, master, "joined");
                     return Ok(());
                 }
-                Outcome::Elsewhere(elected) => {
+                JoinOutcome::Elsewhere(elected) => {
                     if self.ring.follow(&elected) {
                         continue;
                     }
                 }
-                Outcome::Failed(why) => {
+                JoinOutcome::Failed(why) => {
                     if why != last_failure {
                         tracing::warn!(master, why, "could not join; trying on");
                         last_failure = why;
@@ -140,25 +140,25 @@ impl Registration {
         }
     }
 
-    async fn attempt(&self, master: &str) -> Result<Outcome, JoinError> {
+    async fn attempt(&self, master: &str) -> Result<JoinOutcome, JoinError> {
         let node = match self.node.info() {
             Ok(info) => info,
-            Err(error) => return Ok(Outcome::Failed(error.to_string())),
+            Err(error) => return Ok(JoinOutcome::Failed(error.to_string())),
         };
         let cluster = self.node.cluster().map(ClusterId::to_wire).unwrap_or_default();
         let request = wire::JoinRequest { cluster, node: Some(node) };
         let join = async { Ok(connect(&self.connector, master)?.join(request).await?) };
         match timeout(JOIN_LIMIT, join).await {
-            Err(_) => Ok(Outcome::Failed(format!("no answer within {} s", JOIN_LIMIT.as_secs()))),
+            Err(_) => Ok(JoinOutcome::Failed(format!("no answer within {} s", JOIN_LIMIT.as_secs()))),
             Ok(Ok(response)) => {
                 let wire::JoinResponse { cluster, masters } = response.into_inner();
                 Ok(match ClusterId::from_wire(&cluster) {
-                    Ok(cluster) => Outcome::Joined(cluster, masters),
-                    Err(error) => Outcome::Failed(format!("the answer to the join is invalid: {error}")),
+                    Ok(cluster) => JoinOutcome::Joined(cluster, masters),
+                    Err(error) => JoinOutcome::Failed(format!("the answer to the join is invalid: {error}")),
                 })
             }
             Ok(Err(WireRefusal::Refused(refusal))) => refused(master, refusal),
-            Ok(Err(error)) => Ok(Outcome::Failed(error.to_string())),
+            Ok(Err(error)) => Ok(JoinOutcome::Failed(error.to_string())),
         }
     }
 
@@ -181,13 +181,13 @@ impl Registration {
     }
 }
 
-fn refused(master: &str, refusal: Refusal) -> Result<Outcome, JoinError> {
+fn refused(master: &str, refusal: Refusal) -> Result<JoinOutcome, JoinError> {
     match refusal {
-        Refusal::NotElected { elected } => Ok(Outcome::Elsewhere(elected)),
+        Refusal::NotElected { elected } => Ok(JoinOutcome::Elsewhere(elected)),
         Refusal::ForeignCluster { .. } | Refusal::NodeRefused { .. } => {
             Err(JoinError::Refused { master: master.to_owned(), refusal })
         }
-        other => Ok(Outcome::Failed(other.to_string())),
+        other => Ok(JoinOutcome::Failed(other.to_string())),
     }
 }
 

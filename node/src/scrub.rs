@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use findings::Findings;
 use pass::{Interrupted, Pass};
 use place::Place;
-use progress::Progress;
+use progress::PassProgress;
 pub(crate) use scrubs::Scrubs;
 
 use crate::store::{Store, StoreError};
@@ -45,7 +45,7 @@ struct Scrub {
 
 struct ScrubState {
     findings: Findings,
-    progress: Progress,
+    progress: PassProgress,
     running: bool,
     /// The rate of a pass that is ordered and has not come to its end.
     order: Option<u64>,
@@ -60,7 +60,7 @@ impl Scrub {
     fn new(store: Arc<Store>, period: Duration, background: Arc<RateLimit>, stop: CancellationToken) -> Self {
         let state = ScrubState {
             findings: Findings::default(),
-            progress: Progress::start(Instant::now()),
+            progress: PassProgress::start(Instant::now()),
             running: false,
             // What was damaged is found before somebody needs it.
             order: store.has_gaps().then_some(0),
@@ -157,7 +157,7 @@ impl Scrub {
     async fn pass(&self, order: Option<u64>, turn: &CancellationToken) -> Result<(), Interrupted> {
         {
             let mut state = self.state.lock();
-            (state.running, state.progress) = (true, Progress::start(Instant::now()));
+            (state.running, state.progress) = (true, PassProgress::start(Instant::now()));
         }
         let place = if order.is_none() { self.kept_place() } else { Place::default() };
         if order.is_some() {

@@ -61,7 +61,7 @@ use change::{Change, LoggedFamily};
 use chunk_record::ChunkRecord;
 use database::Database;
 use key::chunks;
-use open_segment::{OpenSegment, Progress, StoreContext};
+use open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use open_segments::OpenSegments;
 pub(crate) use rebuilder::rebuilder;
 use reclaim::Reclaimer;
@@ -272,7 +272,7 @@ impl Store {
     async fn absorb(
         &self,
         segment: &OpenSegment,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         frames: Vec<Frame>,
     ) -> Result<Vec<Change>, StoreError> {
         let absorbed = segment.absorb(progress, frames, &self.context).await;
@@ -282,7 +282,7 @@ impl Store {
     async fn write_buffered(
         &self,
         segment: &OpenSegment,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
     ) -> Result<(), StoreError> {
         if !changes.is_empty() {

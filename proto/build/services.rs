@@ -159,7 +159,7 @@ fn server(service: &Service) -> String {
             use std::task::{{Context, Poll}};
 
             use crate::transport::MeasuredMethod;
-            use crate::transport::serving::{{self, Answer}};
+            use crate::transport::serving::{{self, ResponseFuture}};
             use tonic::body::Body;
             use tonic::codegen::http;
             use tonic::{{Request, Response, Status}};
@@ -202,13 +202,13 @@ fn server(service: &Service) -> String {
             impl<T: {name}> tonic::codegen::Service<http::Request<Body>> for {name}Server<T> {{
                 type Response = http::Response<Body>;
                 type Error = Infallible;
-                type Future = Answer;
+                type Future = ResponseFuture;
 
                 fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {{
                     Poll::Ready(Ok(()))
                 }}
 
-                fn call(&mut self, request: http::Request<Body>) -> Answer {{
+                fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {{
                     let (service, limit) = (Arc::clone(&self.service), self.limit_bytes);
                     match request.uri().path() {{
                         {arms}

@@ -16,5 +16,5 @@ pub(crate) use mount::MountMonitor;
 pub(crate) use node::NodeMonitor;
 pub(crate) use server::{HttpError, HttpServer};
 
-use answers::{Monitored, Page};
+use answers::{HttpPage, Monitored};
 use reading::Reading;

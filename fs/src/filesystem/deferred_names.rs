@@ -20,7 +20,7 @@ use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, NameChangeKind, Precondition};
 use queue::{PATIENCE, Queue, Shown};
-use sender::Taken;
+use sender::BatchInFlight;
 use watch::DeferringWatch;
 
 /// A store in which deletions, renames and new attributes need not be waited for.
@@ -79,7 +79,7 @@ impl<S: NameStore> DeferredNames<S> {
     /// Commits, and makes the changes by the same command.
     async fn commit_with(
         &self,
-        taken: Taken<'_>,
+        taken: BatchInFlight<'_>,
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<KeyEntry, ClientError> {
@@ -241,7 +241,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
         // All that was asked for with this key goes before it: in the same command, or in one that is waited for.
-        let taken = Taken::next(&self.pending).filter(|taken| taken.has_latest(&commit.key));
+        let taken = BatchInFlight::next(&self.pending).filter(|taken| taken.has_latest(&commit.key));
         if taken.is_none() {
             self.settle(&commit.key).await;
         }

@@ -25,7 +25,7 @@ use super::blob_store::{BlobStore, Capacity};
 use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
-use super::kernel_pages::Change;
+use super::kernel_pages::VersionSwitch;
 use super::long_readers::LongReaders;
 use super::options::FileSystemOptions;
 use super::recent_look_ups::RecentLookUps;
@@ -142,19 +142,19 @@ impl<S: BlobStore> FileSystem<S> {
     async fn can_show(&self, inode: Inode, entry: &KeyEntry) -> bool {
         let change = self.inodes.change(inode, entry);
         self.drop_pages(inode, change).await;
-        change != Change::Occupied
+        change != VersionSwitch::Occupied
     }
 
     /// Has the kernel ask for the length of a file before it is opened, if another mount changed that and nobody told of it
     /// yet: it would cut off what is read.
     async fn correct_length(&self, inode: Inode, entry: &KeyEntry) {
         if self.inodes.has_other_length(inode, entry) {
-            self.drop_pages(inode, Change::Drops { from: 0 }).await;
+            self.drop_pages(inode, VersionSwitch::Drops { from: 0 }).await;
         }
     }
 
-    async fn drop_pages(&self, inode: Inode, change: Change) {
-        if let (Change::Drops { from }, Some(kernel)) = (change, self.kernel.kernel()) {
+    async fn drop_pages(&self, inode: Inode, change: VersionSwitch) {
+        if let (VersionSwitch::Drops { from }, Some(kernel)) = (change, self.kernel.kernel()) {
             kernel.drop_pages(inode, from).await;
         }
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::attributes::FileAttributes;
 use super::blob_store::BlobStore;
-use super::kernel_pages::{Change, KernelPages, Reader};
+use super::kernel_pages::{KernelPages, Reader, VersionSwitch};
 use super::session::WriteSession;
 use super::{FsError, Inode};
 
@@ -83,9 +83,9 @@ impl<S: BlobStore> InodeFile<S> {
 }
 
 impl<S: BlobStore> InodeRecord<S> {
-    fn prepare(&mut self, new: &KeyEntry) -> Change {
+    fn prepare(&mut self, new: &KeyEntry) -> VersionSwitch {
         let change = self.pages.change_to(new);
-        if let (Change::Drops { .. }, InodeFile::Committed { entry, .. }) = (change, &mut self.node) {
+        if let (VersionSwitch::Drops { .. }, InodeFile::Committed { entry, .. }) = (change, &mut self.node) {
             *entry = *new;
         }
         change
@@ -107,7 +107,12 @@ impl<S: BlobStore> InodeTable<S> {
     /// there. `overwrites`: the bytes are going to be changed, which who keeps them must not see.
     ///
     /// What is read there from now on is of `entry`, so that pages that are dropped do not come back.
-    pub(super) fn place(&self, key: &Key, entry: &KeyEntry, overwrites: bool) -> Result<(Inode, Change), FsError> {
+    pub(super) fn place(
+        &self,
+        key: &Key,
+        entry: &KeyEntry,
+        overwrites: bool,
+    ) -> Result<(Inode, VersionSwitch), FsError> {
         let home = Inode::of_file(entry.file)?;
         let mut nodes = self.nodes.lock();
         let shown = nodes.by_key.get(key).copied();
@@ -115,20 +120,20 @@ impl<S: BlobStore> InodeTable<S> {
             match nodes.by_inode.get_mut(&inode) {
                 Some(known) if known.node.can_be(home) && !(overwrites && known.pages.are_kept()) => {
                     match known.prepare(entry) {
-                        Change::Occupied => {}
+                        VersionSwitch::Occupied => {}
                         change => return Ok((inode, change)),
                     }
                 }
-                None if inode == home => return Ok((home, Change::Fits)),
+                None if inode == home => return Ok((home, VersionSwitch::Fits)),
                 _ => {}
             }
         }
-        Ok((self.own(), Change::Fits))
+        Ok((self.own(), VersionSwitch::Fits))
     }
 
     /// What it takes to show `entry` under an inode of its file. As with [`InodeTable::place`], it is read from now on.
-    pub(super) fn change(&self, inode: Inode, entry: &KeyEntry) -> Change {
-        self.nodes.lock().by_inode.get_mut(&inode).map_or(Change::Fits, |known| known.prepare(entry))
+    pub(super) fn change(&self, inode: Inode, entry: &KeyEntry) -> VersionSwitch {
+        self.nodes.lock().by_inode.get_mut(&inode).map_or(VersionSwitch::Fits, |known| known.prepare(entry))
     }
 
     /// The kernel is told of `entry` from now on, unless it knows a later one. Returns what it is told.

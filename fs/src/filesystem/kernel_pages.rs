@@ -89,7 +89,7 @@ impl<B: OpenBlob> Reader<B> {
 
 /// What it takes to show another version of a file under an inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum VersionSwitch {
     /// Nothing.
     Fits,
     /// Pages from this offset on must be dropped before the kernel hears of the new length.
@@ -116,19 +116,19 @@ impl<B> Default for KernelPages<B> {
 
 impl<B: OpenBlob> KernelPages<B> {
     /// What it takes to show `new`.
-    pub(super) fn change_to(&self, new: &KeyEntry) -> Change {
+    pub(super) fn change_to(&self, new: &KeyEntry) -> VersionSwitch {
         if self.readers.iter().any(|reader| reader.needs_other_than(new)) {
-            return Change::Occupied;
+            return VersionSwitch::Occupied;
         }
         match &self.version {
-            Some(old) if old.begins_with(new) => Change::Fits,
-            Some(old) if new.begins_with(old) => Change::Drops { from: old.size_bytes },
-            _ if self.readers.is_empty() => Change::Fits,
-            _ => Change::Drops { from: 0 },
+            Some(old) if old.begins_with(new) => VersionSwitch::Fits,
+            Some(old) if new.begins_with(old) => VersionSwitch::Drops { from: old.size_bytes },
+            _ if self.readers.is_empty() => VersionSwitch::Fits,
+            _ => VersionSwitch::Drops { from: 0 },
         }
     }
 
-    /// `new` is shown from now on, and [`Change::Drops`] was done.
+    /// `new` is shown from now on, and [`VersionSwitch::Drops`] was done.
     pub(super) fn changed_to(&mut self, new: &KeyEntry) {
         self.version = match self.version {
             Some(old) if old.begins_with(new) => Some(old),
@@ -199,7 +199,7 @@ mod tests {
     use cairn_proto::ids::BlobId;
     use cairn_proto::records::{Attributes, Extent, KeyEntry};
 
-    use super::{Change, KernelPages, OpenBlob, Reader};
+    use super::{KernelPages, OpenBlob, Reader, VersionSwitch};
     use crate::client::ClientError;
     use crate::filesystem::Placement;
 
@@ -245,11 +245,11 @@ mod tests {
         let mut pages = KernelPages::default();
         let (first, grown) = (entry(1, 1), entry(2, 1));
         assert!(!pages.add(reader(first, 1), Some(first)), "nobody knows what is there");
-        assert_eq!(pages.change_to(&first), Change::Fits);
-        assert_eq!(pages.change_to(&grown), Change::Drops { from: 100 });
+        assert_eq!(pages.change_to(&first), VersionSwitch::Fits);
+        assert_eq!(pages.change_to(&grown), VersionSwitch::Drops { from: 100 });
         pages.changed_to(&grown);
-        assert_eq!(pages.change_to(&grown), Change::Fits);
-        assert_eq!(pages.change_to(&first), Change::Fits, "an answer that comes late");
+        assert_eq!(pages.change_to(&grown), VersionSwitch::Fits);
+        assert_eq!(pages.change_to(&first), VersionSwitch::Fits, "an answer that comes late");
         assert!(pages.add(reader(grown, 2), Some(grown)));
     }
 
@@ -259,9 +259,9 @@ mod tests {
         let (first, other) = (entry(1, 1), entry(2, 2));
         let early = reader(first, 1);
         pages.add(early.clone(), Some(first));
-        assert_eq!(pages.change_to(&other), Change::Occupied);
+        assert_eq!(pages.change_to(&other), VersionSwitch::Occupied);
         pages.remove(&early);
-        assert_eq!(pages.change_to(&other), Change::Fits);
+        assert_eq!(pages.change_to(&other), VersionSwitch::Fits);
         pages.changed_to(&other);
         assert!(!pages.add(reader(other, 1), Some(other)), "its pages are of the old bytes");
     }
@@ -276,10 +276,10 @@ mod tests {
         assert!(!tail.is_behind(&other, 1000), "it keeps its bytes");
         assert!(!tail.follows(200, 100) && !tail.follows(100, 200) && tail.follows(101, 101));
         assert!(tail.is_behind(&other, 10));
-        assert_eq!(pages.change_to(&other), Change::Occupied);
+        assert_eq!(pages.change_to(&other), VersionSwitch::Occupied);
         (0..2).for_each(|_| pages.asked_by(2));
-        assert_eq!(pages.change_to(&other), Change::Occupied);
+        assert_eq!(pages.change_to(&other), VersionSwitch::Occupied);
         pages.asked_by(2);
-        assert_eq!(pages.change_to(&other), Change::Drops { from: 0 });
+        assert_eq!(pages.change_to(&other), VersionSwitch::Drops { from: 0 });
     }
 }

@@ -42,7 +42,7 @@ impl<S: BlobStore> DirectoryEntry<S> {
 }
 
 /// Part of the directory, in key order.
-struct Page<S: BlobStore> {
+struct DirectoryPage<S: BlobStore> {
     first_position: u64,
     entries: Vec<Arc<DirectoryEntry<S>>>,
     continue_after: Option<Key>,
@@ -52,7 +52,7 @@ struct Page<S: BlobStore> {
 pub(super) struct Listing<S: BlobStore> {
     /// Position and predecessor of the first key of each page that was read.
     starts: Vec<(u64, Option<Key>)>,
-    page: Option<Page<S>>,
+    page: Option<DirectoryPage<S>>,
     ahead: Option<PageAhead>,
 }
 
@@ -98,7 +98,7 @@ impl<S: BlobStore> Listing<S> {
         store: &Arc<S>,
         sessions: &SessionTable<S>,
         position: u64,
-    ) -> Result<Page<S>, FsError> {
+    ) -> Result<DirectoryPage<S>, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
         let (start, after) = self.starts.pop().unwrap_or((DOTS, None));
@@ -111,7 +111,7 @@ impl<S: BlobStore> Listing<S> {
         sessions: &SessionTable<S>,
         first_position: u64,
         after: Option<Key>,
-    ) -> Result<Page<S>, FsError> {
+    ) -> Result<DirectoryPage<S>, FsError> {
         let (listed, stamp) = self.list(store, sessions, after.as_ref()).await?;
         let committed = listed.keys.into_iter().map(|(key, entry)| (key.clone(), InodeFile::Committed { key, entry }));
         let mut files: Vec<(Key, InodeFile<S>)> = committed.collect();
@@ -132,7 +132,7 @@ impl<S: BlobStore> Listing<S> {
             }
         }
         self.starts.push((first_position, after));
-        Ok(Page { first_position, entries, continue_after: listed.continue_after })
+        Ok(DirectoryPage { first_position, entries, continue_after: listed.continue_after })
     }
 
     /// The committed keys behind `after`, and the stamp from before they were asked for. Asks for those behind them too.

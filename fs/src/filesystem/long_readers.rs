@@ -18,11 +18,11 @@ const READERS_LIMIT: usize = 65_536;
 /// Handles that read, since their opening. The kernel forgets the attributes of what stays open, so that a program that asks
 /// for them again and again is heard.
 pub(super) struct LongReaders<B> {
-    opened: Mutex<VecDeque<Opened<B>>>,
+    opened: Mutex<VecDeque<OpenedReader<B>>>,
     added: Notify,
 }
 
-struct Opened<B> {
+struct OpenedReader<B> {
     at: Instant,
     inode: Inode,
     reader: Weak<Reader<B>>,
@@ -36,7 +36,7 @@ impl<B> LongReaders<B> {
     pub(super) fn add(&self, inode: Inode, reader: &Arc<Reader<B>>, now: Instant) {
         let mut opened = self.opened.lock();
         if opened.len() < READERS_LIMIT {
-            opened.push_back(Opened { at: now, inode, reader: Arc::downgrade(reader) });
+            opened.push_back(OpenedReader { at: now, inode, reader: Arc::downgrade(reader) });
         }
         if opened.len() == 1 {
             self.added.notify_one();

@@ -45,7 +45,7 @@ impl RowBudget {
         if let Some(memory) = self.try_take(bytes) {
             return memory;
         }
-        let _waiting = Waiting::enter(self);
+        let _waiting = WaiterGuard::enter(self);
         let permit = self.units.clone().acquire_many_owned(self.units_of(bytes)).await;
         RowMemory(permit.expect("the semaphore is never closed"))
     }
@@ -80,9 +80,9 @@ impl RowMemory {
 }
 
 /// Counts one waiter, also one that is cancelled.
-struct Waiting<'a>(&'a RowBudget);
+struct WaiterGuard<'a>(&'a RowBudget);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaiterGuard<'a> {
     fn enter(budget: &'a RowBudget) -> Self {
         budget.waiting.fetch_add(1, Ordering::AcqRel);
         budget.short.notify_one();
@@ -90,7 +90,7 @@ impl<'a> Waiting<'a> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::AcqRel);
     }

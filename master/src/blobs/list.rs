@@ -50,7 +50,7 @@ pub fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListRespon
     if !request.start_after.is_empty() {
         start = start.max(keys::successor(&[keys::KEYS, request.start_after.as_bytes()].concat()).to_vec());
     }
-    let mut page = Page { answer: wire::ListResponse::default(), last: String::new(), size_bytes: 0, looked_at: 0 };
+    let mut page = KeyPage { answer: wire::ListResponse::default(), last: String::new(), size_bytes: 0, looked_at: 0 };
     page.answer.applied_index = state.0.applied_index();
     loop {
         let found = state.page(&prefix, &start, PAGE)?;
@@ -68,7 +68,7 @@ pub fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListRespon
     }
 }
 
-struct Page {
+struct KeyPage {
     answer: wire::ListResponse,
     /// The key looked at last.
     last: String,
@@ -76,7 +76,7 @@ struct Page {
     looked_at: usize,
 }
 
-impl Page {
+impl KeyPage {
     fn is_full(&self, limit: usize) -> bool {
         self.answer.keys.len() >= limit || self.size_bytes >= ANSWER_LIMIT_BYTES || self.looked_at >= SCAN_LIMIT
     }

@@ -25,7 +25,7 @@ pub(super) struct Suspicion {
 #[derive(Debug, Default)]
 pub(super) struct Expectations<'a> {
     /// At each node that lists what it has.
-    listed: HashMap<ChunkPlace, Vec<Expected<'a>>>,
+    listed: HashMap<ChunkPlace, Vec<ExpectedChunk<'a>>>,
     /// At nodes that do not list what they have, with the state of each.
     pub(super) unlisted: Vec<(SegmentId, ChunkPlace, PlaceState)>,
     /// At no node, or at a place that is gone.
@@ -33,7 +33,7 @@ pub(super) struct Expectations<'a> {
 }
 
 #[derive(Debug)]
-struct Expected<'a> {
+struct ExpectedChunk<'a> {
     segment: SegmentId,
     chunk: usize,
     record: &'a Chunk,
@@ -53,7 +53,7 @@ impl<'a> Expectations<'a> {
                 match record.place {
                     None => expectations.lost.push(nowhere),
                     Some(place) if is_listed(place) => {
-                        let expected = Expected { segment: segment.id, chunk, record };
+                        let expected = ExpectedChunk { segment: segment.id, chunk, record };
                         expectations.listed.entry(place).or_default().push(expected);
                     }
                     Some(place) => match place_state(place) {
@@ -70,7 +70,7 @@ impl<'a> Expectations<'a> {
     pub(super) fn compare(&mut self, place: ChunkPlace, listed: Vec<ListedChunk>) -> Vec<Suspicion> {
         let expected = self.listed.remove(&place).unwrap_or_default();
         let suspicion = |segment, chunk| Some(Suspicion { segment, chunk, place: Some(place) });
-        let judge = |merged: Merged<Expected<'_>, ListedChunk>| match merged {
+        let judge = |merged: Merged<ExpectedChunk<'_>, ListedChunk>| match merged {
             Merged::Both(expected, listed) if agrees(expected.chunk, expected.record, &listed) => None,
             Merged::Left(expected) | Merged::Both(expected, _) => suspicion(expected.segment, Some(expected.chunk)),
             Merged::Right(ListedChunk { segment, .. }) => suspicion(segment, None),

@@ -54,12 +54,12 @@ pub struct Rebalancing {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     reconstruction: Arc<Reconstruction>,
-    pass: Mutex<Pass>,
+    pass: Mutex<RebalancingPass>,
 }
 
 /// A pass over all segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Pass {
+enum RebalancingPass {
     /// None is under way, nor begins before a time.
     Resting { until: Option<Instant> },
     /// The last look found no reason for one.
@@ -84,7 +84,7 @@ impl LastLook {
 }
 
 /// What one page of segments came to.
-struct Page {
+struct ChosenMoves {
     chosen: Vec<(SegmentId, Move)>,
     /// Where the next page starts; `None` at the end.
     next: Option<Bytes>,
@@ -93,7 +93,7 @@ struct Page {
 impl Rebalancing {
     /// The job of one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, reconstruction: Arc<Reconstruction>) -> Self {
-        Self { ledger, clock, nodes, reconstruction, pass: Mutex::new(Pass::Resting { until: None }) }
+        Self { ledger, clock, nodes, reconstruction, pass: Mutex::new(RebalancingPass::Resting { until: None }) }
     }
 
     /// Works until told to stop.
@@ -132,13 +132,13 @@ impl Rebalancing {
             Ok(())
         };
         self.ledger.transact(plan).await?;
-        *self.pass.lock() = Pass::Resting { until: None };
+        *self.pass.lock() = RebalancingPass::Resting { until: None };
         Ok(())
     }
 
     /// How it goes.
     pub fn report(&self) -> Result<wire::GetRebalanceResponse, StateError> {
-        let is_running = matches!(*self.pass.lock(), Pass::Running { .. });
+        let is_running = matches!(*self.pass.lock(), RebalancingPass::Running { .. });
         let moved_chunks = self.reconstruction.report().moved_chunks;
         Ok(wire::GetRebalanceResponse { stopped: self.is_stopped()?, running: is_running, moved_chunks })
     }
@@ -151,23 +151,23 @@ impl Rebalancing {
         let now = self.clock.now();
         let pass = self.pass.lock().clone();
         let (from, mut balance, has_moved) = match pass {
-            Pass::Resting { until } if until.is_some_and(|until| now < until) => return Ok(0),
-            Pass::Even(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
-            Pass::Resting { .. } | Pass::Even(_) => {
+            RebalancingPass::Resting { until } if until.is_some_and(|until| now < until) => return Ok(0),
+            RebalancingPass::Even(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
+            RebalancingPass::Resting { .. } | RebalancingPass::Even(_) => {
                 let (balance, look) = self.look().await?;
                 if !balance.is_uneven() {
-                    *self.pass.lock() = Pass::Even(look);
+                    *self.pass.lock() = RebalancingPass::Even(look);
                     return Ok(0);
                 }
                 (Bytes::from_static(keys::SEGMENTS), balance, false)
             }
-            Pass::Running { from, balance, has_moved } => (from, balance, has_moved),
+            RebalancingPass::Running { from, balance, has_moved } => (from, balance, has_moved),
         };
-        let Page { chosen, next } = self.choose(&mut balance, &from)?;
+        let ChosenMoves { chosen, next } = self.choose(&mut balance, &from)?;
         let moved = self.carry_out(chosen).await;
         let has_moved = has_moved || moved.iter().any(|moved| matches!(moved, Ok(true)));
         let next = match next {
-            Some(from) => Pass::Running { from, balance, has_moved },
+            Some(from) => RebalancingPass::Running { from, balance, has_moved },
             None => self.next_pass(has_moved, now).await?,
         };
         *self.pass.lock() = next;
@@ -177,12 +177,12 @@ impl Rebalancing {
 
     /// After the last segment: once more from the first, on what the records say then, until the nodes are even or nothing
     /// is left that may move.
-    async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<Pass, Failure> {
+    async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<RebalancingPass, Failure> {
         let (balance, look) = self.look().await?;
         Ok(match has_moved {
-            _ if balance.is_even() => Pass::Even(look),
-            true => Pass::Running { from: Bytes::from_static(keys::SEGMENTS), balance, has_moved: false },
-            false => Pass::Resting { until: Some(now + FRUITLESS_PAUSE) },
+            _ if balance.is_even() => RebalancingPass::Even(look),
+            true => RebalancingPass::Running { from: Bytes::from_static(keys::SEGMENTS), balance, has_moved: false },
+            false => RebalancingPass::Resting { until: Some(now + FRUITLESS_PAUSE) },
         })
     }
 
@@ -220,7 +220,7 @@ impl Rebalancing {
     }
 
     /// The moves of one page of segments.
-    fn choose(&self, balance: &mut Balance, from: &Bytes) -> Result<Page, StateError> {
+    fn choose(&self, balance: &mut Balance, from: &Bytes) -> Result<ChosenMoves, StateError> {
         let view = self.ledger.view()?;
         let page = State(view.as_ref()).page(keys::SEGMENTS, from, SEGMENTS_PER_ROUND)?;
         let mut chosen = Vec::new();
@@ -231,10 +231,10 @@ impl Rebalancing {
                 chosen.push((segment.id, best));
             }
             if chosen.len() == MOVES_PER_ROUND {
-                return Ok(Page { chosen, next: Some(keys::successor(key)) });
+                return Ok(ChosenMoves { chosen, next: Some(keys::successor(key)) });
             }
         }
         let last = page.last().filter(|_| page.len() == SEGMENTS_PER_ROUND);
-        Ok(Page { chosen, next: last.map(|(key, _)| keys::successor(key)) })
+        Ok(ChosenMoves { chosen, next: last.map(|(key, _)| keys::successor(key)) })
     }
 }

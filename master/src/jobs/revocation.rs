@@ -28,12 +28,12 @@ const MARKS_PER_COMMAND: usize = 1024;
 pub(super) struct Revocation {
     /// Each node is done with all sessions that ended up to a log index. Lost with an election: it is asked again then.
     done_through: HashMap<NodeId, u64>,
-    pass: Pass,
+    pass: RevocationPass,
 }
 
 /// A pass over all ended sessions.
 #[derive(Debug, Default)]
-struct Pass {
+struct RevocationPass {
     /// It comes to every session that had ended at this log index.
     begun_at: u64,
     /// Nodes that are done with each session that it has come to.
@@ -41,7 +41,7 @@ struct Pass {
 }
 
 /// Some ended sessions, each with the log index of its end, as they were at one log index.
-struct Page {
+struct EndedSessions {
     sessions: Vec<(SessionId, u64)>,
     next: Option<Bytes>,
     read_at: u64,
@@ -72,9 +72,9 @@ impl Revocation {
         nodes: &Nodes,
         start: &Bytes,
     ) -> Result<Option<Bytes>, Failure> {
-        let Page { sessions, next, read_at } = read(ledger, start)?;
+        let EndedSessions { sessions, next, read_at } = read(ledger, start)?;
         if start == keys::REVOCATIONS {
-            self.pass = Pass { begun_at: read_at, done: nodes.table().pick(|member| Some(member.node.id)) };
+            self.pass = RevocationPass { begun_at: read_at, done: nodes.table().pick(|member| Some(member.node.id)) };
         }
         let mut failed = HashSet::new();
         for (session, ended_at) in sessions {
@@ -92,14 +92,14 @@ impl Revocation {
             }
         }
         if next.is_none() {
-            let Pass { begun_at, done } = std::mem::take(&mut self.pass);
+            let RevocationPass { begun_at, done } = std::mem::take(&mut self.pass);
             self.done_through.extend(done.into_iter().map(|node| (node, begun_at)));
         }
         Ok(next)
     }
 }
 
-fn read(ledger: &Ledger, start: &Bytes) -> Result<Page, StateError> {
+fn read(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
     let view = ledger.view()?;
     let page = State(view.as_ref()).page(keys::REVOCATIONS, start, SESSIONS_PER_ROUND)?;
     let session = |(key, found): &(Bytes, Stored<Bytes>)| {
@@ -108,7 +108,7 @@ fn read(ledger: &Ledger, start: &Bytes) -> Result<Page, StateError> {
     };
     let sessions = page.iter().map(session).collect::<Result<_, StateError>>()?;
     let next = (page.len() == SESSIONS_PER_ROUND).then(|| page.last().map(|(last, _)| keys::successor(last))).flatten();
-    Ok(Page { sessions, next, read_at: view.applied_index() })
+    Ok(EndedSessions { sessions, next, read_at: view.applied_index() })
 }
 
 /// Tells every node that answers and is not done. One that fails is asked for no other session of the round.

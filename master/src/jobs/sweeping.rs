@@ -38,7 +38,7 @@ struct Garbage {
 }
 
 /// What a round found, as it was at one log index.
-struct Found {
+struct GarbagePage {
     garbage: Vec<Garbage>,
     next: Option<Bytes>,
     read_at: u64,
@@ -51,7 +51,7 @@ pub(super) async fn sweep(ledger: &Ledger, nodes: &Arc<Nodes>, start: &Bytes) ->
     // Apart from the threads that serve requests.
     let reading = tokio::task::spawn_blocking(move || read(view.as_ref(), &shared, start));
     let found = reading.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
-    let Found { mut garbage, next, read_at } = found;
+    let GarbagePage { mut garbage, next, read_at } = found;
     if !garbage.is_empty() {
         fail_point!("garbage-found");
     }
@@ -68,7 +68,7 @@ pub(super) async fn sweep(ledger: &Ledger, nodes: &Arc<Nodes>, start: &Bytes) ->
     Ok(next)
 }
 
-fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<Found, StateError> {
+fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, StateError> {
     let state = State(view);
     let (mut garbage, mut next, mut pages) = (Vec::new(), Some(start), 0);
     while pages < PAGES_PER_ROUND
@@ -82,7 +82,7 @@ fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<Found, StateErro
         next = page.last().filter(|_| page.len() == RECORDS_PER_PAGE).map(|(last, _)| keys::successor(last));
         pages += 1;
     }
-    Ok(Found { garbage, next, read_at: view.applied_index() })
+    Ok(GarbagePage { garbage, next, read_at: view.applied_index() })
 }
 
 /// The places of a record that still hold something to delete; `None` if it waits for nodes that do not answer, all of

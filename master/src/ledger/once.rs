@@ -22,7 +22,7 @@ pub trait Reply: Message + Default {
 }
 
 /// What a request comes to.
-enum Answer<R> {
+enum RequestReply<R> {
     /// What it was answered when it came before, with the index of then.
     Kept(Result<R, Refusal>),
     /// What its commit decides.
@@ -44,8 +44,8 @@ impl Ledger {
         let done = self.transact(|session| self.answer(id, session, &mut plan)).await?;
         fail_point!("request-carried-out");
         match done.result {
-            Answer::Kept(reply) => Ok(reply?),
-            Answer::New(outcome) => {
+            RequestReply::Kept(reply) => Ok(reply?),
+            RequestReply::New(outcome) => {
                 let mut reply = outcome?;
                 reply.set_applied_index(done.index);
                 Ok(reply)
@@ -73,7 +73,7 @@ impl Ledger {
         id: RequestId,
         session: &mut StoreSession,
         plan: &mut impl FnMut(&mut StoreSession) -> Result<R, Failure>,
-    ) -> Result<Answer<R>, Failure> {
+    ) -> Result<RequestReply<R>, Failure> {
         let registration = keys::session(id.client);
         if !State(session.view()).exists(&registration)? {
             self.forget(id.client);
@@ -81,7 +81,7 @@ impl Ledger {
         }
         if let Some(found) = State(session).slot(id.client, id.sequence)? {
             match found.record.sequence.cmp(&id.sequence) {
-                Ordering::Equal => return Ok(Answer::Kept(replay(id, &found)?)),
+                Ordering::Equal => return Ok(RequestReply::Kept(replay(id, &found)?)),
                 Ordering::Greater => {
                     let why = format!("the reply to request {} is not kept any more", id.sequence);
                     return Err(Refusal::OutcomeUnknown { why }.into());
@@ -100,7 +100,7 @@ impl Ledger {
         let record = SlotRecord { sequence: id.sequence, outcome: Some(kept(&outcome)) };
         session.require(registration, Expected::Present);
         session.put(keys::slot(id.client, id.sequence), encode(&record));
-        Ok(Answer::New(outcome))
+        Ok(RequestReply::New(outcome))
     }
 }
 

@@ -24,7 +24,7 @@ const WAITED_FOR: Duration = Duration::from_millis(250);
 const FIRST_LIMIT: Duration = Duration::from_millis(1500);
 
 /// A census, when it was taken, and how long it took.
-struct Taken {
+struct TimedCensus {
     census: Census,
     at: Instant,
     cost: Duration,
@@ -35,7 +35,7 @@ pub struct CensusTaker {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    last: Mutex<Option<Taken>>,
+    last: Mutex<Option<TimedCensus>>,
     taking: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -103,7 +103,7 @@ impl CensusTaker {
         let counting = tokio::task::spawn_blocking(move || take_census(&State(view.as_ref()), &domains, &absent));
         let census = counting.await.map_err(|_| stopping())??;
         let at = self.clock.now();
-        *self.last.lock() = Some(Taken { census: census.clone(), at, cost: at.saturating_duration_since(start) });
+        *self.last.lock() = Some(TimedCensus { census: census.clone(), at, cost: at.saturating_duration_since(start) });
         Ok(census)
     }
 

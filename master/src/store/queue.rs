@@ -31,11 +31,11 @@ pub struct CommandQueue {
 struct Lines {
     last_ticket: u64,
     by_key: HashMap<Bytes, Line>,
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, QueuedCommand>,
 }
 
 /// A command that does not run yet.
-struct Waiting {
+struct QueuedCommand {
     /// Keys whose turn has not come.
     blocked: usize,
     ready: oneshot::Sender<()>,
@@ -100,7 +100,7 @@ impl Lines {
             return (ticket, None);
         }
         let (ready, woken) = oneshot::channel();
-        self.waiting.insert(ticket, Waiting { blocked, ready });
+        self.waiting.insert(ticket, QueuedCommand { blocked, ready });
         (ticket, Some(woken))
     }
 

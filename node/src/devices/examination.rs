@@ -7,7 +7,7 @@ use super::{DATABASE_FOLDER, DEVICE_LOCK, STAGING_FOLDER};
 
 /// What a device's directory turns out to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum DirectoryContents {
     /// Nothing, or there is no such directory.
     Nothing,
     /// A device.
@@ -25,18 +25,18 @@ pub(crate) enum Found {
 
 /// Looks into the directory of a device, and changes nothing. `ours` are names that count as nothing: those of the node's
 /// own files, if it is its directory too, and folders of other devices.
-pub(crate) fn examine(dir: &Path, ours: &[String]) -> Result<Found, DeviceError> {
+pub(crate) fn examine(dir: &Path, ours: &[String]) -> Result<DirectoryContents, DeviceError> {
     let names = names_in(dir)?;
     let has_database = !database_is_gone(&dir.join(DATABASE_FOLDER))?;
     if names.iter().any(|name| name == DEVICE_FILE) {
-        return Ok(Found::Device { file: DeviceFile::read(dir)?, has_database });
+        return Ok(DirectoryContents::Device { file: DeviceFile::read(dir)?, has_database });
     }
     if has_database {
-        return Ok(Found::Undivided);
+        return Ok(DirectoryContents::Undivided);
     }
     let nothing = [DEVICE_LOCK, DEVICE_DRAFT, "lost+found", DATABASE_FOLDER, STAGING_FOLDER];
     let other = names.into_iter().find(|name| !nothing.contains(&name.as_str()) && !ours.contains(name));
-    Ok(other.map_or(Found::Nothing, Found::Else))
+    Ok(other.map_or(DirectoryContents::Nothing, DirectoryContents::Else))
 }
 
 /// Whether the whole database is gone, as opposed to some of it.

@@ -4,7 +4,7 @@ use cairn_proto::ids::{DeviceId, NodeId};
 
 use super::SOLE_DEVICE;
 use super::error::DeviceError;
-use super::examination::Found;
+use super::examination::DirectoryContents;
 
 /// A device that the node's identity names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) struct Mustered {
 /// as soon as one is not what it should be: whatever is taken for empty is filled, and whatever is missing is missed.
 pub(crate) fn muster(
     roster: &Roster<'_>,
-    configured: &[(String, PathBuf, Found)],
+    configured: &[(String, PathBuf, DirectoryContents)],
 ) -> Result<Vec<Mustered>, DeviceError> {
     let is_without = |name: &str| roster.without.iter().any(|without| without == name);
     let is_configured = |known: &&Known| configured.iter().any(|(name, ..)| *name == known.name);
@@ -64,23 +64,28 @@ pub(crate) fn muster(
 
 impl Roster<'_> {
     /// The device that a directory is, and whether it keeps anything.
-    fn judge(&self, name: &str, dir: &Path, found: &Found) -> Result<(Option<DeviceId>, bool), DeviceError> {
+    fn judge(
+        &self,
+        name: &str,
+        dir: &Path,
+        found: &DirectoryContents,
+    ) -> Result<(Option<DeviceId>, bool), DeviceError> {
         let (name, dir) = (name.to_owned(), dir.to_owned());
         let known = self.known.iter().find(|known| known.name == name);
         let was_undivided = self.is_undivided && dir == self.home;
         match found {
-            Found::Nothing if known.is_some() => Err(DeviceError::Missing { name, dir }),
-            Found::Nothing => Ok((None, false)),
-            Found::Undivided if was_undivided => Ok((None, true)),
-            Found::Undivided => Err(DeviceError::Occupied { name, dir, what: "a database".to_owned() }),
-            Found::Else(what) => Err(DeviceError::Occupied { name, dir, what: what.clone() }),
-            Found::Device { file, .. } if Some(file.node) != self.node => {
+            DirectoryContents::Nothing if known.is_some() => Err(DeviceError::Missing { name, dir }),
+            DirectoryContents::Nothing => Ok((None, false)),
+            DirectoryContents::Undivided if was_undivided => Ok((None, true)),
+            DirectoryContents::Undivided => Err(DeviceError::Occupied { name, dir, what: "a database".to_owned() }),
+            DirectoryContents::Else(what) => Err(DeviceError::Occupied { name, dir, what: what.clone() }),
+            DirectoryContents::Device { file, .. } if Some(file.node) != self.node => {
                 Err(DeviceError::OtherNode { dir, theirs: format!("node {} ({})", file.node_name, file.node) })
             }
-            Found::Device { file, .. } if file.name != name => {
+            DirectoryContents::Device { file, .. } if file.name != name => {
                 Err(DeviceError::OtherDevice { dir, found: file.name.clone(), name })
             }
-            Found::Device { file, has_database } => match known {
+            DirectoryContents::Device { file, has_database } => match known {
                 Some(known) if known.device == file.device => Ok((Some(file.device), *has_database)),
                 // Its forming broke off before the identity named it.
                 None if !has_database || was_undivided => Ok((Some(file.device), *has_database)),
@@ -99,7 +104,7 @@ mod tests {
     use super::{Known, Mustered, Roster, muster};
     use crate::devices::DeviceError;
     use crate::devices::device_file::DeviceFile;
-    use crate::devices::examination::Found;
+    use crate::devices::examination::DirectoryContents;
 
     const NODE: NodeId = NodeId::from_bytes([1; 16]);
     const FAST: DeviceId = DeviceId::from_bytes([2; 16]);
@@ -113,19 +118,19 @@ mod tests {
         Roster { node: Some(NODE), home: PathBuf::from("/home"), is_undivided: false, known, without }
     }
 
-    fn device(device: DeviceId, name: &str) -> Found {
+    fn device(device: DeviceId, name: &str) -> DirectoryContents {
         let file = DeviceFile { device, name: name.to_owned(), node: NODE, node_name: "node-1".to_owned() };
-        Found::Device { file, has_database: true }
+        DirectoryContents::Device { file, has_database: true }
     }
 
-    fn emptied(found: Found) -> Found {
+    fn emptied(found: DirectoryContents) -> DirectoryContents {
         match found {
-            Found::Device { file, .. } => Found::Device { file, has_database: false },
+            DirectoryContents::Device { file, .. } => DirectoryContents::Device { file, has_database: false },
             other => other,
         }
     }
 
-    fn at(name: &str, found: Found) -> (String, PathBuf, Found) {
+    fn at(name: &str, found: DirectoryContents) -> (String, PathBuf, DirectoryContents) {
         (name.to_owned(), PathBuf::from(format!("/{name}")), found)
     }
 
@@ -136,7 +141,7 @@ mod tests {
     #[test]
     fn devices_are_known_again_and_new_ones_are_formed() {
         let (known, fast, slow) = (known(), at("fast", device(FAST, "fast")), at("slow", device(SLOW, "slow")));
-        let found = [fast, at("new", Found::Nothing), slow];
+        let found = [fast, at("new", DirectoryContents::Nothing), slow];
         let formed = Mustered { index: 1, device: None, has_database: false };
         assert_eq!(muster(&roster(&known, &[]), &found).unwrap(), [kept(0, FAST), formed, kept(2, SLOW)]);
     }
@@ -145,7 +150,7 @@ mod tests {
     fn a_device_that_is_missing_is_never_taken_for_a_new_one() {
         let known = known();
         let fast = || at("fast", device(FAST, "fast"));
-        let unmounted = muster(&roster(&known, &[]), &[fast(), at("slow", Found::Nothing)]);
+        let unmounted = muster(&roster(&known, &[]), &[fast(), at("slow", DirectoryContents::Nothing)]);
         assert!(matches!(unmounted, Err(DeviceError::Missing { name, .. }) if name == "slow"));
         let unnamed = muster(&roster(&known, &[]), &[fast()]);
         assert!(matches!(unnamed, Err(DeviceError::NotConfigured { name }) if name == "slow"));
@@ -154,7 +159,7 @@ mod tests {
     #[test]
     fn a_device_is_given_up_by_name_and_stays_so() {
         let (all, slow) = (known(), ["slow".to_owned()]);
-        let found = [at("fast", device(FAST, "fast")), at("slow", Found::Nothing)];
+        let found = [at("fast", device(FAST, "fast")), at("slow", DirectoryContents::Nothing)];
         assert_eq!(muster(&roster(&all, &slow), &found).unwrap(), [kept(0, FAST)]);
         let back = [at("fast", device(FAST, "fast")), at("slow", device(SLOW, "slow"))];
         assert!(matches!(muster(&roster(&all[..1], &[]), &back), Err(DeviceError::GivenUp { .. })));
@@ -178,11 +183,11 @@ mod tests {
     fn disks_of_others_and_exchanged_ones_are_refused() {
         let all = known();
         let slow = || at("slow", device(SLOW, "slow"));
-        let refused = |found: Found| muster(&roster(&all, &[]), &[at("fast", found), slow()]).unwrap_err();
+        let refused = |found: DirectoryContents| muster(&roster(&all, &[]), &[at("fast", found), slow()]).unwrap_err();
         assert!(matches!(refused(device(SLOW, "slow")), DeviceError::OtherDevice { .. }));
         assert!(matches!(refused(device(DeviceId::generate(), "fast")), DeviceError::GivenUp { .. }));
-        assert!(matches!(refused(Found::Else("thesis.tex".to_owned())), DeviceError::Occupied { .. }));
-        assert!(matches!(refused(Found::Undivided), DeviceError::Occupied { .. }));
+        assert!(matches!(refused(DirectoryContents::Else("thesis.tex".to_owned())), DeviceError::Occupied { .. }));
+        assert!(matches!(refused(DirectoryContents::Undivided), DeviceError::Occupied { .. }));
         let first_start = Roster { node: None, ..roster(&[], &[]) };
         let foreign = muster(&first_start, &[at("fast", device(FAST, "fast"))]);
         assert!(matches!(foreign, Err(DeviceError::OtherNode { .. })));
@@ -193,9 +198,9 @@ mod tests {
         let undivided = |without| Roster { is_undivided: true, ..roster(&[], without) };
         let home = |found| ("main".to_owned(), PathBuf::from("/home"), found);
         let adopted = Mustered { index: 0, device: None, has_database: true };
-        assert_eq!(muster(&undivided(&[]), &[home(Found::Undivided)]).unwrap(), [adopted]);
+        assert_eq!(muster(&undivided(&[]), &[home(DirectoryContents::Undivided)]).unwrap(), [adopted]);
         assert_eq!(muster(&undivided(&[]), &[home(device(FAST, "main"))]).unwrap(), [kept(0, FAST)]);
-        let new = [at("new", Found::Nothing)];
+        let new = [at("new", DirectoryContents::Nothing)];
         assert!(matches!(muster(&undivided(&[]), &new), Err(DeviceError::Undivided { .. })));
         assert_eq!(muster(&undivided(&["data".to_owned()]), &new).unwrap().len(), 1);
     }

@@ -2,7 +2,7 @@ use std::path::{Path, PathBuf};
 
 use super::SOLE_DEVICE;
 use super::error::DeviceError;
-use super::examination::{Found, examine};
+use super::examination::{DirectoryContents, examine};
 use crate::device_config::DeviceConfig;
 
 /// Where a node is to keep chunks.
@@ -58,7 +58,7 @@ impl Places<'_> {
         home: &Path,
         settled: &[DeviceConfig],
         of_node: &[&str],
-    ) -> Result<Vec<(String, PathBuf, Found)>, DeviceError> {
+    ) -> Result<Vec<(String, PathBuf, DirectoryContents)>, DeviceError> {
         let examined = settled.iter().map(|config| {
             let mut ours = self.folders_in(&config.dir);
             if config.dir == home {

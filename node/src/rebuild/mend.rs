@@ -6,7 +6,7 @@ use futures_util::future::join;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use super::{Pace, Piece, Rebuild, RebuildError, RebuildProgress, bytes_of};
+use super::{Pace, Rebuild, RebuildError, RebuildProgress, RowRun, bytes_of};
 use crate::store::{CellMark, Inspected, Inspector, Position, StoreError, Tally};
 use crate::stores::Stores;
 
@@ -27,7 +27,7 @@ struct Work {
 }
 
 /// A chunk that is being looked at.
-struct Inspection {
+struct ChunkMending {
     inspector: Inspector,
     coder: Coder,
     tally: Tally,
@@ -52,7 +52,7 @@ impl Rebuild {
         let Some(mut mending) = store.begin_mending(self.segment, self.chunk_index, &expected)? else {
             return self.run(stores, background, progress).await;
         };
-        let mut inspection = Inspection {
+        let mut inspection = ChunkMending {
             inspector: mending.inspector().clone(),
             coder: Coder::new(self.layout),
             tally: Tally::EMPTY,
@@ -75,7 +75,7 @@ impl Rebuild {
     /// Looks at every cell, and makes those that cannot be read.
     async fn inspect(
         &self,
-        inspection: &mut Inspection,
+        inspection: &mut ChunkMending,
         background: &RateLimit,
         progress: &watch::Sender<RebuildProgress>,
     ) -> Result<Vec<Work>, RebuildError> {
@@ -93,7 +93,7 @@ impl Rebuild {
         Ok(works)
     }
 
-    async fn inspect_piece(&self, inspection: &mut Inspection, piece: Piece) -> Result<Option<Work>, RebuildError> {
+    async fn inspect_piece(&self, inspection: &mut ChunkMending, piece: RowRun) -> Result<Option<Work>, RebuildError> {
         let found = self.look(&inspection.inspector, &piece.rows).await?;
         inspection.done.cells += found.len() as u64;
         let row_length = piece.row_length;
@@ -125,7 +125,7 @@ impl Rebuild {
     }
 
     /// The cells of a piece that are to be written: as they were when all of the chunk was right.
-    async fn frames_of(&self, inspection: &Inspection, work: Work) -> Result<Vec<Frame>, RebuildError> {
+    async fn frames_of(&self, inspection: &ChunkMending, work: Work) -> Result<Vec<Frame>, RebuildError> {
         if let Some(frames) = work.frames {
             return Ok(frames);
         }
@@ -152,7 +152,7 @@ impl Rebuild {
         if rows.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        self.read(coder, Piece { rows: rows.to_vec(), row_length }).await
+        self.read(coder, RowRun { rows: rows.to_vec(), row_length }).await
     }
 
     async fn look(&self, inspector: &Inspector, rows: &[u64]) -> Result<Vec<Inspected>, RebuildError> {

@@ -7,7 +7,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 
 /// What a pass has done, and how fast it goes.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct PassProgress {
     pub(super) chunks: u64,
     pub(super) bytes: u64,
     window_start: Instant,
@@ -15,7 +15,7 @@ pub(super) struct Progress {
     rate: u64,
 }
 
-impl Progress {
+impl PassProgress {
     pub(super) fn start(now: Instant) -> Self {
         Self { chunks: 0, bytes: 0, window_start: now, window_bytes: 0, rate: 0 }
     }
@@ -51,12 +51,12 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::Progress;
+    use super::PassProgress;
 
     #[test]
     fn the_rate_is_of_the_last_full_window() {
         let start = Instant::now();
-        let mut progress = Progress::start(start);
+        let mut progress = PassProgress::start(start);
         progress.add(1000, start + Duration::from_secs(1));
         assert_eq!(progress.bytes_per_second(start + Duration::from_secs(2)), 500);
         progress.add(1000, start + Duration::from_secs(10));

@@ -10,7 +10,7 @@ use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, Multi
 use super::change::LoggedFamily;
 use super::error::StoreError;
 use super::generations::{self, Generations};
-use super::opening::{self, Opened};
+use super::opening::{self, OpenedDatabase};
 use super::record_copies::RecordCopy;
 use super::settings::{Compression, MemoryShares, Settings};
 
@@ -51,7 +51,7 @@ impl Database {
         let settings = Settings::new(shares, compression);
         let damaged = generations::is_marked_damaged(dir);
         let opened = opening::open(dir, &settings, !exists, damaged).map_err(|error| refused(dir, &error))?;
-        let Opened { rocks, bulk_families, generations, has_gaps } = opened;
+        let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
         let watch = ManifestWatch::start(dir).map_err(|error| refused(dir, &error))?;
         let bulk_families = Mutex::new(bulk_families);
         let (dir, unread) = (dir.to_owned(), Mutex::default());

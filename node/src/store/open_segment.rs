@@ -41,11 +41,11 @@ pub(crate) struct OpenSegment {
     /// The generation that its logged cells go to.
     pub(crate) generation: u32,
     reservation: Reservation,
-    progress: Mutex<Progress>,
+    progress: Mutex<SegmentProgress>,
 }
 
 /// How far a segment has come. Its size does not depend on how much was written.
-pub(crate) struct Progress {
+pub(crate) struct SegmentProgress {
     phase: Phase,
     tally: Tally,
     placement: Placement,
@@ -72,7 +72,7 @@ impl OpenSegment {
         generation: u32,
         reservation: Reservation,
     ) -> Self {
-        let progress = Progress {
+        let progress = SegmentProgress {
             phase: Phase::Writing,
             tally: Tally::EMPTY,
             placement: Placement { generation, ..Placement::default() },
@@ -84,7 +84,7 @@ impl OpenSegment {
         Self { id, transaction, chunk_index, generation, reservation, progress: Mutex::new(progress) }
     }
 
-    pub(crate) async fn progress(&self) -> MutexGuard<'_, Progress> {
+    pub(crate) async fn progress(&self) -> MutexGuard<'_, SegmentProgress> {
         self.progress.lock().await
     }
 
@@ -92,7 +92,7 @@ impl OpenSegment {
     /// in the changes, which the caller must write before it releases `progress` and then call `settle`.
     pub(crate) async fn absorb(
         &self,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         frames: Vec<Frame>,
         context: &Arc<StoreContext>,
     ) -> Result<Vec<Change>, StoreError> {
@@ -129,7 +129,7 @@ impl OpenSegment {
     /// The cell that a row written again replaces, if there is one.
     async fn old_mark(
         &self,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         position: Position,
         in_changes: &HashMap<Position, CellMark>,
         context: &Arc<StoreContext>,
@@ -151,7 +151,7 @@ impl OpenSegment {
     /// Puts a rising row into a table, unless the chunk is too small yet or no table is to be had.
     async fn stage(
         &self,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         position: Position,
         frame: &Frame,
         context: &Arc<StoreContext>,
@@ -179,12 +179,12 @@ impl OpenSegment {
     }
 
     /// What can be read of the segment now. Tables must be closed first to be seen.
-    pub(crate) fn cells(&self, progress: &Progress, context: &StoreContext) -> Cells {
+    pub(crate) fn cells(&self, progress: &SegmentProgress, context: &StoreContext) -> Cells {
         Cells::new(Arc::clone(&context.database), self.id, self.chunk_index, progress.placement)
     }
 
     /// The record by which the segment would be sealed now.
-    pub(crate) fn record(&self, progress: &Progress, commit: Bytes) -> ChunkRecord {
+    pub(crate) fn record(&self, progress: &SegmentProgress, commit: Bytes) -> ChunkRecord {
         ChunkRecord {
             transaction: self.transaction,
             chunk_index: self.chunk_index,
@@ -196,13 +196,13 @@ impl OpenSegment {
 
     /// The note by which a start finds the cells of a segment that was never sealed. It must be in the
     /// log before them or with them.
-    pub(crate) fn note(&self, progress: &Progress) -> Option<Change> {
+    pub(crate) fn note(&self, progress: &SegmentProgress) -> Option<Change> {
         let family = LoggedFamily::Chunks;
         (!progress.noted).then(|| Change::Put { family, key: chunks::open(self.id), value: Bytes::new() })
     }
 
     /// The steps that seal the segment under `record` and take back its note.
-    pub(crate) fn sealing(&self, progress: &Progress, record: &ChunkRecord) -> Vec<Change> {
+    pub(crate) fn sealing(&self, progress: &SegmentProgress, record: &ChunkRecord) -> Vec<Change> {
         let family = LoggedFamily::Chunks;
         let of_session = chunks::of_session(self.transaction.session, self.id);
         let mut changes = vec![
@@ -216,7 +216,7 @@ impl OpenSegment {
     }
 
     /// Refuses unless the segment takes cells.
-    pub(crate) fn require_writing(&self, progress: &Progress) -> Result<(), StoreError> {
+    pub(crate) fn require_writing(&self, progress: &SegmentProgress) -> Result<(), StoreError> {
         let segment = self.id;
         match &progress.phase {
             Phase::Writing => Ok(()),
@@ -227,7 +227,7 @@ impl OpenSegment {
     }
 }
 
-impl Progress {
+impl SegmentProgress {
     pub(crate) fn tally(&self) -> Tally {
         self.tally
     }

@@ -27,7 +27,7 @@ impl Allowance {
 }
 
 /// An open instance.
-pub(super) struct Opened {
+pub(super) struct OpenedDatabase {
     pub(super) rocks: Rocks,
     /// Number of bulk families.
     pub(super) bulk_families: u32,
@@ -37,7 +37,7 @@ pub(super) struct Opened {
 }
 
 /// Opens what is in `dir`, and says what it lacks. `damaged`: the newest generation is not to be compacted.
-pub(super) fn open(dir: &Path, settings: &Settings, create: bool, damaged: bool) -> Result<Opened, Error> {
+pub(super) fn open(dir: &Path, settings: &Settings, create: bool, damaged: bool) -> Result<OpenedDatabase, Error> {
     let mut refusals = Vec::new();
     for allowance in Allowance::ALL {
         match open_families(dir, settings, create, damaged, allowance) {
@@ -80,7 +80,7 @@ fn open_families(
     create: bool,
     damaged: bool,
     allowance: Allowance,
-) -> Result<Opened, Error> {
+) -> Result<OpenedDatabase, Error> {
     let options = settings.database(create, allowance);
     let names = if create { Vec::new() } else { Rocks::list_cf(&options, dir)? };
     let (bulk_families, generations) = (count_bulk(&names), Generations::among(&names));
@@ -101,7 +101,7 @@ fn open_families(
         .chain(bulk)
         .map(|(name, options): (String, Options)| ColumnFamilyDescriptor::new(name, options));
     let rocks = Rocks::open_cf_descriptors(&options, dir, descriptors)?;
-    Ok(Opened { rocks, bulk_families, generations, has_gaps: allowance == Allowance::Anything })
+    Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: allowance == Allowance::Anything })
 }
 
 /// Families are made in order and never dropped, so the highest number tells how many there are.

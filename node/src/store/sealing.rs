@@ -7,7 +7,7 @@ use fail::fail_point;
 use super::change::Change;
 use super::chunk_record::ChunkRecord;
 use super::error::StoreError;
-use super::open_segment::{OpenSegment, Progress};
+use super::open_segment::{OpenSegment, SegmentProgress};
 use super::rebuilder::is_same_writer;
 use super::writer::Durability;
 use super::{Store, Tally, Target};
@@ -58,7 +58,7 @@ impl Store {
     async fn write_sealed(
         &self,
         segment: &OpenSegment,
-        progress: &mut Progress,
+        progress: &mut SegmentProgress,
         mut changes: Vec<Change>,
         commit: Bytes,
     ) -> Result<Tally, StoreError> {

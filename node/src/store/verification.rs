@@ -122,14 +122,14 @@ impl<'a> Walk<'a> {
         let (why, generation) = match walk.all(record) {
             Ok(()) if walk.tally == record.tally => return Verdict::Sound(walk.tally.length_bytes),
             Ok(()) => (missing(&walk.tally, &record.tally), None),
-            Err(Failure::BrokenOff) => return Verdict::BrokenOff,
-            Err(Failure::Cell(why)) => (why, None),
-            Err(Failure::LoggedTable(why)) => (why, Some(record.placement.generation)),
+            Err(CountFailure::BrokenOff) => return Verdict::BrokenOff,
+            Err(CountFailure::Cell(why)) => (why, None),
+            Err(CountFailure::LoggedTable(why)) => (why, Some(record.placement.generation)),
         };
         Verdict::Damaged { chunk_index: record.chunk_index, why, generation }
     }
 
-    fn all(&mut self, record: &ChunkRecord) -> Result<(), Failure> {
+    fn all(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
         self.logged(record)?;
         if let Some(bulk) = record.placement.bulk {
             self.bulk(bulk)?;
@@ -139,7 +139,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    fn logged(&mut self, record: &ChunkRecord) -> Result<(), Failure> {
+    fn logged(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
         let Some(family) = self.database.generation(record.placement.generation) else { return Ok(()) };
         let first_bulk = record.placement.bulk.map(|bulk| bulk.first);
         let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(first_cell(self.segment).into()));
@@ -156,12 +156,12 @@ impl<'a> Walk<'a> {
             }
             rows.next();
         }
-        rows.status().map_err(|error| Failure::LoggedTable(error.to_string()))
+        rows.status().map_err(|error| CountFailure::LoggedTable(error.to_string()))
     }
 
     /// What is shadowed does not count, and need not be readable: after a block that is not, it goes on behind the next
     /// row that is shadowed. Whatever else was skipped is missing in the count.
-    fn bulk(&mut self, bulk: BulkPlace) -> Result<(), Failure> {
+    fn bulk(&mut self, bulk: BulkPlace) -> Result<(), CountFailure> {
         let Some(family) = self.database.bulk(bulk.family) else { return Ok(()) };
         let from = bulk.first.key(self.segment).to_vec();
         let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(from));
@@ -174,7 +174,7 @@ impl<'a> Walk<'a> {
                 None => self.shadows.first(),
                 Some(last) => self.shadows.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next(),
             };
-            let Some(&next) = next else { return Err(Failure::Cell(error.to_string())) };
+            let Some(&next) = next else { return Err(CountFailure::Cell(error.to_string())) };
             last = Some(next);
             rows.seek([next.key(self.segment).as_slice(), &[0]].concat());
         }
@@ -184,7 +184,7 @@ impl<'a> Walk<'a> {
         &mut self,
         rows: &mut DBRawIteratorWithThreadMode<'_, Rocks>,
         last: &mut Option<Position>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CountFailure> {
         while let Some((key, value)) = rows.item() {
             let position = position_of(key).ok_or_else(no_position)?;
             if !self.shadows.contains(&position) {
@@ -196,13 +196,13 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    fn count(&mut self, position: Position, value: &[u8]) -> Result<(), Failure> {
+    fn count(&mut self, position: Position, value: &[u8]) -> Result<(), CountFailure> {
         let frame = self.cells.parsed(position, Bytes::copy_from_slice(value));
-        let frame = frame.map_err(|error| Failure::Cell(error.to_string()))?;
+        let frame = frame.map_err(|error| CountFailure::Cell(error.to_string()))?;
         self.tally.add(&CellMark::of(&frame));
         self.read_bytes += value.len() as u64;
         if self.read_bytes >= SCAN_STEP_BYTES && !(self.pause)(std::mem::take(&mut self.read_bytes)) {
-            return Err(Failure::BrokenOff);
+            return Err(CountFailure::BrokenOff);
         }
         Ok(())
     }
@@ -216,7 +216,7 @@ impl<'a> Walk<'a> {
 }
 
 /// Why not all cells of a chunk were counted.
-enum Failure {
+enum CountFailure {
     /// One is another than was written, or lies in a table of the chunk's own that cannot be read.
     Cell(String),
     /// RocksDB cannot read a table of logged cells.
@@ -225,8 +225,8 @@ enum Failure {
     BrokenOff,
 }
 
-fn no_position() -> Failure {
-    Failure::Cell("a key that is none".to_owned())
+fn no_position() -> CountFailure {
+    CountFailure::Cell("a key that is none".to_owned())
 }
 
 fn missing(there: &Tally, expected: &Tally) -> String {

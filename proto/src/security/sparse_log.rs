@@ -9,10 +9,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides what of many alike events is worth a line in the log.
 #[derive(Debug, Default)]
-pub(super) struct SparseLog(Mutex<State>);
+pub(super) struct SparseLog(Mutex<Throttle>);
 
 #[derive(Debug, Default)]
-struct State {
+struct Throttle {
     written_at: Option<Instant>,
     left_out: u64,
 }

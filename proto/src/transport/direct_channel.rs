@@ -41,10 +41,10 @@ const ASKING_LIMIT: usize = 16;
 /// itself.) It is made at the first request and made again when it breaks. Clones share it.
 #[derive(Clone)]
 pub struct DirectChannel {
-    shared: Arc<Shared>,
+    shared: Arc<ChannelState>,
 }
 
-struct Shared {
+struct ChannelState {
     peer: Authority,
     connector: Arc<dyn Connector>,
     liveness: Liveness,
@@ -66,7 +66,7 @@ impl DirectChannel {
         let endpoint = endpoint(address, liveness)?;
         let peer = endpoint.uri().authority().expect("an endpoint has an address").clone();
         let (live, connecting) = (Mutex::new(None), AsyncMutex::new(()));
-        Ok(Self { shared: Arc::new(Shared { peer, connector, liveness, live, connecting }) })
+        Ok(Self { shared: Arc::new(ChannelState { peer, connector, liveness, live, connecting }) })
     }
 
     /// Whether the peer's process answers a probe that is sent now. As long as the connection stands, that is open until it
@@ -99,7 +99,7 @@ impl Service<Request<tonic::body::Body>> for DirectChannel {
     }
 }
 
-impl Shared {
+impl ChannelState {
     async fn send(&self, request: Request<tonic::body::Body>) -> Result<Response<ReceivedBody>, AnyError> {
         let (mut head, mut body) = request.into_parts();
         let first = Batch::of(&mut body).await?;

@@ -8,7 +8,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::NamedService;
 
-use super::serving::{self, Answer};
+use super::serving::{self, ResponseFuture};
 use crate::security::{Caller, Door};
 
 /// The gRPC services of one server, each found by its name.
@@ -24,7 +24,7 @@ pub struct Services {
 
 /// A service without its type.
 trait Serve: Send + Sync {
-    fn serve(&self, request: Request<Body>) -> Answer;
+    fn serve(&self, request: Request<Body>) -> ResponseFuture;
 }
 
 impl<S> Serve for S
@@ -32,7 +32,7 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + Sync,
     S::Future: Send + 'static,
 {
-    fn serve(&self, request: Request<Body>) -> Answer {
+    fn serve(&self, request: Request<Body>) -> ResponseFuture {
         Box::pin(self.clone().call(request))
     }
 }
@@ -86,13 +86,13 @@ impl fmt::Debug for Services {
 impl Service<Request<Body>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Answer {
+    fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());
         }

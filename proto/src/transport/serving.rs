@@ -21,7 +21,7 @@ use super::{AnyMessage, MeasuredMethod, MessageStream, WireMessage};
 use crate::security::{Caller, Guarded};
 
 /// The answer to a request, as soon as there is one.
-pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
 
 /// A method without its types.
 type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyAnswering + Send>;
@@ -39,7 +39,7 @@ pub(crate) fn unary<Q, A, F>(
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
-) -> Answer
+) -> ResponseFuture
 where
     Q: WireMessage + Guarded,
     A: WireMessage,
@@ -72,7 +72,7 @@ pub(crate) fn server_streaming<Q, A, S, F>(
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
-) -> Answer
+) -> ResponseFuture
 where
     Q: Message + Guarded + Default + 'static,
     A: Message + 'static,
@@ -92,7 +92,7 @@ pub(crate) fn client_streaming<Q, A, F>(
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
-) -> Answer
+) -> ResponseFuture
 where
     Q: Message + Guarded + Default + 'static,
     A: Message + 'static,
@@ -108,7 +108,7 @@ pub(crate) fn streaming<Q, A, S, F>(
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
-) -> Answer
+) -> ResponseFuture
 where
     Q: Message + Guarded + Default + 'static,
     A: Message + 'static,
@@ -126,7 +126,7 @@ fn answer_stream<A, S>(
     measured: &'static MeasuredMethod,
     limit_bytes: usize,
     answering: impl Future<Output = Result<Response<S>, Status>> + Send + 'static,
-) -> Answer
+) -> ResponseFuture
 where
     A: Message + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
@@ -143,7 +143,7 @@ where
 }
 
 /// The answer to a request for a method that there is not.
-pub(crate) fn unknown(request: &http::Request<Body>) -> Answer {
+pub(crate) fn unknown(request: &http::Request<Body>) -> ResponseFuture {
     let unknown = Status::unimplemented(format!("nothing is served at {}", request.uri().path()));
     Box::pin(std::future::ready(Ok(unknown.into_http())))
 }

@@ -41,7 +41,7 @@ struct ShowArguments {
 #[derive(Debug, Args)]
 struct SetArguments {
     #[command(flatten)]
-    change: Change,
+    change: SettingValues,
 
     #[command(flatten)]
     shown: ShowArguments,
@@ -50,7 +50,7 @@ struct SetArguments {
 /// What is named is changed.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct Change {
+struct SettingValues {
     /// Data and code chunks of new blobs
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
@@ -124,8 +124,8 @@ impl ShowArguments {
     }
 }
 
-impl From<&Change> for ClusterSettings {
-    fn from(change: &Change) -> Self {
+impl From<&SettingValues> for ClusterSettings {
+    fn from(change: &SettingValues) -> Self {
         let chunks = |chunks: usize| u32::try_from(chunks).expect("a layout has at most 255 chunks");
         let whole_ms = |time: humantime::Duration| u64::try_from(Duration::from(time).as_millis()).unwrap_or(u64::MAX);
         let policy = |overwrite| match overwrite {

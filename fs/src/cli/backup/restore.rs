@@ -47,7 +47,7 @@ struct Restored {
     left: u64,
 }
 
-enum Outcome {
+enum RestoreOutcome {
     Stored,
     Present,
 }
@@ -97,10 +97,10 @@ impl Restorer<'_> {
         while let Some(stored) = storing.next().await {
             let (file, outcome) = stored?;
             match outcome {
-                Ok(Outcome::Stored) => {
+                Ok(RestoreOutcome::Stored) => {
                     (restored.files, restored.bytes) = (restored.files + 1, restored.bytes + file.size);
                 }
-                Ok(Outcome::Present) => restored.present += 1,
+                Ok(RestoreOutcome::Present) => restored.present += 1,
                 Err(failure) => {
                     console::message(failure.report(&format!("backup restore {:?}", file.key)));
                     restored.left += 1;
@@ -112,11 +112,11 @@ impl Restorer<'_> {
         Ok((restored, status))
     }
 
-    async fn store(&self, file: &SavedFile) -> Result<Outcome, Failure> {
+    async fn store(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
         let key = Key::try_from(file.key.as_str())?;
         let found = self.client.look_up(&key).await?;
         let found = found.as_ref().map(|found| (found.entry(), found.is_readable()));
-        let Some(precondition) = precondition(file, found, self.overwrite)? else { return Ok(Outcome::Present) };
+        let Some(precondition) = precondition(file, found, self.overwrite)? else { return Ok(RestoreOutcome::Present) };
         let mut writer = self.client.writer(key, precondition, None);
         match self.copy(file, &mut writer).await {
             Ok(()) => writer.commit(file.attributes()).await?,
@@ -125,7 +125,7 @@ impl Restorer<'_> {
                 return Err(failure);
             }
         };
-        Ok(Outcome::Stored)
+        Ok(RestoreOutcome::Stored)
     }
 
     async fn copy(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {

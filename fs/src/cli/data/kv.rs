@@ -92,8 +92,8 @@ impl KvArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         match self.command {
             KvCommand::Get(arguments) => arguments.run().await,
-            KvCommand::Put(arguments) => arguments.run(Change::Put).await,
-            KvCommand::Append(arguments) => arguments.run(Change::Append).await,
+            KvCommand::Put(arguments) => arguments.run(WriteMode::Put).await,
+            KvCommand::Append(arguments) => arguments.run(WriteMode::Append).await,
         }
     }
 }
@@ -115,12 +115,12 @@ impl GetValueArguments {
 
 /// What is done to a value.
 #[derive(Debug, Clone, Copy)]
-enum Change {
+enum WriteMode {
     Put,
     Append,
 }
 
-impl Change {
+impl WriteMode {
     fn purpose(self) -> &'static str {
         match self {
             Self::Put => "kv put",
@@ -130,13 +130,13 @@ impl Change {
 }
 
 impl ChangeArguments {
-    async fn run(self, change: Change) -> Result<ExitStatus, Failure> {
+    async fn run(self, change: WriteMode) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key.as_str())?;
         let value = if self.value == STANDARD_INPUT { read_standard_input()? } else { self.value.into() };
         let size = value.len();
         let make = async |client: &Client| match change {
-            Change::Put => client.put_value(&key, value).await,
-            Change::Append => client.append_value(&key, value).await,
+            WriteMode::Put => client.put_value(&key, value).await,
+            WriteMode::Append => client.append_value(&key, value).await,
         };
         self.cluster.with_client(change.purpose(), make).await?;
         if self.json {

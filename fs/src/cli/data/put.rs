@@ -43,7 +43,7 @@ struct Destination<'a> {
 
 /// What `put --json` prints.
 #[derive(Debug, Serialize)]
-struct Stored {
+struct PutReport {
     key: String,
     uuid: String,
     size: u64,
@@ -65,13 +65,13 @@ impl PutArguments {
         client.close().await;
         let entry = stored?;
         if self.json {
-            console::json(&Stored::new(&key, &entry))?;
+            console::json(&PutReport::new(&key, &entry))?;
         }
         Ok(ExitStatus::Done)
     }
 }
 
-impl Stored {
+impl PutReport {
     fn new(key: &Key, entry: &KeyEntry) -> Self {
         Self { key: key.to_string(), uuid: entry.blob.to_string(), size: entry.size_bytes }
     }
@@ -136,7 +136,7 @@ async fn copy(source: &mut PutSource, writer: &mut BlobWriter, progress: &mut Pr
 
 #[cfg(test)]
 mod tests {
-    use super::{Stored, is_worth_another_start, key};
+    use super::{PutReport, is_worth_another_start, key};
     use crate::cli::output::{ExitStatus, Failure};
     use crate::client::ClientError;
     use cairn_proto::ids::{BlobId, SessionId};
@@ -170,7 +170,7 @@ mod tests {
             file: 4,
             grown_since: 4,
         };
-        let stored = Stored::new(&Key::try_from("k").unwrap(), &entry);
+        let stored = PutReport::new(&Key::try_from("k").unwrap(), &entry);
         assert_eq!(
             serde_json::to_string(&stored).unwrap(),
             r#"{"key":"k","uuid":"01010101-0101-0101-0101-010101010101","size":5}"#

@@ -31,14 +31,14 @@ pub(crate) trait Monitored: Send + Sync + 'static {
     fn measure(&self) -> impl Future<Output = Reading> + Send;
 
     /// What else it has to show.
-    fn page(&self, _path: &str) -> impl Future<Output = Option<Page>> + Send {
+    fn page(&self, _path: &str) -> impl Future<Output = Option<HttpPage>> + Send {
         ready(None)
     }
 }
 
 /// Something to show besides what every daemon has.
 #[derive(Debug, Clone)]
-pub(crate) struct Page {
+pub(crate) struct HttpPage {
     pub(super) content_type: &'static str,
     pub(super) body: Bytes,
 }
@@ -87,7 +87,7 @@ pub(super) async fn answer<D: Monitored>(
                 None => None,
             };
             let nothing = || text(StatusCode::NOT_FOUND, "nothing is here; there are /livez, /readyz and /metrics");
-            page.map_or_else(nothing, |Page { content_type, body }| {
+            page.map_or_else(nothing, |HttpPage { content_type, body }| {
                 let mut response = response(StatusCode::OK, content_type, body);
                 let policy = HeaderValue::from_static(PAGE_POLICY);
                 response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);

@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::cluster_metrics::measure_cluster;
 use super::cluster_view::{ClusterNews, ClusterView, Seen};
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
-use super::{Monitored, Page, Reading};
+use super::{HttpPage, Monitored, Reading};
 use crate::cli::output::Failure;
 use crate::client::{Client, ClientOptions};
 
@@ -129,10 +129,10 @@ impl Monitored for MasterMonitor {
         reading
     }
 
-    async fn page(&self, path: &str) -> Option<Page> {
+    async fn page(&self, path: &str) -> Option<HttpPage> {
         match path {
-            "/" => Some(Page { content_type: "text/html; charset=utf-8", body: STATUS_PAGE.into() }),
-            "/status" => Some(Page { content_type: "application/json", body: self.view().await }),
+            "/" => Some(HttpPage { content_type: "text/html; charset=utf-8", body: STATUS_PAGE.into() }),
+            "/status" => Some(HttpPage { content_type: "application/json", body: self.view().await }),
             _ => None,
         }
     }

@@ -22,13 +22,13 @@ const CLOSE_DEADLINE: Duration = Duration::from_secs(3);
 /// Opens the client's session when one is needed, keeps it alive, and opens another when it was lost.
 #[derive(Debug)]
 pub(crate) struct SessionKeeper {
-    shared: Arc<Shared>,
+    shared: Arc<KeeperState>,
     /// Ends the heartbeats with the client.
     _stop: DropGuard,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct KeeperState {
     masters: Arc<MasterClient>,
     open_segments: Arc<OpenSegments>,
     purpose: String,
@@ -41,7 +41,7 @@ impl SessionKeeper {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
         let current = tokio::sync::Mutex::default();
-        Self { shared: Arc::new(Shared { masters, open_segments, purpose, current, stop }), _stop: guard }
+        Self { shared: Arc::new(KeeperState { masters, open_segments, purpose, current, stop }), _stop: guard }
     }
 
     /// The session, opened if there is none that lives.
@@ -72,7 +72,7 @@ impl SessionKeeper {
     }
 }
 
-impl Shared {
+impl KeeperState {
     async fn current(self: &Arc<Self>, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
         let mut current = self.current.lock().await;
         if let Some(session) = current.as_ref().filter(|session| !session.is_expired()) {

@@ -26,7 +26,7 @@ pub struct FoundBlob {
     tokens: HashMap<SegmentId, Bytes>,
     /// For each extent, its first row in the blob and its segment's index.
     starts: Vec<(u64, usize)>,
-    _open: Opened,
+    _open: OpenSegmentsGuard,
 }
 
 /// Where a row of a blob lies.
@@ -42,12 +42,12 @@ pub(crate) struct RowPlace {
 
 /// Keeps segments open until it is dropped.
 #[derive(Debug)]
-struct Opened {
+struct OpenSegmentsGuard {
     registry: Arc<OpenSegments>,
     segments: Vec<SegmentId>,
 }
 
-impl Drop for Opened {
+impl Drop for OpenSegmentsGuard {
     fn drop(&mut self) {
         self.registry.remove(&self.segments);
     }
@@ -117,7 +117,7 @@ impl FoundBlob {
         }
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         registry.add(&ids);
-        let open = Opened { registry: Arc::clone(registry), segments: ids };
+        let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
         let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
         Ok(Self { entry, blob, layout, segments, nodes, tokens, starts, _open: open })
     }

@@ -13,7 +13,7 @@ use crate::filesystem::blob_store::NameStore;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Changes that this task has to itself. Dropped before they are made, they are sent again.
-pub(super) struct Taken<'a> {
+pub(super) struct BatchInFlight<'a> {
     pending: &'a Pending,
     batch: Option<Batch>,
 }
@@ -31,14 +31,14 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
             () = sleep_until(due) => {}
         }
         // A commit may have taken them along.
-        if let Some(taken) = Taken::next(&pending) {
+        if let Some(taken) = BatchInFlight::next(&pending) {
             let answers = store.change_names(taken.changes()).await;
             taken.finish(store.as_ref(), answers).await;
         }
     }
 }
 
-impl<'a> Taken<'a> {
+impl<'a> BatchInFlight<'a> {
     /// What goes next, if nothing is under way.
     pub(super) fn next(pending: &'a Pending) -> Option<Self> {
         let batch = pending.queue.lock().take()?;
@@ -97,7 +97,7 @@ impl<'a> Taken<'a> {
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for BatchInFlight<'_> {
     fn drop(&mut self) {
         if let Some(batch) = self.batch.take() {
             self.pending.queue.lock().put_back(batch);

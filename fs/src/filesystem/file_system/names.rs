@@ -15,7 +15,7 @@ use crate::filesystem::directory_reader::DirectoryReader;
 use crate::filesystem::file_name::{escaped_key, key_of};
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::kernel_pages::Change;
+use crate::filesystem::kernel_pages::VersionSwitch;
 use crate::filesystem::listing::{DirectoryEntry, dots};
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::{FsError, Inode};
@@ -79,7 +79,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
             Some(InodeFile::Committed { key, entry: found }) => {
                 let (inode, change) = self.inodes.place(key, found, false)?;
-                if (change != Change::Fits || self.inodes.has_newer(inode, found))
+                if (change != VersionSwitch::Fits || self.inodes.has_newer(inode, found))
                     && let Some(file) = self.inodes.count_again(inode)
                 {
                     // The kernel must drop pages first, or knows better. It is told when it asks for the file itself.

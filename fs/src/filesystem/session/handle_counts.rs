@@ -8,7 +8,7 @@ pub(super) struct HandleCounts {
     /// What was decided for the first handle, until no handle is left.
     pages: Option<Pages>,
     /// Callers that were told to look the name up again and have not come yet.
-    expected: Vec<Expected>,
+    expected: Vec<ExpectedOpen>,
     last_ticket: u64,
     pub(super) was_opened: bool,
     pub(super) is_over: bool,
@@ -16,7 +16,7 @@ pub(super) struct HandleCounts {
 
 /// A caller that was told to look the name up again.
 #[derive(Debug, Clone, Copy)]
-struct Expected {
+struct ExpectedOpen {
     ticket: u64,
     caller: u32,
 }
@@ -32,7 +32,7 @@ impl HandleCounts {
     /// Expects a caller; returns its ticket.
     pub(super) fn expect(&mut self, caller: u32) -> u64 {
         self.last_ticket += 1;
-        self.expected.push(Expected { ticket: self.last_ticket, caller });
+        self.expected.push(ExpectedOpen { ticket: self.last_ticket, caller });
         self.last_ticket
     }
 

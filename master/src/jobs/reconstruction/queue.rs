@@ -13,7 +13,7 @@ const QUEUE_LIMIT: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct RepairQueue {
     order: BTreeSet<(Urgency, SegmentId)>,
-    waiting: HashMap<SegmentId, Waiting>,
+    waiting: HashMap<SegmentId, QueuedRepair>,
     /// Taken, and not yet done with; whether only to be moved.
     taken: HashMap<SegmentId, bool>,
     /// Segments of which nothing is to be done unless a node stays away.
@@ -29,14 +29,14 @@ struct Urgency {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Waiting {
+struct QueuedRepair {
     urgency: Urgency,
     due_bytes: u64,
     leaving_bytes: u64,
     not_before: Instant,
 }
 
-impl Waiting {
+impl QueuedRepair {
     fn new(damage: &Damage, not_before: Instant) -> Self {
         let urgency = Urgency { is_move: damage.is_move(), spare: damage.spare };
         Self { urgency, due_bytes: damage.due_bytes, leaving_bytes: damage.leaving_bytes, not_before }
@@ -51,13 +51,13 @@ impl RepairQueue {
             return;
         }
         let not_before = self.remove(segment).map_or(now, |waiting| waiting.not_before);
-        self.insert(segment, Waiting::new(damage, not_before));
+        self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
     /// Adds a segment that is not to be tried before a time.
     pub(super) fn put_off(&mut self, segment: SegmentId, damage: &Damage, not_before: Instant) {
         self.remove(segment);
-        self.insert(segment, Waiting::new(damage, not_before));
+        self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
     /// Takes the most endangered segment that may be tried. No more than `moves_limit` are taken to be moved alone.
@@ -147,7 +147,7 @@ impl RepairQueue {
         self.waiting.is_empty() && self.taken.is_empty()
     }
 
-    fn insert(&mut self, segment: SegmentId, waiting: Waiting) {
+    fn insert(&mut self, segment: SegmentId, waiting: QueuedRepair) {
         self.order.insert((waiting.urgency, segment));
         self.waiting.insert(segment, waiting);
         if self.waiting.len() > QUEUE_LIMIT
@@ -158,7 +158,7 @@ impl RepairQueue {
         }
     }
 
-    fn remove(&mut self, segment: SegmentId) -> Option<Waiting> {
+    fn remove(&mut self, segment: SegmentId) -> Option<QueuedRepair> {
         let waiting = self.waiting.remove(&segment)?;
         self.order.remove(&(waiting.urgency, segment));
         Some(waiting)

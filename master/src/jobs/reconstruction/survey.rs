@@ -43,7 +43,7 @@ impl Surveys {
 }
 
 /// What one look at all segments found.
-struct Found {
+struct SurveyFindings {
     damaged: Vec<(SegmentId, Damage)>,
     /// Segments that miss only chunks of nodes that may come back.
     awaited: u64,
@@ -99,9 +99,9 @@ impl Reconstruction {
     }
 }
 
-fn look_at_all(view: &dyn View, place_states: &HashMap<ChunkPlace, PlaceState>) -> Result<Found, StateError> {
+fn look_at_all(view: &dyn View, place_states: &HashMap<ChunkPlace, PlaceState>) -> Result<SurveyFindings, StateError> {
     let place_state = |place| place_states.get(&place).copied().unwrap_or(PlaceState::Gone);
-    let mut found = Found { damaged: Vec::new(), awaited: 0, named: HashSet::new() };
+    let mut found = SurveyFindings { damaged: Vec::new(), awaited: 0, named: HashSet::new() };
     State(view).each(keys::SEGMENTS, |key, stored| {
         let segment = decode_segment(key, &stored.record)?;
         let places = segment.chunks.iter().filter_map(|chunk| chunk.place);

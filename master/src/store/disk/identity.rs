@@ -46,7 +46,7 @@ pub enum IdentityError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct IdentityFile {
     format: u32,
     master: u64,
     id: String,
@@ -76,7 +76,7 @@ impl Identity {
         if format > FORMAT {
             return Err(IdentityError::NewerFormat { found: format });
         }
-        let stored: Stored = parse(&text)?;
+        let stored: IdentityFile = parse(&text)?;
         let cluster = stored.cluster.as_deref().map(str::parse).transpose().map_err(damaged)?;
         Ok(Some(Self { master: stored.master, id: stored.id.parse().map_err(damaged)?, cluster }))
     }
@@ -99,7 +99,7 @@ impl Identity {
     }
 
     fn write_as(&self, format: u32, root: &Path) -> Result<(), IdentityError> {
-        let stored = Stored {
+        let stored = IdentityFile {
             format,
             master: self.master,
             id: self.id.to_string(),

@@ -13,7 +13,7 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What another master says of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Answer {
+enum PeerCluster {
     Same,
     Other(String),
     /// It does not answer, or has no cluster yet.
@@ -22,7 +22,7 @@ enum Answer {
 
 /// What the answers come to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Verdict {
+enum FolderOrigin {
     /// Another master is of this cluster, or there is no other.
     AtHome,
     /// A majority of the masters is of another cluster.
@@ -42,44 +42,44 @@ pub(super) async fn in_foreign_group(own: Introduction, group: Group, peers: Arc
         let others = group.others();
         let answers = join_all(others.iter().map(|address| ask(&peers, address, &own))).await;
         match decide(&answers) {
-            Verdict::Foreign(theirs) => return explain(&own, &theirs),
+            FolderOrigin::Foreign(theirs) => return explain(&own, &theirs),
             // Nothing changes that while it hears a leader.
-            Verdict::AtHome => {
+            FolderOrigin::AtHome => {
                 let lost = leader.wait_for(Option::is_none).await.is_ok();
                 if !lost {
                     return std::future::pending().await;
                 }
             }
-            Verdict::Unclear => {}
+            FolderOrigin::Unclear => {}
         }
         tokio::time::sleep(ASK_INTERVAL).await;
     }
 }
 
-async fn ask(peers: &Peers, address: &str, own: &Introduction) -> Answer {
+async fn ask(peers: &Peers, address: &str, own: &Introduction) -> PeerCluster {
     match peers.introduce(address, own).await {
-        Ok(answer) if answer.introduction.cluster.is_some() => Answer::Same,
+        Ok(answer) if answer.introduction.cluster.is_some() => PeerCluster::Same,
         Err(IntroduceError::Status(status)) => match Refusal::from_status(&status) {
-            Some(Refusal::ForeignCluster { ours, .. }) => Answer::Other(ours),
-            _ => Answer::None,
+            Some(Refusal::ForeignCluster { ours, .. }) => PeerCluster::Other(ours),
+            _ => PeerCluster::None,
         },
-        Ok(_) | Err(_) => Answer::None,
+        Ok(_) | Err(_) => PeerCluster::None,
     }
 }
 
-fn decide(others: &[Answer]) -> Verdict {
-    if others.is_empty() || others.contains(&Answer::Same) {
-        return Verdict::AtHome;
+fn decide(others: &[PeerCluster]) -> FolderOrigin {
+    if others.is_empty() || others.contains(&PeerCluster::Same) {
+        return FolderOrigin::AtHome;
     }
     let masters = others.len() + 1;
     let mut foreign = others.iter().filter_map(|answer| match answer {
-        Answer::Other(cluster) => Some(cluster),
-        Answer::Same | Answer::None => None,
+        PeerCluster::Other(cluster) => Some(cluster),
+        PeerCluster::Same | PeerCluster::None => None,
     });
     // The one after as many as make half of all masters.
     match foreign.nth(masters / 2) {
-        Some(cluster) => Verdict::Foreign(cluster.clone()),
-        None => Verdict::Unclear,
+        Some(cluster) => FolderOrigin::Foreign(cluster.clone()),
+        None => FolderOrigin::Unclear,
     }
 }
 
@@ -93,20 +93,20 @@ fn explain(own: &Introduction, theirs: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Verdict, decide};
+    use super::{FolderOrigin, PeerCluster, decide};
 
     #[test]
     fn only_a_majority_of_another_cluster_ends_a_master() {
-        let other = || Answer::Other("b".to_owned());
-        let foreign = Verdict::Foreign("b".to_owned());
+        let other = || PeerCluster::Other("b".to_owned());
+        let foreign = FolderOrigin::Foreign("b".to_owned());
         for (answers, verdict) in [
-            (vec![], Verdict::AtHome),
-            (vec![other()], Verdict::Unclear),
-            (vec![other(), Answer::None], Verdict::Unclear),
-            (vec![other(), Answer::Same], Verdict::AtHome),
+            (vec![], FolderOrigin::AtHome),
+            (vec![other()], FolderOrigin::Unclear),
+            (vec![other(), PeerCluster::None], FolderOrigin::Unclear),
+            (vec![other(), PeerCluster::Same], FolderOrigin::AtHome),
             (vec![other(), other()], foreign.clone()),
-            (vec![other(), other(), Answer::None, Answer::None], Verdict::Unclear),
-            (vec![Answer::None, other(), other(), other()], foreign),
+            (vec![other(), other(), PeerCluster::None, PeerCluster::None], FolderOrigin::Unclear),
+            (vec![PeerCluster::None, other(), other(), other()], foreign),
         ] {
             assert_eq!(decide(&answers), verdict, "{answers:?}");
         }

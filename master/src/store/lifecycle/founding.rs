@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::store::introduction::{Introduced, Introduction};
 use crate::store::raft::Peers;
 use crate::store::{Group, StartError};
-use decide::{Verdict, decide};
+use decide::{FoundingDecision, decide};
 
 /// Pause between two rounds of asking.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -44,14 +44,14 @@ impl Founding {
         let mut said = String::new();
         while !self.group.is_grouped().await? {
             match decide(&self.own, &self.ask().await) {
-                Verdict::Found(members) => return Ok(self.group.found(members).await?),
-                Verdict::Belongs => {}
-                Verdict::Wait(why) if why == said => {}
-                Verdict::Wait(why) => {
+                FoundingDecision::Found(members) => return Ok(self.group.found(members).await?),
+                FoundingDecision::Belongs => {}
+                FoundingDecision::Wait(why) if why == said => {}
+                FoundingDecision::Wait(why) => {
                     tracing::info!("{why}");
                     said = why;
                 }
-                Verdict::Refuse(why) => return Err(FoundingError::Refused { why }),
+                FoundingDecision::Refuse(why) => return Err(FoundingError::Refused { why }),
             }
             // Another master's entries may come at any time.
             let mut leader = self.group.leader();

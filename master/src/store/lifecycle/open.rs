@@ -83,12 +83,12 @@ pub async fn open_with(
     options: StoreOptions,
     limits: LogLimits,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
-    let stored = Stored::take(&options).await?;
+    let stored = OpenedStore::take(&options).await?;
     start(options, limits, stored).await
 }
 
 /// What is on the disk, opened and checked.
-pub(super) struct Stored {
+pub(super) struct OpenedStore {
     pub(super) directory: StoreDirectory,
     pub(super) identity: Identity,
     pub(super) log: LogStore,
@@ -96,7 +96,7 @@ pub(super) struct Stored {
     pub(super) state_machine: StateMachine,
 }
 
-impl Stored {
+impl OpenedStore {
     /// Opens what these options name, which are checked first.
     pub(super) async fn take(options: &StoreOptions) -> Result<Self, OpenError> {
         check(options)?;
@@ -162,9 +162,9 @@ pub(super) fn check(options: &StoreOptions) -> Result<(), OpenError> {
 async fn start(
     options: StoreOptions,
     limits: LogLimits,
-    stored: Stored,
+    stored: OpenedStore,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
-    let Stored { directory, identity, log, state, state_machine } = stored;
+    let OpenedStore { directory, identity, log, state, state_machine } = stored;
     let (log_closed, log_tables, full_disk) = (log.closed(), log.tables(), log.full_disk());
     let state_machine = state_machine.heed(full_disk.clone());
     let cluster = known_cluster(&identity, &state);

@@ -8,7 +8,7 @@ use cairn_proto::storage::{BackupFileError, BackupReader};
 use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
 
-use super::open::{Stored, check, known_cluster};
+use super::open::{OpenedStore, check, known_cluster};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::identity::Identity;
 use crate::store::raft::{LogStore, Peers, ReceiveError, SnapshotReceiver, StandIn, first_vote};
@@ -81,7 +81,7 @@ pub async fn recover(
     options: &StoreOptions,
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<Vec<Member>, RecoverError> {
-    let Stored { directory, identity, log, state, state_machine } = Stored::take(options).await?;
+    let OpenedStore { directory, identity, log, state, state_machine } = OpenedStore::take(options).await?;
     let (mut log_closed, mut state_closed) = (log.closed(), state.current().closed());
     let full_disk = log.full_disk();
     let cluster = known_cluster(&identity, &state);

@@ -25,7 +25,7 @@ pub(crate) struct FullDisk(Arc<Told>);
 
 #[derive(Debug, Default)]
 struct Told {
-    state: Mutex<State>,
+    state: Mutex<DiskState>,
     /// Wakes threads at the end.
     threads: Condvar,
     /// Wakes tasks.
@@ -33,7 +33,7 @@ struct Told {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct State {
+struct DiskState {
     /// A write may have to wait.
     is_full: bool,
     /// The process ends, and waits for nothing.

@@ -9,11 +9,11 @@ use super::super::Proposal;
 /// both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LoggedCommand {
-    shared: Arc<Shared>,
+    shared: Arc<EncodedProposal>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Shared {
+struct EncodedProposal {
     proposal: Proposal,
     encoded: Bytes,
 }
@@ -21,7 +21,7 @@ struct Shared {
 impl LoggedCommand {
     /// A command and its own form on the wire.
     pub(super) fn new(proposal: Proposal, encoded: Bytes) -> Self {
-        Self { shared: Arc::new(Shared { proposal, encoded }) }
+        Self { shared: Arc::new(EncodedProposal { proposal, encoded }) }
     }
 
     /// The command.

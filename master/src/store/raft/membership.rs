@@ -49,7 +49,7 @@ pub enum ChangeError {
     },
 }
 
-type Change = ChangeMembers<u64, Peer>;
+type MembershipChange = ChangeMembers<u64, Peer>;
 
 impl Group {
     /// Address of the master that leads Raft, if that is known and not this one.
@@ -209,7 +209,7 @@ impl Group {
     /// One change, on condition that the membership is still the one it was decided on.
     pub(super) async fn change(
         &self,
-        change: Change,
+        change: MembershipChange,
         retain: bool,
         seen: &StoredMembership,
     ) -> Result<(), ChangeError> {

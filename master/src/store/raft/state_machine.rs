@@ -32,7 +32,7 @@ type Item = (Entry, Option<ApplyResponder<Types>>);
 /// Applies entries to the state, one batch at a time, and takes and installs snapshots of it.
 pub(crate) struct StateMachine {
     store: Arc<StateStore>,
-    progress: Progress,
+    progress: AppliedMetadata,
     snapshots: PathBuf,
     current: Current,
     full_disk: FullDisk,
@@ -40,14 +40,14 @@ pub(crate) struct StateMachine {
 
 /// What the state says of the log besides the data.
 #[derive(Debug)]
-struct Progress {
+struct AppliedMetadata {
     position: SnapshotMeta,
     masters: KnownMasters,
     recent: RecentCommands,
 }
 
 /// What a batch of entries comes to.
-struct Batch<'a> {
+struct ApplyBatch<'a> {
     overlay: Overlay<'a>,
     changes: Vec<Change>,
     /// Whether the record of recent commands has changed.
@@ -64,7 +64,7 @@ pub(crate) struct SnapshotBuilder {
 impl StateMachine {
     /// On the state as it is; `snapshots` is where checkpoints to send are kept.
     pub(crate) fn new(store: Arc<StateStore>, snapshots: PathBuf) -> Result<Self, ReadError> {
-        let progress = Progress::read(&store)?;
+        let progress = AppliedMetadata::read(&store)?;
         Ok(Self { store, progress, snapshots, current: Current::default(), full_disk: FullDisk::default() })
     }
 
@@ -96,7 +96,7 @@ impl StateMachine {
     }
 }
 
-impl Progress {
+impl AppliedMetadata {
     fn read(store: &StateStore) -> Result<Self, ReadError> {
         let database = store.current();
         Ok(Self {
@@ -107,7 +107,7 @@ impl Progress {
     }
 
     /// Applies one entry on top of what the batch has written so far.
-    fn apply(&mut self, batch: &mut Batch<'_>, entry: &Entry) -> Result<Outcome, ReadError> {
+    fn apply(&mut self, batch: &mut ApplyBatch<'_>, entry: &Entry) -> Result<Outcome, ReadError> {
         let index = entry.log_id.index;
         self.position.last_log_id = Some(entry.log_id);
         match &entry.payload {
@@ -122,7 +122,12 @@ impl Progress {
     }
 
     /// A command that came before has the outcome that it had then.
-    fn apply_once(&mut self, batch: &mut Batch<'_>, proposal: &Proposal, index: u64) -> Result<Outcome, ReadError> {
+    fn apply_once(
+        &mut self,
+        batch: &mut ApplyBatch<'_>,
+        proposal: &Proposal,
+        index: u64,
+    ) -> Result<Outcome, ReadError> {
         let before = proposal.number.and_then(|number| self.recent.outcome(proposal.epoch, number));
         if let Some(outcome) = before {
             return Ok(outcome);
@@ -149,14 +154,14 @@ impl Progress {
 /// Applies a batch by one write: its data, its position and membership together. Answers when it is readable.
 async fn apply_batch(
     store: &StateStore,
-    progress: &mut Progress,
+    progress: &mut AppliedMetadata,
     full_disk: &FullDisk,
     items: Vec<Item>,
 ) -> Result<(), ReadError> {
     let mut answers = Vec::with_capacity(items.len());
     let (writes, mut changes, numbered) = {
         let database = store.current();
-        let mut batch = Batch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
+        let mut batch = ApplyBatch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
         for (entry, responder) in items {
             let outcome = progress.apply(&mut batch, &entry)?;
             answers.push((outcome, responder));
@@ -231,7 +236,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let install = move || full_disk.retry(|| install(&store, &label, &files));
         let installed = spawn_blocking(install).await.map_err(io::Error::other)?;
         installed.map_err(io::Error::other)?;
-        self.progress = Progress::read(&self.store).map_err(io::Error::other)?;
+        self.progress = AppliedMetadata::read(&self.store).map_err(io::Error::other)?;
         *self.current.lock() = Some(Snapshot { meta: meta.clone(), snapshot });
         Ok(())
     }

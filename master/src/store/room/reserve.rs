@@ -21,7 +21,7 @@ pub(super) struct StartReserve {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Change {
+enum ReserveChange {
     Take(u64),
     GiveBack,
 }
@@ -41,8 +41,8 @@ impl StartReserve {
     pub(super) fn follow(&mut self, room: &DiskRoom) -> io::Result<bool> {
         match change(self.held, room) {
             None => return Ok(false),
-            Some(Change::Take(bytes)) => take(&self.path, bytes)?,
-            Some(Change::GiveBack) => remove_if_present(&self.path)?,
+            Some(ReserveChange::Take(bytes)) => take(&self.path, bytes)?,
+            Some(ReserveChange::GiveBack) => remove_if_present(&self.path)?,
         }
         self.held = !self.held;
         Ok(true)
@@ -51,14 +51,14 @@ impl StartReserve {
 
 /// It is taken when that brings the disk to where people are warned, so that nothing has to make room for it. If the disk
 /// fills faster, half of the floor stays for what goes on meanwhile.
-fn change(held: bool, room: &DiskRoom) -> Option<Change> {
+fn change(held: bool, room: &DiskRoom) -> Option<ReserveChange> {
     let bytes = START_BYTES.min(room.floor_bytes);
     let comes_near = room.free_bytes < room.warning_bytes.saturating_add(bytes);
     let fits = room.free_bytes >= bytes.saturating_add(room.floor_bytes / 2);
     if held {
-        (room.free_bytes >= room.warning_bytes).then_some(Change::GiveBack)
+        (room.free_bytes >= room.warning_bytes).then_some(ReserveChange::GiveBack)
     } else {
-        (comes_near && fits).then_some(Change::Take(bytes))
+        (comes_near && fits).then_some(ReserveChange::Take(bytes))
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
 
     use cairn_proto::wire::DiskRoom;
 
-    use super::{Change, START_BYTES, StartReserve, change, release_start_reserve};
+    use super::{ReserveChange, START_BYTES, StartReserve, change, release_start_reserve};
 
     fn room(free_mib: u64) -> DiskRoom {
         DiskRoom { dir: String::new(), free_bytes: free_mib << 20, floor_bytes: 64 << 20, warning_bytes: 128 << 20 }
@@ -83,11 +83,11 @@ mod tests {
     #[test]
     fn a_start_has_its_room_while_the_disk_is_nearly_full_and_only_then() {
         assert_eq!(change(false, &room(128 + 48)), None);
-        assert_eq!(change(false, &room(127 + 48)), Some(Change::Take(START_BYTES)));
-        assert_eq!(change(false, &room(80)), Some(Change::Take(START_BYTES)));
+        assert_eq!(change(false, &room(127 + 48)), Some(ReserveChange::Take(START_BYTES)));
+        assert_eq!(change(false, &room(80)), Some(ReserveChange::Take(START_BYTES)));
         assert_eq!(change(false, &room(79)), None);
         assert_eq!(change(true, &room(127)), None);
-        assert_eq!(change(true, &room(128)), Some(Change::GiveBack));
+        assert_eq!(change(true, &room(128)), Some(ReserveChange::GiveBack));
     }
 
     #[test]

@@ -10,11 +10,11 @@ use crate::store::{ReadError, Versioned, View};
 /// A snapshot of the state; copies share it.
 #[derive(Clone)]
 pub(crate) struct StateView {
-    taken: Arc<Taken>,
+    taken: Arc<OwnedSnapshot>,
 }
 
 /// A RocksDB snapshot of the state, with the database it belongs to.
-struct Taken {
+struct OwnedSnapshot {
     // Dropped before `database`, which it points into.
     snapshot: SnapshotWithThreadMode<'static, DB>,
     database: Arc<StateDatabase>,
@@ -34,7 +34,7 @@ impl StateView {
         };
         let position = snapshot.get_pinned(POSITION_KEY).map_err(failed)?;
         let position = position.map(|stored| decode_position(&stored)).transpose()?.unwrap_or_default();
-        Ok(Self { taken: Arc::new(Taken { snapshot, database, applied_index: index_of(&position), stopping }) })
+        Ok(Self { taken: Arc::new(OwnedSnapshot { snapshot, database, applied_index: index_of(&position), stopping }) })
     }
 }
 
@@ -44,7 +44,7 @@ impl View for StateView {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
-        let Taken { snapshot, database, applied_index, .. } = &*self.taken;
+        let OwnedSnapshot { snapshot, database, applied_index, .. } = &*self.taken;
         database.recent_values().get_or_else(key, *applied_index, || {
             let stored = snapshot.get_pinned(data_key(key)).map_err(failed)?;
             stored.map(|stored| Versioned::decode(Bytes::copy_from_slice(&stored))).transpose()

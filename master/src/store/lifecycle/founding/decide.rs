@@ -7,7 +7,7 @@ use crate::store::raft::Peer;
 
 /// What a master that belongs to no group is to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum FoundingDecision {
     /// Begin a group of these: all have answered, and none has ever been part of one.
     Found(BTreeMap<u64, Peer>),
     /// A group has this disk as a member: its leader will come.
@@ -19,33 +19,33 @@ pub(super) enum Verdict {
 }
 
 /// Decides from who answered. A group that exists anywhere speaks against a new one: its word comes first.
-pub(super) fn decide(own: &Introduction, answers: &[Introduced]) -> Verdict {
+pub(super) fn decide(own: &Introduction, answers: &[Introduced]) -> FoundingDecision {
     let id = own.member.id;
     for answer in answers {
         let who = &answer.introduction.member.name;
         match answer.standing {
             MemberStanding::NoGroup => {}
-            MemberStanding::Member => return Verdict::Belongs,
+            MemberStanding::Member => return FoundingDecision::Belongs,
             MemberStanding::OtherDisk => {
-                return Verdict::Refuse(format!(
+                return FoundingDecision::Refuse(format!(
                     "{who} knows another disk as master {id}: this one is new or was wiped. Remove master {id} and add \
                      this instance under an id that was never used (cairn master remove {id}; cairn master add)"
                 ));
             }
             MemberStanding::Removed => {
-                return Verdict::Refuse(format!(
+                return FoundingDecision::Refuse(format!(
                     "{who} says that id {id} was used before: give this instance an id that was never used"
                 ));
             }
             MemberStanding::Stranger if !own.founders.is_empty() => {
-                return Verdict::Refuse(format!(
+                return FoundingDecision::Refuse(format!(
                     "{who} has a group already, and master {id} is not in it: configure this instance with join \
                      instead of members, and run: cairn master add {}",
                     own.member.address
                 ));
             }
             MemberStanding::Stranger => {
-                return Verdict::Wait(format!(
+                return FoundingDecision::Wait(format!(
                     "waiting to be added to the group of {who}: cairn master add {}",
                     own.member.address
                 ));
@@ -53,12 +53,12 @@ pub(super) fn decide(own: &Introduction, answers: &[Introduced]) -> Verdict {
         }
     }
     if own.founders.is_empty() {
-        return Verdict::Wait("waiting for a master of the group to join".to_owned());
+        return FoundingDecision::Wait("waiting for a master of the group to join".to_owned());
     }
     found(own, answers)
 }
 
-fn found(own: &Introduction, answers: &[Introduced]) -> Verdict {
+fn found(own: &Introduction, answers: &[Introduced]) -> FoundingDecision {
     let peer = |introduction: &Introduction| Peer {
         name: introduction.member.name.clone(),
         address: introduction.member.address.clone(),
@@ -67,25 +67,30 @@ fn found(own: &Introduction, answers: &[Introduced]) -> Verdict {
     let mut members = BTreeMap::from([(own.member.id, peer(own))]);
     for answer in answers.iter().map(|answer| &answer.introduction) {
         if answer.grouped {
-            return Verdict::Wait(format!("{} has been part of a group and is still starting", answer.member.name));
+            return FoundingDecision::Wait(format!(
+                "{} has been part of a group and is still starting",
+                answer.member.name
+            ));
         }
         if answer.founders != own.founders {
             let (name, theirs, ours) = (&answer.member.name, &answer.founders, &own.founders);
-            return Verdict::Wait(format!("{name} is configured with masters {theirs:?}, this one with {ours:?}"));
+            return FoundingDecision::Wait(format!(
+                "{name} is configured with masters {theirs:?}, this one with {ours:?}"
+            ));
         }
         let before = members.insert(answer.member.id, peer(answer));
         if before.is_some_and(|before| before.disk != answer.disk) {
-            return Verdict::Wait(format!("two masters say that they are master {}", answer.member.id));
+            return FoundingDecision::Wait(format!("two masters say that they are master {}", answer.member.id));
         }
     }
     let missing: Vec<u64> = own.founders.iter().copied().filter(|id| !members.contains_key(id)).collect();
     if !missing.is_empty() {
-        return Verdict::Wait(format!("a new group begins when all its masters run; missing: {missing:?}"));
+        return FoundingDecision::Wait(format!("a new group begins when all its masters run; missing: {missing:?}"));
     }
     if members.len() != own.founders.len() {
-        return Verdict::Wait("a master answers that is not configured".to_owned());
+        return FoundingDecision::Wait("a master answers that is not configured".to_owned());
     }
-    Verdict::Found(members)
+    FoundingDecision::Found(members)
 }
 
 #[cfg(test)]
@@ -93,7 +98,7 @@ mod tests {
     use cairn_proto::ids::MasterId;
     use cairn_proto::wire::MemberStanding;
 
-    use super::{Introduced, Introduction, Verdict, decide};
+    use super::{FoundingDecision, Introduced, Introduction, decide};
     use crate::store::Member;
 
     fn introduction(id: u64, founders: &[u64]) -> Introduction {
@@ -114,10 +119,12 @@ mod tests {
     fn a_group_begins_when_all_founders_answer_and_none_knows_of_one() {
         let own = introduction(1, &[1, 2, 3]);
         let (second, third) = (answer(2, MemberStanding::NoGroup), answer(3, MemberStanding::NoGroup));
-        let Verdict::Found(members) = decide(&own, &[second.clone(), third.clone()]) else { panic!("not founded") };
+        let FoundingDecision::Found(members) = decide(&own, &[second.clone(), third.clone()]) else {
+            panic!("not founded")
+        };
         assert_eq!(members.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!((members[&1].disk, members[&2].disk), (own.disk, second.introduction.disk));
-        let Verdict::Wait(why) = decide(&own, &[second]) else { panic!("founded without a third") };
+        let FoundingDecision::Wait(why) = decide(&own, &[second]) else { panic!("founded without a third") };
         assert!(why.contains("[3]"), "{why}");
     }
 
@@ -127,14 +134,14 @@ mod tests {
         let mut third = answer(3, MemberStanding::NoGroup);
         third.introduction.grouped = true;
         let verdict = decide(&own, &[answer(2, MemberStanding::NoGroup), third]);
-        assert!(matches!(verdict, Verdict::Wait(_)), "{verdict:?}");
+        assert!(matches!(verdict, FoundingDecision::Wait(_)), "{verdict:?}");
     }
 
     #[test]
     fn founders_with_other_lists_wait() {
         let own = introduction(1, &[1, 2]);
         let verdict = decide(&own, &[answer(2, MemberStanding::NoGroup)]);
-        assert!(matches!(verdict, Verdict::Wait(_)), "{verdict:?}");
+        assert!(matches!(verdict, FoundingDecision::Wait(_)), "{verdict:?}");
     }
 
     #[test]
@@ -142,9 +149,9 @@ mod tests {
         let own = introduction(1, &[1, 2, 3]);
         let blank = answer(2, MemberStanding::NoGroup);
         let with = |standing| decide(&own, &[blank.clone(), answer(3, standing)]);
-        assert_eq!(with(MemberStanding::Member), Verdict::Belongs);
+        assert_eq!(with(MemberStanding::Member), FoundingDecision::Belongs);
         for standing in [MemberStanding::OtherDisk, MemberStanding::Removed, MemberStanding::Stranger] {
-            assert!(matches!(with(standing), Verdict::Refuse(_)), "{standing:?}");
+            assert!(matches!(with(standing), FoundingDecision::Refuse(_)), "{standing:?}");
         }
     }
 
@@ -152,10 +159,10 @@ mod tests {
     fn a_joining_master_founds_nothing_and_waits_to_be_added() {
         let own = introduction(4, &[]);
         let with = |standing| decide(&own, &[answer(1, standing)]);
-        assert!(matches!(with(MemberStanding::NoGroup), Verdict::Wait(_)));
-        let Verdict::Wait(why) = with(MemberStanding::Stranger) else { panic!("does not wait") };
+        assert!(matches!(with(MemberStanding::NoGroup), FoundingDecision::Wait(_)));
+        let FoundingDecision::Wait(why) = with(MemberStanding::Stranger) else { panic!("does not wait") };
         assert!(why.contains("cairn master add a:4"), "{why}");
-        assert!(matches!(with(MemberStanding::Removed), Verdict::Refuse(_)));
-        assert_eq!(with(MemberStanding::Member), Verdict::Belongs);
+        assert!(matches!(with(MemberStanding::Removed), FoundingDecision::Refuse(_)));
+        assert_eq!(with(MemberStanding::Member), FoundingDecision::Belongs);
     }
 }

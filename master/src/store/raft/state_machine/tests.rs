@@ -16,7 +16,7 @@ use super::super::super::{CommandNumber, Epoch, Expected, LEASE_KEY, Operation, 
 use super::super::Entry;
 use super::super::convert::{log_id_from_wire, snapshot_meta_to_wire};
 use super::super::entry_convert::logged;
-use super::{Batch, PUT_OFF_LIMIT_ENTRIES, Progress, StateMachine};
+use super::{AppliedMetadata, ApplyBatch, PUT_OFF_LIMIT_ENTRIES, StateMachine};
 use crate::store::state::state_store::StateStore;
 
 const EPOCH: Epoch = Epoch(3);
@@ -52,13 +52,13 @@ fn lease(epoch: Epoch) -> Bytes {
 /// A state in which the lease of [`EPOCH`] was written at index 1.
 struct Applying {
     store: Arc<StateStore>,
-    progress: Progress,
+    progress: AppliedMetadata,
 }
 
 impl Applying {
     fn new(dir: &Path) -> Self {
         let store = Arc::new(StateStore::open(dir, true).unwrap());
-        let progress = Progress::read(&store).unwrap();
+        let progress = AppliedMetadata::read(&store).unwrap();
         let operations = vec![Operation::PutIf {
             key: Bytes::from_static(LEASE_KEY),
             value: lease(EPOCH),
@@ -73,10 +73,10 @@ impl Applying {
     /// Entries from `index` on, by one write.
     fn apply(&mut self, index: u64, proposals: Vec<Proposal>) -> Vec<Outcome> {
         let database = self.store.current();
-        let mut batch = Batch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
+        let mut batch = ApplyBatch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
         let entries = (index..).zip(proposals).map(|(index, proposal)| entry(index, proposal));
         let outcomes = entries.map(|entry| self.progress.apply(&mut batch, &entry).unwrap()).collect();
-        let Batch { overlay, mut changes, numbered } = batch;
+        let ApplyBatch { overlay, mut changes, numbered } = batch;
         let position = snapshot_meta_to_wire(&self.progress.position, String::new());
         let recent = numbered.then_some(&self.progress.recent);
         self.store.write(&overlay.into_writes(), &mut changes, &position, &self.progress.masters, recent).unwrap();
