@@ -151,12 +151,15 @@ pub struct RevocationRecord {
 /// How far the orphan sweep is.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SweepRecord {
-    /// The node that is looked through; those with lower ids are done.
+    /// The first of the nodes that are looked through; those with lower ids are done.
     #[prost(bytes = "bytes", tag = "1")]
     pub node: Bytes,
-    /// The segment up to which it was; empty at its beginning.
+    /// The segment up to which they were; empty at their beginning.
     #[prost(bytes = "bytes", tag = "2")]
     pub after: Bytes,
+    /// The others of them.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub further_nodes: Vec<Bytes>,
 }
 
 /// The elections that the state has gone through.

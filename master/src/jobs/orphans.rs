@@ -17,17 +17,18 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{ChunkPlace, Node};
 use fail::fail_point;
+use futures_util::future::join_all;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use sweep_plan::SweepPlan;
+use sweep_plan::{Pass, SweepPlan};
 
 use super::Reconstruction;
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::garbage::add_garbage;
-use crate::inventory::{Claim, ListedChunk, claim_on, list_page};
+use crate::inventory::{Claim, ListedChunk, ListedPage, claim_on, list_page};
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;
@@ -35,14 +36,15 @@ use crate::records::SweepRecord;
 use crate::state::{State, damaged, encode};
 use crate::store::{Command, StoreSession};
 
-/// Time from one page to the next, unless somebody waits.
-const PAGE_INTERVAL: Duration = Duration::from_millis(500);
-/// Chunks of one page.
-const CHUNKS_PER_PAGE: u32 = 8_192;
+/// Time from one round to the next, unless somebody waits.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Chunks that the nodes of a pass list in one round, all together.
+const CHUNKS_PER_ROUND: u32 = 8_192;
 /// Orphans that one command condemns.
 const ORPHANS_PER_COMMAND: usize = 128;
 
-/// The orphan sweep of one election, one page of one node's inventory at a time.
+/// The orphan sweep of one election. Nodes that are due go through the segments side by side, a range in each round, so
+/// that the records of a range are read once for all of them.
 pub struct OrphanSweep {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -50,14 +52,31 @@ pub struct OrphanSweep {
     reconstruction: Arc<Reconstruction>,
     wanted: Arc<Notify>,
     plan: SweepPlan,
-    /// The node that is being looked through, and the segment up to which it was.
-    position: Option<Position>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Position {
-    place: ChunkPlace,
+/// What a node has of the segments of one round.
+struct NodeChunks {
+    node: Node,
+    chunks: Vec<ListedChunk>,
+}
+
+/// The segments of one round: behind one, or from the first on; up to another, or the last.
+#[derive(Debug, Clone, Copy)]
+struct SegmentRange {
     after: Option<SegmentId>,
+    through: Option<SegmentId>,
+}
+
+impl NodeChunks {
+    fn place(&self) -> ChunkPlace {
+        ChunkPlace { node: self.node.id, incarnation: self.node.incarnation }
+    }
+}
+
+impl SegmentRange {
+    fn ends_before(self, segment: SegmentId) -> bool {
+        self.through.is_some_and(|last| last < segment)
+    }
 }
 
 impl OrphanSweep {
@@ -75,31 +94,36 @@ impl OrphanSweep {
             State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?
         };
         let plan = SweepPlan::new(period);
-        let mut sweep = Self { ledger, clock, nodes, reconstruction, wanted, plan, position: None };
+        let mut sweep = Self { ledger, clock, nodes, reconstruction, wanted, plan };
         if let Some(recorded) = recorded {
             sweep.go_on_at(&recorded.record)?;
         }
         Ok(sweep)
     }
 
-    /// Nodes in front of the recorded one are done.
+    /// Nodes in front of the recorded ones are done.
     fn go_on_at(&mut self, record: &SweepRecord) -> Result<(), StateError> {
         let invalid = |error| damaged(keys::ORPHAN_SWEEP, &error);
-        let reached = NodeId::from_wire(&record.node).map_err(invalid)?;
+        let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
+        let ids = ids.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
         let after = SegmentId::from_wire_opt(&record.after).map_err(invalid)?;
-        let now = self.clock.now();
+        let (now, mut nodes) = (self.clock.now(), Vec::new());
         for member in self.nodes.table().all() {
-            if member.node.id < reached {
+            if ids.contains(&member.node.id) {
+                nodes.push(member.node.clone());
+            } else if member.node.id < ids[0] {
                 self.plan.done(&member.node, now);
             }
         }
-        self.position = self.nodes.table().get(reached).map(|member| Position { place: member.place(), after });
+        if after.is_some() {
+            self.plan.reached(Pass { nodes, after });
+        }
         Ok(())
     }
 
     /// Works until told to stop.
     pub async fn run(mut self, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(PAGE_INTERVAL);
+        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let wanted = Arc::clone(&self.wanted);
         loop {
@@ -118,7 +142,6 @@ impl OrphanSweep {
     /// Looks through every node that answers, without a pause.
     async fn sweep_now(&mut self) {
         self.plan.begin_anew();
-        self.position = None;
         loop {
             match self.round().await {
                 Ok(true) => {}
@@ -131,51 +154,62 @@ impl OrphanSweep {
         }
     }
 
-    /// One page of one node's inventory. `false`: none is due.
+    /// One range of segments, at all nodes of a pass. `false`: no node is due.
     pub async fn round(&mut self) -> Result<bool, Failure> {
-        self.go_back_to_left_out();
-        let Some(node) = self.due_node().filter(|_| !self.nodes.are_held()) else { return Ok(false) };
-        let place = ChunkPlace { node: node.id, incarnation: node.incarnation };
-        let after = self.position.filter(|position| position.place == place).and_then(|position| position.after);
-        let page = match list_page(self.nodes.orders(), &node, after, CHUNKS_PER_PAGE).await {
-            Ok(page) => page,
-            Err(error) => {
-                tracing::warn!(node = %node.name, %error, "no inventory: its orphans are swept later");
-                self.plan.failed(node.id, self.clock.now());
-                return Ok(true);
-            }
-        };
-        self.look_for_absent(&node, after, &page).await?;
-        let orphans = self.orphans(place, page.chunks).await?;
-        if !orphans.is_empty() {
-            fail_point!("orphans-found");
-            self.condemn(&node, place, &orphans).await?;
-            fail_point!("orphans-condemned");
+        // They lacked more than could be remembered, and there is room for it now.
+        let left_out = self.nodes.absent_chunks().take_left_out();
+        for node in left_out {
+            self.plan.again(node);
         }
-        self.position = page.continue_after.map(|after| Position { place, after: Some(after) });
-        if self.position.is_none() {
-            self.plan.done(&node, self.clock.now());
+        let Some(pass) = self.next_pass().filter(|_| !self.nodes.are_held()) else { return Ok(false) };
+        let (range, listed) = self.list(pass).await;
+        if listed.is_empty() {
+            return Ok(true);
+        }
+        self.look_for_absent(range, &listed).await?;
+        let mut nodes = Vec::new();
+        for listed in listed {
+            let place = listed.place();
+            let orphans = self.orphans(place, listed.chunks).await?;
+            if !orphans.is_empty() {
+                fail_point!("orphans-found");
+                self.condemn(&listed.node, place, &orphans).await?;
+                fail_point!("orphans-condemned");
+            }
+            nodes.push(listed.node);
+        }
+        match range.through {
+            Some(_) => self.plan.reached(Pass { nodes, after: range.through }),
+            None => nodes.iter().for_each(|node| self.plan.done(node, self.clock.now())),
         }
         self.record().await?;
         Ok(true)
     }
 
-    /// Has nodes looked through from the start that lacked more than could be remembered, once there is room for it.
-    fn go_back_to_left_out(&mut self) {
-        let left_out = self.nodes.absent_chunks().take_left_out();
-        for node in &left_out {
-            self.plan.again(*node);
-        }
-        self.position = self.position.filter(|position| !left_out.contains(&position.place.node));
+    fn next_pass(&self) -> Option<Pass> {
+        self.plan.next(&self.nodes.answering(), self.clock.now())
     }
 
-    /// The node that was begun, if it is still due, else the next.
-    fn due_node(&self) -> Option<Node> {
-        let answering = self.nodes.answering();
-        let now = self.clock.now();
-        let is_begun = |node: &&Node| self.position.is_some_and(|position| position.place.node == node.id);
-        let begun = answering.iter().find(is_begun).and_then(|node| self.plan.next(std::slice::from_ref(node), now));
-        begun.or_else(|| self.plan.next(&answering, now)).cloned()
+    /// The next range of a pass, which ends where the first page of a node does, and what the nodes have of it. A node
+    /// that does not answer leaves the pass.
+    async fn list(&mut self, Pass { nodes, after }: Pass) -> (SegmentRange, Vec<NodeChunks>) {
+        let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has few nodes");
+        let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.orders(), node, after, limit))).await;
+        let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
+        let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
+        for (node, page) in nodes.into_iter().zip(pages) {
+            match page {
+                Ok(ListedPage { mut chunks, .. }) => {
+                    chunks.retain(|chunk| !range.ends_before(chunk.segment));
+                    listed.push(NodeChunks { node, chunks });
+                }
+                Err(error) => {
+                    tracing::warn!(node = %node.name, %error, "no inventory: its orphans are swept later");
+                    self.plan.failed(node.id, self.clock.now());
+                }
+            }
+        }
+        (range, listed)
     }
 
     /// What nothing names of chunks that were listed, in a state opened now. Apart from the threads that serve requests.
@@ -203,15 +237,14 @@ impl OrphanSweep {
         Ok(())
     }
 
-    /// Writes down how far the round is; nothing once every node is done, nor while chunks are absent: an election
+    /// Writes down how far the sweep is; nothing once every node is done, nor while chunks are absent: an election
     /// forgets them, and the next master is to find them again.
     async fn record(&self) -> Result<(), Failure> {
-        let reached = self.position.map(|position| (position.place.node, position.after));
-        let reached = reached.or_else(|| self.due_node().map(|node| (node.id, None)));
-        let reached = reached.filter(|_| self.nodes.absent_chunks().is_empty());
-        let record = reached.map(|(node, after)| SweepRecord {
-            node: node.to_wire(),
-            after: after.map(SegmentId::to_wire).unwrap_or_default(),
+        let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty());
+        let record = next.and_then(|Pass { nodes, after }| {
+            let mut ids = nodes.iter().map(|node| node.id.to_wire());
+            let after = after.map(SegmentId::to_wire).unwrap_or_default();
+            Some(SweepRecord { node: ids.next()?, after, further_nodes: ids.collect() })
         });
         let mut command = Command::new();
         match record {

@@ -1,16 +1,15 @@
 //! The other side of an inventory: what records name at a node and the node does not list.
 
-use std::collections::HashSet;
-use std::ops::Bound;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Node};
 
-use super::{CHUNKS_PER_PAGE, OrphanSweep};
+use super::{CHUNKS_PER_ROUND, NodeChunks, OrphanSweep, SegmentRange};
 use crate::failure::{Failure, StateError};
-use crate::inventory::{ListedChunk, ListedPage, list_range};
+use crate::inventory::{ListedChunk, list_range};
 use crate::keys;
 use crate::nodes::DamagedChunk;
 use crate::state::{State, decode_segment};
@@ -19,28 +18,24 @@ use crate::store::View;
 /// Records that are read at once.
 const RECORDS_PER_PAGE: usize = 1024;
 
-/// Segments behind one, up to another or the last.
-type Segments = (Bound<SegmentId>, Bound<SegmentId>);
-
 impl OrphanSweep {
-    /// Has made what a page of a node's inventory lacks. What was committed there after the page was listed is not in it,
-    /// so whatever seems to be missing is listed once more: a record names only what its node had sealed before.
-    pub(super) async fn look_for_absent(
-        &self,
-        node: &Node,
-        after: Option<SegmentId>,
-        page: &ListedPage,
-    ) -> Result<(), Failure> {
-        let place = ChunkPlace { node: node.id, incarnation: node.incarnation };
-        let segments = (after.map_or(Bound::Unbounded, Bound::Excluded), through(page));
-        let listed = ids(&page.chunks);
+    /// Has made what the nodes lack of a range. What was committed after they listed is not in their lists, so whatever
+    /// seems to be missing is listed once more: a record names only what its node had sealed before.
+    pub(super) async fn look_for_absent(&self, range: SegmentRange, listed: &[NodeChunks]) -> Result<(), Failure> {
+        let segments = listed.iter().map(|listed| (listed.place(), ids(&listed.chunks))).collect();
         let view = self.ledger.view()?;
-        let looking = tokio::task::spawn_blocking(move || unlisted(view.as_ref(), place, segments, &listed));
-        let suspected = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
-        if suspected.is_empty() {
-            return Ok(());
+        let looking = tokio::task::spawn_blocking(move || unlisted(view.as_ref(), range, &segments));
+        let mut suspected = looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
+        for listed in listed {
+            if let Some(suspected) = suspected.remove(&listed.place()) {
+                self.confirm_absent(&listed.node, listed.place(), range, suspected).await;
+            }
         }
-        match list_range(self.nodes.orders(), node, after, page.continue_after, CHUNKS_PER_PAGE).await {
+        Ok(())
+    }
+
+    async fn confirm_absent(&self, node: &Node, place: ChunkPlace, range: SegmentRange, suspected: Vec<DamagedChunk>) {
+        match list_range(self.nodes.orders(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
             Ok(again) => {
                 let again = ids(&again);
                 for damaged in suspected.into_iter().filter(|damaged| !again.contains(&damaged.segment)) {
@@ -49,43 +44,34 @@ impl OrphanSweep {
             }
             Err(error) => tracing::warn!(node = %node.name, %error, "what a node lacks is looked for later"),
         }
-        Ok(())
     }
-}
-
-fn through(page: &ListedPage) -> Bound<SegmentId> {
-    page.continue_after.map_or(Bound::Unbounded, Bound::Included)
 }
 
 fn ids(chunks: &[ListedChunk]) -> HashSet<SegmentId> {
     chunks.iter().map(|chunk| chunk.segment).collect()
 }
 
-/// The chunks that records of these segments name at a place, and that are not among those listed.
+/// For each place that has listed, the chunks that records of the range name there and that it did not list.
 fn unlisted(
     view: &dyn View,
-    place: ChunkPlace,
-    segments: Segments,
-    listed: &HashSet<SegmentId>,
-) -> Result<Vec<DamagedChunk>, StateError> {
-    let mut start = match segments.0 {
-        Bound::Excluded(after) => keys::successor(&keys::segment(after)),
-        Bound::Included(_) | Bound::Unbounded => Bytes::from_static(keys::SEGMENTS),
-    };
-    let mut unlisted = Vec::new();
+    range: SegmentRange,
+    listed: &HashMap<ChunkPlace, HashSet<SegmentId>>,
+) -> Result<HashMap<ChunkPlace, Vec<DamagedChunk>>, StateError> {
+    let behind = |after| keys::successor(&keys::segment(after));
+    let mut start = range.after.map_or(Bytes::from_static(keys::SEGMENTS), behind);
+    let mut unlisted: HashMap<ChunkPlace, Vec<DamagedChunk>> = HashMap::new();
     loop {
         let page = State(view).page(keys::SEGMENTS, &start, RECORDS_PER_PAGE)?;
         for (key, found) in &page {
             let segment = decode_segment(key, &found.record)?;
-            if matches!(segments.1, Bound::Included(last) if segment.id > last) {
+            if range.ends_before(segment.id) {
                 return Ok(unlisted);
             }
-            let is_here = |chunk: &usize| {
-                let chunk = &segment.chunks[*chunk];
-                chunk.cells > 0 && chunk.place == Some(place)
-            };
-            if let Some(chunk) = (0..segment.chunks.len()).find(is_here).filter(|_| !listed.contains(&segment.id)) {
-                unlisted.push(DamagedChunk { segment: segment.id, chunk });
+            let lacks = |place: &ChunkPlace| listed.get(place).is_some_and(|listed| !listed.contains(&segment.id));
+            for (chunk, record) in segment.chunks.iter().enumerate().filter(|(_, record)| record.cells > 0) {
+                if let Some(place) = record.place.filter(lacks) {
+                    unlisted.entry(place).or_default().push(DamagedChunk { segment: segment.id, chunk });
+                }
             }
         }
         match page.last() {

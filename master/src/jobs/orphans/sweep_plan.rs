@@ -1,20 +1,31 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use cairn_proto::ids::{BootId, IncarnationId, NodeId};
+use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::Node;
 use tokio::time::Instant;
 
 /// How long a node that does not list what it has is left alone.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// Nodes of one pass. More would leave each a page too short for its request.
+const PASS_NODES_LIMIT: usize = 32;
 
-/// Which node's inventory is looked through next. Each is due once in a period, and at once in a new life of its process,
+/// Whose inventories are looked through next. Each node is due once in a period, and at once in a new life of its process,
 /// whose data may have been brought back from elsewhere.
 #[derive(Debug)]
 pub(super) struct SweepPlan {
     period: Duration,
     swept: HashMap<NodeId, Swept>,
     put_off: HashMap<NodeId, Instant>,
+    begun: Pass,
+}
+
+/// Nodes that are looked through together, from the first segment to the last.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Pass {
+    pub(super) nodes: Vec<Node>,
+    /// The segment up to which they were.
+    pub(super) after: Option<SegmentId>,
 }
 
 #[derive(Debug)]
@@ -25,12 +36,21 @@ struct Swept {
 
 impl SweepPlan {
     pub(super) fn new(period: Duration) -> Self {
-        Self { period, swept: HashMap::new(), put_off: HashMap::new() }
+        Self { period, swept: HashMap::new(), put_off: HashMap::new(), begun: Pass::default() }
     }
 
-    /// The first of the nodes, in their order, that is due.
-    pub(super) fn next<'a>(&self, nodes: &'a [Node], now: Instant) -> Option<&'a Node> {
-        nodes.iter().find(|node| self.is_due(node, now))
+    /// The pass that was begun, with those of its nodes that are still due in the same life; else a new one, of the first
+    /// nodes that are due. It has at least one.
+    pub(super) fn next(&self, nodes: &[Node], now: Instant) -> Option<Pass> {
+        let due = || nodes.iter().filter(|node| self.is_due(node, now));
+        let is_begun =
+            |node: &&Node| self.begun.nodes.iter().any(|begun| begun.id == node.id && life(begun) == life(node));
+        let begun = Pass { nodes: due().filter(is_begun).cloned().collect(), after: self.begun.after };
+        if !begun.nodes.is_empty() {
+            return Some(begun);
+        }
+        let nodes: Vec<Node> = due().take(PASS_NODES_LIMIT).cloned().collect();
+        (!nodes.is_empty()).then_some(Pass { nodes, after: None })
     }
 
     fn is_due(&self, node: &Node, now: Instant) -> bool {
@@ -39,10 +59,16 @@ impl SweepPlan {
         !is_put_off && !is_swept
     }
 
+    /// A pass has come so far, and is not over.
+    pub(super) fn reached(&mut self, pass: Pass) {
+        self.begun = pass;
+    }
+
     /// All of the node's inventory was looked through.
     pub(super) fn done(&mut self, node: &Node, now: Instant) {
         self.swept.insert(node.id, Swept { life: life(node), due: now + self.period });
         self.put_off.remove(&node.id);
+        self.leave_pass(node.id);
     }
 
     /// The node does not list what it has.
@@ -50,15 +76,19 @@ impl SweepPlan {
         self.put_off.insert(node, now + RETRY_AFTER);
     }
 
-    /// The node is due at once.
+    /// The node is due at once, from its first segment on.
     pub(super) fn again(&mut self, node: NodeId) {
         self.swept.remove(&node);
+        self.leave_pass(node);
     }
 
-    /// Every node is due at once.
+    /// Every node is due at once, from its first segment on.
     pub(super) fn begin_anew(&mut self) {
-        self.swept.clear();
-        self.put_off.clear();
+        *self = Self::new(self.period);
+    }
+
+    fn leave_pass(&mut self, node: NodeId) {
+        self.begun.nodes.retain(|begun| begun.id != node);
     }
 }
 
@@ -70,11 +100,11 @@ fn life(node: &Node) -> (IncarnationId, BootId) {
 mod tests {
     use std::time::Duration;
 
-    use cairn_proto::ids::{BootId, IncarnationId, NodeId};
+    use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
     use cairn_proto::records::Node;
     use tokio::time::Instant;
 
-    use super::{RETRY_AFTER, SweepPlan};
+    use super::{PASS_NODES_LIMIT, Pass, RETRY_AFTER, SweepPlan};
     use crate::fakes::node_record;
 
     const PERIOD: Duration = Duration::from_hours(1);
@@ -88,20 +118,49 @@ mod tests {
         }
     }
 
+    fn new_pass(nodes: &[Node]) -> Pass {
+        Pass { nodes: nodes.to_vec(), after: None }
+    }
+
+    fn begun_pass(nodes: &[Node]) -> Pass {
+        Pass { nodes: nodes.to_vec(), after: Some(SegmentId::from_bytes([7; 16])) }
+    }
+
     #[test]
     fn each_node_is_due_once_in_a_period() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
-        for expected in &nodes {
-            let due = plan.next(&nodes, now).unwrap().clone();
-            assert_eq!(due, *expected);
-            plan.done(&due, now);
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes)));
+        plan.reached(begun_pass(&nodes));
+        for node in &nodes {
+            plan.done(node, now);
         }
         assert_eq!(plan.next(&nodes, now), None);
-        assert_eq!(plan.next(&nodes, now + PERIOD), Some(&nodes[0]));
+        assert_eq!(plan.next(&nodes, now + PERIOD), Some(new_pass(&nodes)));
         plan.again(nodes[1].id);
-        assert_eq!(plan.next(&nodes, now), Some(&nodes[1]));
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[1..])));
         plan.begin_anew();
-        assert_eq!(plan.next(&nodes, now), Some(&nodes[0]));
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes)));
+    }
+
+    #[test]
+    fn nodes_beyond_the_limit_get_the_next_pass() {
+        let nodes: Vec<Node> = (1..).take(PASS_NODES_LIMIT + 2).map(node).collect();
+        let (mut plan, now, (first, rest)) = (SweepPlan::new(PERIOD), Instant::now(), nodes.split_at(PASS_NODES_LIMIT));
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(first)));
+        for node in first {
+            plan.done(node, now);
+        }
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(rest)));
+    }
+
+    #[test]
+    fn a_node_that_joins_or_restarts_during_a_pass_begins_at_its_first_segment() {
+        let (mut plan, now) = (SweepPlan::new(PERIOD), Instant::now());
+        plan.reached(begun_pass(&[node(2), node(3)]));
+        let nodes = [node(1), Node { boot: BootId::from_bytes([2; 16]), ..node(2) }, node(3)];
+        assert_eq!(plan.next(&nodes, now), Some(begun_pass(&nodes[2..])));
+        plan.done(&nodes[2], now);
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[..2])));
     }
 
     #[test]
@@ -118,7 +177,7 @@ mod tests {
     fn a_node_that_fails_holds_up_no_other() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
         plan.failed(nodes[0].id, now);
-        assert_eq!(plan.next(&nodes, now), Some(&nodes[1]));
-        assert_eq!(plan.next(&nodes, now + RETRY_AFTER), Some(&nodes[0]));
+        assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[1..])));
+        assert_eq!(plan.next(&nodes, now + RETRY_AFTER), Some(new_pass(&nodes)));
     }
 }

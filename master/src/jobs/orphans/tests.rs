@@ -9,7 +9,7 @@ use cairn_proto::wire;
 use crate::fakes::World;
 use crate::garbage::place_record;
 use crate::keys;
-use crate::records::RepairRecord;
+use crate::records::{RepairRecord, SweepRecord};
 use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
@@ -24,6 +24,13 @@ async fn sweep(world: &World) {
 fn plant(world: &World, number: u8, session: SessionId) -> SegmentId {
     let id = SegmentId::generate();
     world.nodes.with(number, |node| node.sealed.insert(id, session));
+    id
+}
+
+/// The same, at a known place in the order of segments.
+fn plant_at(world: &World, number: u8, id: u8) -> SegmentId {
+    let id = SegmentId::from_bytes([id; 16]);
+    world.nodes.with(number, |node| node.sealed.insert(id, SessionId(999)));
     id
 }
 
@@ -111,19 +118,56 @@ async fn a_chunk_that_is_being_rebuilt_stays() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_round_reads_the_records_for_all_nodes() {
+    let world = World::new(6).await;
+    let id = segment(&world.put(world.session().await, 1, "a").await);
+    for node in [1, 6] {
+        world.nodes.with(node, |node| node.sealed.remove(&id));
+    }
+    let mut job = world.leader.orphan_sweep().unwrap();
+    assert!(job.round().await.unwrap() && !job.round().await.unwrap());
+    world.leader.reconstruction().round().await.unwrap();
+    assert_eq!(world.nodes.holders(id), 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_its_last_chunks_stays_in_the_pass() {
+    let world = World::new(6).await;
+    let (session, mut ids) = (world.session().await, Vec::new());
+    for sequence in 1..=5 {
+        ids.push(segment(&world.put(session, sequence, &format!("key {sequence}")).await));
+    }
+    world.nodes.with(3, |node| node.sealed.clear());
+    sweep(&world).await;
+    world.leader.reconstruction().round().await.unwrap();
+    assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_master_goes_on_where_the_sweep_was() {
     let world = World::new(3).await;
-    let mut orphans: Vec<SegmentId> = (0..7).map(|_| plant(&world, 2, SessionId(999))).collect();
-    // Two chunks a page: one page of the first node, which has nothing, and one of the second.
-    let mut begun = world.leader.orphan_sweep().unwrap();
-    assert!(begun.round().await.unwrap() && begun.round().await.unwrap());
-    assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 2));
+    let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| plant_at(&world, node, id));
+    // Nodes list two chunks a page, so the first range ends at 20.
+    assert!(world.leader.orphan_sweep().unwrap().round().await.unwrap());
+    assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 3));
     let world = world.elect_again().await;
-    let late = plant(&world, 1, SessionId(999));
+    let passed = [1, 2, 3].map(|node| plant_at(&world, node, node));
     sweep(&world).await;
-    assert!(orphans.drain(..).all(|orphan| world.nodes.holders(orphan) == 0));
-    assert_eq!(world.nodes.holders(late), 1, "the first node was done");
+    assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [0; 5]);
+    assert_eq!(passed.map(|orphan| world.nodes.holders(orphan)), [1; 3], "no node began anew");
     assert_eq!(world.count(b"job/"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_of_one_node_leaves_the_nodes_behind_it_due() {
+    let world = World::new(3).await;
+    let orphans = [(1, 30), (2, 10), (2, 31), (3, 11)].map(|(node, id)| plant_at(&world, node, id));
+    let (node, after) = (NodeId::from_bytes([2; 16]).to_wire(), SegmentId::from_bytes([20; 16]).to_wire());
+    let mut command = Command::new();
+    command.put(keys::ORPHAN_SWEEP, encode(&SweepRecord { node, after, further_nodes: Vec::new() }));
+    world.store.commit(Epoch(1), command).await.unwrap();
+    sweep(&world).await;
+    assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [1, 1, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
