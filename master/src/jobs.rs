@@ -1,6 +1,7 @@
 //! Background work of the elected master. Each job goes in rounds; what it has to do is in records, so an election
 //! loses nothing.
 
+mod chunk_deletion;
 mod collection;
 mod dropping;
 mod grace;
@@ -8,7 +9,6 @@ mod orphans;
 mod rebalancing;
 mod reconstruction;
 mod revocation;
-mod sweeping;
 #[cfg(test)]
 mod tests;
 

@@ -8,10 +8,10 @@ use futures_util::stream;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use super::chunk_deletion::delete_chunks;
 use super::dropping::{Deletion, plan_drop};
 use super::grace::Grace;
 use super::revocation::Revocation;
-use super::sweeping::sweep;
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -81,12 +81,12 @@ impl Collection {
         }
         let dropped = self.drop_deleted().await;
         let first = Bytes::from_static(keys::GARBAGE);
-        let swept = sweep(&self.ledger, &self.nodes, &self.garbage_from).await;
-        let swept = swept.map(|next| self.garbage_from = next.unwrap_or(first));
+        let deleted = delete_chunks(&self.ledger, &self.nodes, &self.garbage_from).await;
+        let deleted = deleted.map(|next| self.garbage_from = next.unwrap_or(first));
         let first = Bytes::from_static(keys::REVOCATIONS);
         let revoked = self.revocation.round(&self.ledger, &self.nodes, &self.revocations_from).await;
         let revoked = revoked.map(|next| self.revocations_from = next.unwrap_or(first));
-        dropped.and(swept).and(revoked)
+        dropped.and(deleted).and(revoked)
     }
 
     /// Drops blobs whose grace is over and that no live session may still read.

@@ -1,3 +1,5 @@
+//! The last step of garbage collection: nodes delete the chunks that garbage records name.
+
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -46,7 +48,11 @@ struct GarbagePage {
 
 /// Orders garbage to be deleted: some, from `start` on. Answers where the next round starts, or `None` at the end. A
 /// record goes when every node has answered, is gone, or has lost that life of its data.
-pub(super) async fn sweep(ledger: &Ledger, nodes: &Arc<Nodes>, start: &Bytes) -> Result<Option<Bytes>, Failure> {
+pub(super) async fn delete_chunks(
+    ledger: &Ledger,
+    nodes: &Arc<Nodes>,
+    start: &Bytes,
+) -> Result<Option<Bytes>, Failure> {
     let (view, shared, start) = (ledger.view()?, Arc::clone(nodes), start.clone());
     // Apart from the threads that serve requests.
     let reading = tokio::task::spawn_blocking(move || read(view.as_ref(), &shared, start));
