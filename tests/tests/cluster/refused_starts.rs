@@ -113,3 +113,20 @@ fn a_mount_without_a_cluster_ends_with_6_and_leaves_nothing_mounted() {
     assert!(refused.stderr.contains("127.0.0.1:1"), "{refused}");
     assert!(!fuse::is_mounted(folder.path()));
 }
+
+#[test]
+fn a_dev_cluster_mounts_nothing_before_its_nodes_serve() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small().mounted());
+    cluster.dev_stop().expect_success();
+    fs::remove_dir_all(cluster.data("node-3")).unwrap();
+    fs::write(cluster.data("node-3"), "no folder").unwrap();
+    let log = cluster.dir().join("log/mount.log");
+    fs::remove_file(&log).unwrap();
+    let refused = cluster.start_command(COMMAND_DEADLINE).expect_failure();
+    assert!(refused.stderr.contains("node-3"), "{refused}");
+    assert!(!log.exists(), "the mount was started: {refused}");
+}

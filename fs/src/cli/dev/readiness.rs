@@ -13,7 +13,7 @@ use super::supervision::{DaemonEnd, Supervision};
 /// Poll interval: the masters do not announce which nodes became active.
 const LOOK_EVERY: Duration = Duration::from_millis(30);
 
-/// Waits until the daemons on the board are ready, or found to be no part of what serves; fails when one of them ends,
+/// Waits until these daemons of the board are ready, or found to be no part of what serves; fails when one of them ends,
 /// or at the deadline.
 pub(crate) async fn wait_ready(
     directory: &ClusterDirectory,
@@ -27,7 +27,7 @@ pub(crate) async fn wait_ready(
         let mut observer = Observer::of(directory, settings);
         let mut looks = interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !board.waiting().is_empty() {
+        while daemons.iter().any(|daemon| board.is_waiting_for(daemon)) {
             tokio::select! {
                 end = supervision.next_end() => {
                     let end = end?;

@@ -94,9 +94,8 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
     let mut supervision = Supervision::new();
     let started = async {
         configure(directory, &settings, &daemons)?;
-        start_missing(directory, &daemons, &mut supervision)?;
         let mut board = Board::new(&daemons);
-        let ready = wait_ready(directory, &settings, &daemons, &mut supervision, &mut board, START_PATIENCE).await;
+        let ready = start_all(directory, &settings, &daemons, &mut supervision, &mut board).await;
         board.close();
         ready
     };
@@ -207,6 +206,21 @@ fn configure(directory: &ClusterDirectory, settings: &DevSettings, daemons: &[Da
     let free_bytes = disk.blocks_available() * disk.fragment_size();
     let limit_bytes = daemon_config::node_limit_bytes(free_bytes, directory.data_bytes()?, settings.nodes);
     daemon_config::write(directory, settings, daemons, limit_bytes)
+}
+
+/// The mount comes last: a script that waits for the mount point writes to it at once, and needs the nodes.
+async fn start_all(
+    directory: &ClusterDirectory,
+    settings: &DevSettings,
+    daemons: &[Daemon],
+    supervision: &mut Supervision,
+    board: &mut Board,
+) -> Result<(), DevFailure> {
+    let (servers, mount) = daemons.split_at(daemons.partition_point(|daemon| daemon.kind != DaemonKind::Mount));
+    start_missing(directory, servers, supervision)?;
+    wait_ready(directory, settings, servers, supervision, board, START_PATIENCE).await?;
+    start_missing(directory, mount, supervision)?;
+    wait_ready(directory, settings, daemons, supervision, board, START_PATIENCE).await
 }
 
 fn start_missing(
