@@ -28,13 +28,13 @@ pub fn subject_program() -> PathBuf {
 }
 
 /// The `cairn` program, built before the tests run; it belongs to another package, so cargo does not
-/// build it for them.
+/// build it for them. `CAIRN_PROGRAM` names another build to test instead.
 ///
 /// # Panics
 /// When it was not built.
 #[must_use]
 pub fn cairn_program() -> PathBuf {
-    built("cairn")
+    std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built("cairn"), PathBuf::from)
 }
 
 fn built(name: &str) -> PathBuf {

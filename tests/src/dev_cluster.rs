@@ -88,7 +88,7 @@ impl DevCluster {
         let mut cluster = Self {
             base_port: None,
             masters: String::new(),
-            _watchdog: Watchdog::over(&dir, &root.path().join("mount")),
+            _watchdog: Watchdog::over(&dir, &root.path().join("mount"), options.life_limit),
             root: Some(root),
             options,
         };

@@ -30,6 +30,7 @@ pub mod sample;
 pub mod scale;
 pub mod simulation;
 pub mod small_disk;
+pub mod soak;
 pub mod status;
 pub mod store_group;
 pub mod tools;

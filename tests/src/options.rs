@@ -1,5 +1,9 @@
 //! What a cluster under test is made of.
 
+use std::time::Duration;
+
+use crate::watchdog::LIFE_LIMIT;
+
 /// Masters, nodes, layout and mount of a [`DevCluster`](crate::DevCluster); the default is the one of
 /// `cairn dev`, without a mount.
 #[derive(Debug, Clone)]
@@ -12,12 +16,22 @@ pub struct ClusterOptions {
     pub(crate) mounted: bool,
     pub(crate) write_once: bool,
     pub(crate) secure: bool,
+    pub(crate) life_limit: Duration,
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
         let layout = "4+2".to_owned();
-        Self { masters: 3, nodes: 6, devices: 1, layout, mounted: false, write_once: false, secure: false }
+        Self {
+            masters: 3,
+            nodes: 6,
+            devices: 1,
+            layout,
+            mounted: false,
+            write_once: false,
+            secure: false,
+            life_limit: LIFE_LIMIT,
+        }
     }
 }
 
@@ -65,6 +79,12 @@ impl ClusterOptions {
     /// With encrypted connections, and access keys.
     pub fn secure(mut self) -> Self {
         self.secure = true;
+        self
+    }
+
+    /// With this much more time before the watchdog ends the cluster.
+    pub fn longer_life(mut self, extra: Duration) -> Self {
+        self.life_limit += extra;
         self
     }
 

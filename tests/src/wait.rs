@@ -58,6 +58,11 @@ pub fn until_true_at_leisure(what: &str, deadline: Duration, mut holds: impl FnM
     assert!(held.is_some(), "waited {deadline:?} in vain: {what}");
 }
 
+/// Lets time pass where the duration itself is the point: the length of a fault, or the pace of a load.
+pub fn pause(duration: Duration) {
+    thread::sleep(duration);
+}
+
 #[cfg(test)]
 mod tests {
     use super::within;

@@ -11,7 +11,7 @@ use crate::process::Process;
 
 /// No test needs a cluster for longer. System calls of a test on a mount that answers nothing
 /// return when its daemon is gone, so a hang becomes a failure.
-const LIFE_LIMIT: Duration = Duration::from_mins(30);
+pub(crate) const LIFE_LIMIT: Duration = Duration::from_mins(30);
 
 /// Ends a cluster when its life limit passes; dropped with the cluster, it does nothing.
 #[derive(Debug)]
@@ -21,12 +21,12 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Watches over the cluster in `dir`, mounted at `mount`.
-    pub(crate) fn over(dir: &Path, mount: &Path) -> Self {
+    pub(crate) fn over(dir: &Path, mount: &Path, life_limit: Duration) -> Self {
         let (alive, ended) = mpsc::channel();
         let (dir, mount): (PathBuf, PathBuf) = (dir.to_path_buf(), mount.to_path_buf());
         thread::spawn(move || {
-            if ended.recv_timeout(LIFE_LIMIT) == Err(RecvTimeoutError::Timeout) {
-                fuse::notice(&format!("{} lived for {LIFE_LIMIT:?}: ended by the watchdog", dir.display()));
+            if ended.recv_timeout(life_limit) == Err(RecvTimeoutError::Timeout) {
+                fuse::notice(&format!("{} lived for {life_limit:?}: ended by the watchdog", dir.display()));
                 end(&dir, &mount);
             }
         });

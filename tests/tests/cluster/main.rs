@@ -60,6 +60,7 @@ mod secured;
 mod securing;
 mod shell;
 mod short_absences;
+mod soak;
 mod space;
 mod stable_listing;
 mod stop_signals;

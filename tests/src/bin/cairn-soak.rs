@@ -1,0 +1,51 @@
+//! `cairn-soak`: runs the soak test and prints its report.
+
+#![allow(clippy::print_stdout, reason = "the report is the output of this program")]
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use cairn_tests::soak::{self, SoakOptions};
+use clap::Parser;
+
+/// Check a cluster and two mounts under faults. Exits with 1 if there are findings.
+///
+/// Tests the `cairn` beside this program, or the one that `CAIRN_PROGRAM` names.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Duration of the load; the final checks take about half a minute more
+    #[arg(long, default_value = "6", value_parser = minutes)]
+    minutes: Duration,
+
+    /// Seed for faults and operations
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+
+    /// Inject only these faults, such as kill-node,stop-mount; `none` injects none
+    #[arg(long, value_delimiter = ',', value_name = "KINDS")]
+    faults: Option<Vec<String>>,
+
+    /// Tamper with some files without recording it, to show that the checks can fail
+    #[arg(long)]
+    plant: bool,
+
+    /// Run as a worker process with this configuration
+    #[arg(long, hide = true)]
+    worker: Option<String>,
+}
+
+fn minutes(text: &str) -> Result<Duration, String> {
+    let minutes: f64 = text.parse().map_err(|error| format!("{error}"))?;
+    Duration::try_from_secs_f64(minutes * 60.0).map_err(|error| format!("{error}"))
+}
+
+fn main() -> ExitCode {
+    let Arguments { minutes, seed, faults, plant, worker } = Arguments::parse();
+    if let Some(configuration) = worker {
+        soak::run_worker(&configuration);
+        return ExitCode::SUCCESS;
+    }
+    let report = soak::run(&SoakOptions { duration: minutes, seed, faults, plant });
+    println!("{report}");
+    if report.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,29 @@
+//! The soak test: a black-box check of real daemons, two kernel mounts and the command line under faults.
+//!
+//! Worker processes run operations and record a history. The main process injects faults. After the run, pure functions
+//! judge the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
+
+mod client;
+mod clock;
+mod content;
+mod event;
+mod fault_plan;
+mod faults;
+mod final_checks;
+mod finding;
+mod history;
+mod judge;
+mod operations;
+mod planted;
+mod reader;
+mod report;
+mod run;
+mod slow_links;
+mod stalls;
+mod testbed;
+mod worker;
+mod writer;
+
+pub use report::Report;
+pub use run::{SoakOptions, run};
+pub use worker::run_worker;

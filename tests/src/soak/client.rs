@@ -1,0 +1,264 @@
+//! Calls on mounts and the command line that record their results in the history.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::clock::{Clock, Time};
+use super::content::{self, Content};
+use super::event::{Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Outcome, Place, Read, Seen};
+use super::history::Recorder;
+use crate::binary::cairn_program;
+use crate::finished::Finished;
+use crate::status::ListedKey;
+
+/// Longer than any outage of a run plus a command's own deadlines.
+const COMMAND_LIMIT: Duration = Duration::from_mins(4);
+/// The write ids of a process begin at its number times this.
+const IDS_PER_PROCESS: usize = 10_000_000;
+const EXIT_NOT_FOUND: i32 = 3;
+
+/// The result of a call. An error is already in the history, so the caller only has to give up.
+pub(super) type Recorded<T = ()> = Result<T, ErrorCode>;
+
+/// What a process needs to take part in a run.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Environment {
+    /// Holds the mount points and the histories.
+    pub(super) directory: PathBuf,
+    pub(super) masters: String,
+    pub(super) clock: Clock,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Client {
+    environment: Environment,
+    recorder: Arc<Recorder>,
+    next_id: Arc<AtomicUsize>,
+}
+
+impl Client {
+    pub(super) fn new(environment: Environment, process: usize) -> Self {
+        let recorder = Arc::new(Recorder::create(&environment.directory, process));
+        Self { environment, recorder, next_id: Arc::new(AtomicUsize::new(process * IDS_PER_PROCESS)) }
+    }
+
+    pub(super) fn clock(&self) -> Clock {
+        self.environment.clock
+    }
+
+    pub(super) fn record(&self, event: &Event) {
+        self.recorder.record(event);
+    }
+
+    /// Returns a number that is unique in the run.
+    pub(super) fn new_id(&self) -> usize {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Returns bytes that no other write of the run has.
+    pub(super) fn new_bytes(&self, length: usize) -> Vec<u8> {
+        content::generate(self.new_id(), length)
+    }
+
+    /// Binds a key to a place. Fails if the place is a mount that is down.
+    pub(super) fn target(&self, place: Place, key: &str, access: Access) -> Recorded<Target> {
+        let opened = self.clock().now();
+        let mut target = Target { client: self.clone(), place, key: key.to_owned(), access, opened, mount: None };
+        if place != Place::CommandLine {
+            target.mount = Some(target.call("open the mount", || open_mount(&self.environment.directory, place))?);
+        }
+        Ok(target)
+    }
+
+    /// Records the length of a file on a mount.
+    pub(super) fn stat(&self, mount: Place, key: &str) -> Recorded {
+        let target = self.target(mount, key, Access::Read)?;
+        let metadata = target.call("stat", || unless(libc::ENOENT, fs::metadata(target.path())))?;
+        target
+            .record_seen(Seen::Length(metadata.map(|metadata| usize::try_from(metadata.len()).unwrap_or(usize::MAX))));
+        Ok(())
+    }
+
+    pub(super) fn list(&self, place: Place) -> Recorded<Vec<String>> {
+        let target = self.target(place, "", Access::Read)?;
+        let keys: Vec<String> = if place == Place::CommandLine {
+            target.command(&["ls", "--json"], &[])?.json_lines::<ListedKey>().into_iter().map(|line| line.key).collect()
+        } else {
+            let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+            target.call("readdir", || fs::read_dir(target.path())?.map(name).collect())?
+        };
+        self.record(&Event::Listing(Listing { place, span: self.clock().since(target.opened), keys: keys.clone() }));
+        Ok(keys)
+    }
+
+    /// Reads a key with `cairn cat`.
+    pub(super) fn cat(&self, key: &str) -> Recorded {
+        let target = self.target(Place::CommandLine, key, Access::Read)?;
+        let output = target.command(&["cat", key], &[EXIT_NOT_FOUND])?;
+        target.record_seen(Seen::Content(output.succeeded().then(|| Content::describe(&output.stdout))));
+        Ok(())
+    }
+
+    /// Writes a key with `cairn put`.
+    pub(super) fn put(&self, key: &str, bytes: &[u8]) -> Recorded {
+        let target = self.target(Place::CommandLine, key, Access::Write)?;
+        let result = self.with_file(bytes, |path| target.command(&["put", path, key], &[]));
+        target.record_change(target.opened, ChangeKind::Replace, Some(bytes), Outcome::of_commit(&result));
+        result.map(drop)
+    }
+
+    /// Calls `use_file` with the path of a temporary file that holds `bytes`.
+    pub(super) fn with_file<T>(&self, bytes: &[u8], use_file: impl FnOnce(&str) -> T) -> T {
+        let file =
+            tempfile::NamedTempFile::new_in(&self.environment.directory).expect("the run's directory is writable");
+        fs::write(&file, bytes).expect("the run's directory is writable");
+        use_file(file.path().to_str().expect("the harness makes UTF-8 paths"))
+    }
+
+    /// Renames a file that holds `bytes`. With `contended`, returns false if another client renamed it first.
+    pub(super) fn rename(&self, place: Place, from: &str, to: &str, bytes: &[u8], contended: bool) -> Recorded<bool> {
+        let (source, destination) = (self.target(place, from, Access::Write)?, self.target(place, to, Access::Write)?);
+        let result = if place == Place::CommandLine {
+            source.command(&["mv", from, to], &[]).map(|_| true)
+        } else {
+            source.call("rename", || match fs::rename(source.path(), destination.path()) {
+                result if contended => Ok(unless(libc::ENOENT, result)?.is_some()),
+                result => result.map(|()| true),
+            })
+        };
+        let outcome = if result == Ok(false) { Outcome::Failed } else { Outcome::of_commit(&result) };
+        source.record_change(source.opened, ChangeKind::Replace, None, outcome);
+        destination.record_change(source.opened, ChangeKind::Replace, Some(bytes), outcome);
+        result
+    }
+
+    /// Deletes a file. With `contended`, other clients may write or delete it at the same time.
+    pub(super) fn delete(&self, place: Place, key: &str, contended: bool) -> Recorded {
+        let target = self.target(place, key, Access::Write)?;
+        let (kind, result) = match (place, contended) {
+            (Place::CommandLine, false) => (ChangeKind::Replace, target.command(&["rm", key], &[]).map(drop)),
+            (Place::CommandLine, true) => (ChangeKind::Replace, target.command(&["rm", "-f", key], &[]).map(drop)),
+            (_, false) => (ChangeKind::Unlink, target.call("unlink", || fs::remove_file(target.path()))),
+            (_, true) => {
+                let result = target.call("unlink", || unless(libc::ENOENT, fs::remove_file(target.path())));
+                if result == Ok(None) {
+                    target.record_seen(Seen::Length(None));
+                    return Ok(());
+                }
+                (ChangeKind::ContendedUnlink, result.map(drop))
+            }
+        };
+        target.record_change(target.opened, kind, None, Outcome::of_commit(&result));
+        result
+    }
+
+    pub(super) fn sync_directory(&self, mount: Place) -> Recorded {
+        let target = self.target(mount, "", Access::Write)?;
+        target.call("fsync of the directory", || File::open(target.path())?.sync_all())?;
+        target.record_barrier(target.opened);
+        Ok(())
+    }
+
+    /// Runs `cairn` without recording anything.
+    pub(super) fn run(&self, arguments: &[&str]) -> Finished {
+        let mut command = Command::new(cairn_program());
+        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_LIMIT)
+    }
+}
+
+/// Opens the root of a mount. While a mount restarts, its path leads to the plain directory below it; calls go through
+/// this descriptor so that they never reach that directory.
+fn open_mount(directory: &Path, mount: Place) -> io::Result<File> {
+    let root = File::options().read(true).custom_flags(libc::O_PATH).open(directory.join(mount.name()))?;
+    if root.metadata()?.dev() == fs::metadata(directory)?.dev() {
+        return Err(io::Error::from_raw_os_error(libc::ENOTCONN));
+    }
+    Ok(root)
+}
+
+/// Turns one expected error into `None`.
+pub(super) fn unless<T>(errno: i32, result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(errno) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A key at a place, for the duration of an operation or the lifetime of a handle.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) client: Client,
+    pub(super) place: Place,
+    pub(super) key: String,
+    pub(super) opened: Time,
+    access: Access,
+    mount: Option<File>,
+}
+
+impl Target {
+    pub(super) fn path(&self) -> PathBuf {
+        let mount = self.mount.as_ref().expect("only keys on mounts have paths");
+        format!("/proc/self/fd/{}/{}", mount.as_raw_fd(), self.key).into()
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.client.clock().now()
+    }
+
+    /// Makes a system call, and records its failure.
+    pub(super) fn call<T>(&self, name: &str, call: impl FnOnce() -> io::Result<T>) -> Recorded<T> {
+        let start = self.now();
+        call().map_err(|error| {
+            self.record_failure(start, name, ErrorCode::Errno(error.raw_os_error().unwrap_or(0)), error.to_string())
+        })
+    }
+
+    /// Runs `cairn`, and records a failure unless it exits with 0 or one of `expected_codes`.
+    fn command(&self, arguments: &[&str], expected_codes: &[i32]) -> Recorded<Finished> {
+        let start = self.now();
+        let finished = self.client.run(arguments);
+        let code = finished.code().unwrap_or(-1);
+        if code == 0 || expected_codes.contains(&code) {
+            return Ok(finished);
+        }
+        Err(self.record_failure(start, arguments[0], ErrorCode::Exit(code), finished.stderr.trim().to_owned()))
+    }
+
+    fn record_failure(&self, start: Time, call: &str, code: ErrorCode, message: String) -> ErrorCode {
+        let Self { place, opened, access, .. } = *self;
+        let (key, span, call) = (self.key.clone(), self.client.clock().since(start), call.to_owned());
+        self.client.record(&Event::Failure(Failure { key, place, span, opened, access, call, code, message }));
+        code
+    }
+
+    /// Records a change that began at `start` and ends now.
+    pub(super) fn record_change(&self, start: Time, kind: ChangeKind, bytes: Option<&[u8]>, outcome: Outcome) {
+        let (key, place, span) = (self.key.clone(), self.place, self.client.clock().since(start));
+        let content = bytes.map(Content::describe);
+        self.client.record(&Event::Change(Change { key, place, span, kind, content, outcome }));
+    }
+
+    pub(super) fn record_barrier(&self, start: Time) {
+        self.client.record(&Event::Barrier { place: self.place, span: self.client.clock().since(start) });
+    }
+
+    /// Records the result of a single call.
+    pub(super) fn record_seen(&self, seen: Seen) {
+        self.record_read(self.opened, self.now(), seen);
+    }
+
+    /// Records a read that ends now, and whose version was selected between `start` and `opened`.
+    pub(super) fn record_read(&self, start: Time, opened: Time, seen: Seen) {
+        let (key, place, span) = (self.key.clone(), self.place, self.client.clock().since(start));
+        self.client.record(&Event::Read(Read { key, place, span, opened, seen }));
+    }
+}

@@ -1,0 +1,197 @@
+//! Self-describing file contents.
+//!
+//! Every write has a unique id. Its bytes are lines of 512 bytes that begin with `#ID@OFFSET`, followed by letters that
+//! depend on both numbers. So any bytes can be reduced to a short list of the writes that they came from.
+
+use std::fmt;
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+
+use crate::workload::random_bytes;
+
+const LINE_BYTES: usize = 512;
+/// Length of `#ID@OFFSET`. Shorter writes cannot be identified.
+pub(super) const HEADER_BYTES: usize = 20;
+const ID_DIGITS: usize = 10;
+/// Number of positions in [`LETTERS`] at which a line can begin; a prime.
+const LETTER_POSITIONS: usize = 8191;
+/// Runs that a finding shows.
+const SHOWN_RUNS: usize = 8;
+
+static LETTERS: LazyLock<Vec<u8>> =
+    LazyLock::new(|| random_bytes(0, LETTER_POSITIONS + LINE_BYTES).iter().map(|byte| b'a' + byte % 26).collect());
+
+/// Returns the first `length` bytes of the write `id`.
+pub(super) fn generate(id: usize, length: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(length + LINE_BYTES);
+    while bytes.len() < length {
+        bytes.extend_from_slice(&line(id, bytes.len()));
+    }
+    bytes.truncate(length);
+    bytes
+}
+
+fn line(id: usize, offset: usize) -> Vec<u8> {
+    let mut line = format!("#{id:010}@{offset:08}").into_bytes();
+    let first = (id % LETTER_POSITIONS * 131 + offset) % LETTER_POSITIONS;
+    line.extend_from_slice(&LETTERS[first..first + LINE_BYTES - HEADER_BYTES - 1]);
+    line.push(b'\n');
+    line
+}
+
+/// Returns the id and offset in the header at the start of `bytes`.
+fn parse_header(bytes: &[u8]) -> Option<(usize, usize)> {
+    let header = str::from_utf8(bytes.get(..HEADER_BYTES)?).ok()?.strip_prefix('#')?;
+    let (id, offset) = header.split_at_checked(ID_DIGITS)?;
+    Some((id.parse().ok()?, offset.strip_prefix('@')?.parse().ok()?))
+}
+
+/// The origin of a run of bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Source {
+    Write {
+        id: usize,
+        offset: usize,
+    },
+    Zeros,
+    /// Bytes without a header: damage, or the rest of a line whose start was overwritten.
+    Unlabelled {
+        checksum: [u8; 4],
+    },
+}
+
+/// Consecutive bytes of one origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Run {
+    pub(super) source: Source,
+    pub(super) length: usize,
+}
+
+impl Run {
+    /// Returns the id and offset of the byte that would continue this run.
+    fn continuation(self) -> Option<(usize, usize)> {
+        match self.source {
+            Source::Write { id, offset } => Some((id, offset + self.length)),
+            Source::Zeros | Source::Unlabelled { .. } => None,
+        }
+    }
+
+    /// Identifies the bytes at the start of `bytes`, at most one line of a write.
+    fn at_start_of(bytes: &[u8], previous: Option<Self>) -> Self {
+        if bytes[0] == 0 {
+            return Self { source: Source::Zeros, length: bytes.iter().take_while(|byte| **byte == 0).count() };
+        }
+        // A truncation can cut a header in two.
+        let cut_header = || previous?.continuation().filter(|(_, offset)| offset % LINE_BYTES == 0 && bytes[0] == b'#');
+        if let Some((id, offset)) = parse_header(bytes).or_else(cut_header) {
+            let line = line(id, offset);
+            let matching = || line.iter().zip(bytes).take_while(|(expected, seen)| expected == seen).count();
+            let length = if bytes.starts_with(&line) { LINE_BYTES } else { matching() };
+            return Self { source: Source::Write { id, offset }, length };
+        }
+        let length = 1 + bytes[1..].iter().take_while(|byte| !matches!(byte, b'#' | 0)).count();
+        let checksum = *blake3::hash(&bytes[..length]).as_bytes().first_chunk().expect("a hash has 32 bytes");
+        Self { source: Source::Unlabelled { checksum }, length }
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.source {
+            Source::Write { id, offset } => write!(formatter, "w{id}[{offset}..{}]", offset + self.length),
+            Source::Zeros => write!(formatter, "{} zeros", self.length),
+            Source::Unlabelled { .. } => write!(formatter, "{} unlabelled", self.length),
+        }
+    }
+}
+
+/// A description of a file's bytes. Two files are equal if their descriptions are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Content(Vec<Run>);
+
+impl Content {
+    pub(super) fn describe(mut bytes: &[u8]) -> Self {
+        let mut runs: Vec<Run> = Vec::new();
+        while !bytes.is_empty() {
+            let run = Run::at_start_of(bytes, runs.last().copied());
+            bytes = &bytes[run.length..];
+            let continues =
+                |last: &Run| last.continuation().is_some_and(|(id, offset)| run.source == Source::Write { id, offset });
+            match runs.last_mut() {
+                Some(last) if continues(last) => last.length += run.length,
+                _ => runs.push(run),
+            }
+        }
+        Self(runs)
+    }
+
+    pub(super) fn runs(&self) -> &[Run] {
+        &self.0
+    }
+
+    pub(super) fn length(&self) -> usize {
+        self.0.iter().map(|run| run.length).sum()
+    }
+
+    /// Returns true if `other` begins with these bytes. Ignores the last few, since a cut header identifies no write.
+    pub(super) fn is_prefix_of(&self, other: &Self) -> bool {
+        let mut remaining = self.length().saturating_sub(HEADER_BYTES);
+        for (ours, theirs) in self.0.iter().zip(&other.0) {
+            if remaining == 0 {
+                break;
+            }
+            let is_last = remaining <= ours.length;
+            let is_cut = is_last && matches!(ours.source, Source::Unlabelled { .. });
+            let fits = if is_last { remaining <= theirs.length } else { ours.length == theirs.length };
+            if !fits || (ours.source != theirs.source && !is_cut) {
+                return false;
+            }
+            remaining = remaining.saturating_sub(ours.length);
+        }
+        self.length() <= other.length()
+    }
+}
+
+impl fmt::Display for Content {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown: Vec<String> = self.0.iter().take(SHOWN_RUNS).map(Run::to_string).collect();
+        let more = if self.0.len() > SHOWN_RUNS { ", ..." } else { "" };
+        write!(formatter, "{} bytes ({}{more})", self.length(), shown.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Content, generate};
+
+    #[test]
+    fn a_description_names_each_write_and_its_range() {
+        let bytes = [generate(7, 1024), generate(8, 515), vec![0; 9], generate(9, 2000)[1024..].to_vec()].concat();
+        let text = Content::describe(&bytes).to_string();
+        assert_eq!(text, "2524 bytes (w7[0..1024], w8[0..515], 9 zeros, w9[1024..2000])");
+    }
+
+    #[test]
+    fn any_flipped_bit_changes_the_description() {
+        let bytes = generate(7, 1100);
+        let intact = Content::describe(&bytes);
+        for position in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[position] ^= 1 << (position % 8);
+            assert_ne!(Content::describe(&damaged), intact, "byte {position}");
+        }
+    }
+
+    #[test]
+    fn every_cut_is_a_prefix_of_the_whole_and_not_of_another_write() {
+        let mut bytes = [generate(7, 512), generate(8, 1100), vec![0; 30]].concat();
+        bytes[600..700].copy_from_slice(&generate(9, 100));
+        let (whole, other) = (Content::describe(&bytes), Content::describe(&generate(6, 2000)));
+        for length in 0..bytes.len() {
+            let cut = Content::describe(&bytes[..length]);
+            assert!(cut.is_prefix_of(&whole) && !whole.is_prefix_of(&cut), "{cut}");
+            assert!(length <= 20 || !cut.is_prefix_of(&other), "{cut}");
+        }
+    }
+}

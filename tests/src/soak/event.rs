@@ -1,0 +1,239 @@
+//! The events of a history: everything that the judge knows about a run.
+
+use std::fmt;
+
+use nix::errno::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::clock::{Span, Time};
+use super::content::Content;
+use super::fault_plan::FaultKind;
+
+/// The interface through which a call reaches the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Place {
+    MountA,
+    MountB,
+    CommandLine,
+}
+
+impl Place {
+    pub(super) const MOUNTS: [Self; 2] = [Self::MountA, Self::MountB];
+    pub(super) const ALL: [Self; 3] = [Self::MountA, Self::MountB, Self::CommandLine];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::MountA => "mount-a",
+            Self::MountB => "mount-b",
+            Self::CommandLine => "command-line",
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.name())
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Event {
+    /// A worker started an operation.
+    Operation {
+        name: String,
+        start: Time,
+    },
+    Change(Change),
+    /// A commit or directory `fsync` succeeded, so earlier deletions on that mount are durable (S65).
+    Barrier {
+        place: Place,
+        span: Span,
+    },
+    Read(Read),
+    Listing(Listing),
+    Lock(Lock),
+    Race(Race),
+    Failure(Failure),
+    Fault(Fault),
+}
+
+/// An attempt to change a key. The changes of one write handle cover its whole lifetime without gaps.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Change {
+    pub(super) key: String,
+    pub(super) place: Place,
+    pub(super) span: Span,
+    pub(super) kind: ChangeKind,
+    /// The whole file afterwards, or `None` if the key is removed.
+    pub(super) content: Option<Content>,
+    pub(super) outcome: Outcome,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { place, span, kind, outcome, .. } = self;
+        let content = self.content.as_ref().map_or_else(|| "no file".to_owned(), Content::to_string);
+        write!(formatter, "{content} [{kind:?} on {place} at {span}: {outcome:?}]")
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ChangeKind {
+    /// Replaces or removes the previous version.
+    Replace,
+    /// Extends the previous version. Open readers may follow (S9).
+    Append,
+    /// Adds records to a log with several writers. The content of the change is only these records.
+    Records,
+    /// Removes the key, durably only at the next barrier (S65).
+    Unlink,
+    /// Like `Unlink`, but has no effect if another client replaced the file first (S65).
+    ContendedUnlink,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Outcome {
+    Done,
+    /// Must never take effect.
+    Failed,
+    /// May take effect at any later time, or never (S22).
+    Unknown,
+}
+
+impl Outcome {
+    /// Classifies the result of a call that commits.
+    pub(super) fn of_commit<T>(result: &Result<T, ErrorCode>) -> Self {
+        match result {
+            Ok(_) => Self::Done,
+            Err(ErrorCode::Errno(libc::ETIMEDOUT | libc::ENOTCONN | libc::ECONNABORTED) | ErrorCode::Exit(1)) => {
+                Self::Unknown
+            }
+            Err(_) => Self::Failed,
+        }
+    }
+}
+
+/// An observation of one key.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Read {
+    pub(super) key: String,
+    pub(super) place: Place,
+    pub(super) span: Span,
+    /// When the call that selects the version returned: `open`, or taking a lock.
+    pub(super) opened: Time,
+    pub(super) seen: Seen,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Seen {
+    /// The result of opening the file and reading to its end; `None` if it does not exist.
+    Content(Option<Content>),
+    /// The result of `stat`.
+    Length(Option<usize>),
+    /// Whether a listing had the key.
+    Listed(bool),
+}
+
+impl Seen {
+    pub(super) fn exists(&self) -> bool {
+        matches!(self, Self::Content(Some(_)) | Self::Length(Some(_)) | Self::Listed(true))
+    }
+
+    pub(super) fn matches(&self, version: Option<&Content>) -> bool {
+        match self {
+            Self::Content(content) => content.as_ref() == version,
+            Self::Length(length) => *length == version.map(Content::length),
+            Self::Listed(listed) => *listed == version.is_some(),
+        }
+    }
+}
+
+impl fmt::Display for Seen {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Content(Some(content)) => content.fmt(formatter),
+            Self::Content(None) => formatter.write_str("no file at open"),
+            Self::Length(Some(length)) => write!(formatter, "a length of {length}"),
+            Self::Length(None) => formatter.write_str("no file at lookup"),
+            Self::Listed(true) => formatter.write_str("the key in a listing"),
+            Self::Listed(false) => formatter.write_str("a listing without the key"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Listing {
+    pub(super) place: Place,
+    pub(super) span: Span,
+    pub(super) keys: Vec<String>,
+}
+
+/// An interval during which a process held a lock on a whole file.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Lock {
+    pub(super) key: String,
+    pub(super) place: Place,
+    pub(super) span: Span,
+    pub(super) exclusive: bool,
+}
+
+/// Simultaneous attempts on both mounts, of which exactly one must succeed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Race {
+    pub(super) key: String,
+    pub(super) span: Span,
+    pub(super) winners: usize,
+    /// Attempts that failed for another reason than losing.
+    pub(super) errors: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ErrorCode {
+    Errno(i32),
+    /// The exit code of a command, or -1 if a signal ended it.
+    Exit(i32),
+}
+
+impl fmt::Display for ErrorCode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Errno(errno) => write!(formatter, "{:?}", Errno::from_raw(*errno)),
+            Self::Exit(code) => write!(formatter, "exit code {code}"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// A system call or command that returned an error.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Failure {
+    pub(super) key: String,
+    pub(super) place: Place,
+    pub(super) span: Span,
+    /// When the worker began to use the file; minutes before `span` for a long-lived handle.
+    pub(super) opened: Time,
+    pub(super) access: Access,
+    pub(super) call: String,
+    pub(super) code: ErrorCode,
+    pub(super) message: String,
+}
+
+/// A fault, from before its injection until the cluster has recovered.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Fault {
+    pub(super) kind: FaultKind,
+    /// The names of the affected daemons.
+    pub(super) target: String,
+    pub(super) span: Span,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {} at {}", self.kind.name(), self.target, self.span)
+    }
+}

@@ -1,0 +1,256 @@
+//! Injects one fault at a time, and waits until the cluster has recovered. Panics if it does not.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use serde::Deserialize;
+
+use super::event::Place;
+use super::fault_plan::{FaultKind, PlannedFault};
+use super::testbed::{RECOVERY_LIMIT, Testbed, await_recovery};
+use super::worker::ROW_BYTES;
+use crate::status::{ClusterStatus, ListedNode};
+use crate::wait;
+
+const FLIPS_PER_TABLE: usize = 3;
+
+/// A planned fault with the daemons that it affects.
+pub(super) struct Injection {
+    kind: FaultKind,
+    duration: Duration,
+    nodes: Vec<String>,
+    masters: Vec<String>,
+    mount: Option<Place>,
+    random: StdRng,
+}
+
+impl Injection {
+    /// Waits until the fault is within the promise, and chooses its targets.
+    pub(super) fn prepare(testbed: &Testbed, fault: PlannedFault) -> Self {
+        let PlannedFault { kind, duration, seed, .. } = fault;
+        let mut random = StdRng::seed_from_u64(seed);
+        let (mut nodes, mut masters) = (testbed.cluster.node_names(), testbed.cluster.master_names());
+        let (node_count, master_count) = match kind {
+            FaultKind::KillNode
+            | FaultKind::StopNode
+            | FaultKind::WipeNode
+            | FaultKind::DrainNode
+            | FaultKind::FlipBytes => (1, 0),
+            FaultKind::KillTwoNodes => (2, 0),
+            FaultKind::RestartNodes => (nodes.len(), 0),
+            FaultKind::SlowLinks => (if random.random() { 1 } else { nodes.len() }, 0),
+            FaultKind::KillMaster | FaultKind::StopMaster => (0, 1),
+            FaultKind::LoseMajority => (0, 2),
+            FaultKind::RestartMasters => (0, masters.len()),
+            FaultKind::KillNodeAndMaster => (1, 1),
+            FaultKind::KillMount | FaultKind::StopMount | FaultKind::RestartMount | FaultKind::MachineStall => (0, 0),
+        };
+        nodes.shuffle(&mut random);
+        masters.shuffle(&mut random);
+        if master_count > 0 && random.random_bool(0.7) {
+            let elected = testbed.cluster.elected();
+            masters.sort_by_key(|name| *name != elected);
+        }
+        nodes.truncate(node_count);
+        masters.truncate(master_count);
+        let mount = (node_count + master_count == 0).then(|| Place::MOUNTS[random.random_range(0..2)]);
+        if kind == FaultKind::KillTwoNodes {
+            await_full_redundancy(testbed);
+        }
+        Self { kind, duration, nodes, masters, mount, random }
+    }
+
+    pub(super) fn target(&self) -> String {
+        self.mount.map_or_else(|| self.daemons().join(","), |mount| mount.name().to_owned())
+    }
+
+    fn daemons(&self) -> Vec<String> {
+        [&self.nodes[..], &self.masters].concat()
+    }
+
+    pub(super) fn run(mut self, testbed: &mut Testbed) {
+        let daemons = self.daemons();
+        match (self.kind, self.mount) {
+            (_, Some(mount)) => self.disturb_mount(testbed, mount),
+            (FaultKind::StopNode | FaultKind::StopMaster, _) => stop(testbed, &daemons, self.duration),
+            (FaultKind::LoseMajority, _) if self.random.random() => stop(testbed, &daemons, self.duration),
+            (FaultKind::RestartNodes | FaultKind::RestartMasters, _) => restart_in_turn(testbed, &daemons),
+            (FaultKind::WipeNode, _) => wipe(testbed, &daemons[0]),
+            (FaultKind::DrainNode, _) => drain(testbed, &daemons[0], self.duration),
+            (FaultKind::FlipBytes, _) => flip_bytes(testbed, &daemons[0], &mut self.random),
+            (FaultKind::SlowLinks, _) => {
+                let addresses: Vec<String> = daemons.iter().map(|name| testbed.cluster.address(name)).collect();
+                let links = testbed.links.expect("slow links are planned only where they are possible");
+                links.limit(&addresses, || wait::pause(self.duration));
+            }
+            _ => kill(testbed, &daemons, self.duration),
+        }
+        testbed.command(&["ready", "--wait"]);
+        testbed.cluster.wait_nodes(RECOVERY_LIMIT, "active", &testbed.cluster.node_names());
+    }
+
+    fn disturb_mount(&self, testbed: &mut Testbed, mount: Place) {
+        let process = testbed.mount_process(mount);
+        if self.kind == FaultKind::StopMount {
+            process.signal(Signal::SIGSTOP);
+            wait::pause(self.duration);
+            process.signal(Signal::SIGCONT);
+            return;
+        }
+        process.signal(if self.kind == FaultKind::KillMount { Signal::SIGKILL } else { Signal::SIGTERM });
+        process.wait_gone(RECOVERY_LIMIT);
+        wait::pause(self.duration);
+        testbed.remount(mount);
+    }
+}
+
+fn kill(testbed: &Testbed, daemons: &[String], duration: Duration) {
+    for name in daemons {
+        testbed.cluster.kill(name);
+    }
+    wait::pause(duration);
+    // Masters come last in the list, and a node is ready only when they are.
+    for name in daemons.iter().rev() {
+        testbed.start_daemon(name);
+    }
+}
+
+fn stop(testbed: &Testbed, daemons: &[String], duration: Duration) {
+    for name in daemons {
+        testbed.cluster.freeze(name);
+    }
+    wait::pause(duration);
+    for name in daemons {
+        testbed.cluster.thaw(name);
+    }
+}
+
+/// Follows the upgrade procedure of `master/OPERATING.md`.
+fn restart_in_turn(testbed: &Testbed, daemons: &[String]) {
+    for name in daemons {
+        let process = testbed.cluster.process(name);
+        process.signal(Signal::SIGTERM);
+        process.wait_gone(RECOVERY_LIMIT);
+        testbed.start_daemon(name);
+        testbed.command(&["ready", "--wait"]);
+    }
+}
+
+fn node_id(testbed: &Testbed, name: &str) -> String {
+    testbed.query::<ClusterStatus>(&["status"]).node(name).id.clone()
+}
+
+fn wipe(testbed: &Testbed, name: &str) {
+    let old_id = node_id(testbed, name);
+    testbed.cluster.kill(name);
+    fs::remove_dir_all(testbed.cluster.data(name)).expect("the node's directory can be removed");
+    testbed.start_daemon(name);
+    // The removal is refused until the node's chunks are rebuilt.
+    await_recovery(|| {
+        let removal = testbed.cluster.run(&["node", "remove", &old_id, "--yes"]);
+        let is_listed = || testbed.query::<Vec<ListedNode>>(&["node", "list"]).iter().any(|node| node.id == old_id);
+        if removal.succeeded() || !is_listed() { Ok(()) } else { Err(removal.to_string()) }
+    });
+    await_full_redundancy(testbed);
+}
+
+/// Drains a node for a fixed time. The drain need not finish, since long-lived writers keep chunks on the node.
+fn drain(testbed: &Testbed, name: &str, duration: Duration) {
+    testbed.command(&["node", "drain", name, "--yes"]);
+    wait::pause(duration);
+    testbed.command(&["node", "undrain", name]);
+}
+
+#[derive(Debug, Deserialize)]
+struct ScrubStatus {
+    nodes: Vec<NodeScrub>,
+}
+
+#[derive(Debug, Deserialize)]
+struct NodeScrub {
+    id: String,
+    state: String,
+    full_passes: u64,
+    unrepaired_chunks: u64,
+    damaged_records: String,
+}
+
+/// Damages the tables of a node, and then acts as an operator would until a scrub finds nothing left to repair.
+fn flip_bytes(testbed: &Testbed, name: &str, random: &mut StdRng) {
+    let (cluster, database) = (&testbed.cluster, testbed.cluster.data(name).join("db"));
+    // The name may also belong to a node that was wiped and removed.
+    let id = node_id(testbed, name);
+    // A start moves the chunks from the write-ahead log into tables.
+    kill(testbed, &[name.to_owned()], Duration::ZERO);
+    for table in fs::read_dir(&database).expect("the node has a database").flatten() {
+        if table.path().extension().is_some_and(|extension| extension == "sst")
+            && let Err(error) = flip_in_table(&table.path(), random)
+        {
+            assert!(error.kind() == io::ErrorKind::NotFound, "only a compaction may prevent the damage: {error}");
+        }
+    }
+    let mut passes_before = None;
+    await_recovery(|| {
+        if testbed.ended_daemons().iter().any(|ended| ended == name) {
+            passes_before = None;
+            if !cluster.dev_start(name).succeeded() && testbed.ended_daemons().iter().any(|ended| ended == name) {
+                replace_database(testbed, name, &database);
+            }
+        }
+        let status: ScrubStatus = testbed.query(&["scrub", "status"]);
+        let node = status.nodes.iter().find(|node| node.id == id).ok_or("the node has no scrub status")?;
+        if !node.damaged_records.is_empty() {
+            cluster.kill(name);
+            replace_database(testbed, name, &database);
+            passes_before = None;
+        } else if let Some(before) = passes_before {
+            if node.state == "waiting" && node.full_passes > before && node.unrepaired_chunks == 0 {
+                return Ok(());
+            }
+        } else if cluster.run(&["scrub", "start", &id]).succeeded() {
+            passes_before = Some(node.full_passes);
+        }
+        Err(format!("the scrub has not finished: {node:?}"))
+    });
+    await_full_redundancy(testbed);
+}
+
+fn flip_in_table(path: &Path, random: &mut StdRng) -> io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let length = file.metadata()?.len();
+    // In small tables a flip mostly hits the node's own records, which amounts to a wiped node.
+    if length < ROW_BYTES as u64 {
+        return Ok(());
+    }
+    for _ in 0..FLIPS_PER_TABLE {
+        let (offset, mut byte) = (random.random_range(0..length), [0]);
+        file.read_exact_at(&mut byte, offset)?;
+        file.write_all_at(&[!byte[0]], offset)?;
+    }
+    Ok(())
+}
+
+/// Follows the advice of a node whose own records are damaged.
+fn replace_database(testbed: &Testbed, name: &str, database: &Path) {
+    fs::remove_dir_all(database).expect("the node's database can be removed");
+    testbed.start_daemon(name);
+}
+
+/// Waits until every blob can lose two nodes again.
+fn await_full_redundancy(testbed: &Testbed) {
+    await_recovery(|| {
+        let ClusterStatus { redundancy, pending_repairs, .. } = testbed.query(&["status"]);
+        let is_degraded = ["lost", "0", "1"].iter().any(|level| redundancy.get(*level).is_some_and(|blobs| *blobs > 0));
+        if is_degraded || pending_repairs > 0 {
+            return Err(format!("{pending_repairs} repairs are pending; blobs by redundancy: {redundancy:?}"));
+        }
+        Ok(())
+    });
+}

@@ -1,0 +1,56 @@
+//! A broken promise, with the details that are needed to debug it.
+
+use super::clock::Span;
+use super::event::Place;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FindingKind {
+    /// A read returned bytes that were never a version of the file.
+    MixedRead,
+    /// A read returned only the beginning of a version or record.
+    Fragment,
+    /// A read returned a version that had been replaced.
+    StaleRead,
+    /// A read returned a version that was not yet written when the file was opened.
+    SwitchedVersion,
+    /// An acknowledged file or record is missing.
+    LostWrite,
+    FailedWriteVisible,
+    DuplicateRecord,
+    MisplacedRecord,
+    WrongLength,
+    WrongListing,
+    LockNotExclusive,
+    RaceWithoutSingleWinner,
+    /// A call failed although the faults were within the promise.
+    FailedOperation,
+    /// A worker crashed or did not finish.
+    StuckWorker,
+    DaemonCrash,
+    /// The cluster did not recover from a fault.
+    NoRecovery,
+    FsckProblem,
+    LeakedSpace,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Finding {
+    pub(super) kind: FindingKind,
+    /// The key or process concerned.
+    pub(super) subject: String,
+    pub(super) place: Option<Place>,
+    pub(super) span: Span,
+    pub(super) expected: String,
+    pub(super) seen: String,
+}
+
+impl Finding {
+    /// Creates a finding that is not tied to a mount or the command line.
+    pub(super) fn new(kind: FindingKind, subject: &str, span: Span, expected: &str, seen: String) -> Self {
+        Self { kind, subject: subject.to_owned(), place: None, span, expected: expected.to_owned(), seen }
+    }
+
+    pub(super) fn on(self, place: Place) -> Self {
+        Self { place: Some(place), ..self }
+    }
+}

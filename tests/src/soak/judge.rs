@@ -1,0 +1,92 @@
+//! Judges a history against `fs/SEMANTICS.md`. Everything in this module is pure.
+
+mod exclusion;
+mod logs;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod versions;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::event::{Change, ChangeKind, Event, Failure, Listing, Read, Seen};
+use super::finding::{Finding, FindingKind};
+pub(super) use timeline::CATCH_UP_LIMIT;
+use timeline::Timeline;
+
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    pub(super) findings: Vec<Finding>,
+    /// Observations of keys that were compared with the permitted versions.
+    pub(super) checked_reads: usize,
+    /// Observations that match no version, by handles that may see a file while it changes (S9).
+    pub(super) unchecked_reads: usize,
+    /// Failed calls, by the name of the fault that permits the failure.
+    pub(super) excused_failures: BTreeMap<&'static str, usize>,
+}
+
+#[derive(Default)]
+struct KeyHistory<'a> {
+    changes: Vec<&'a Change>,
+    reads: Vec<&'a Read>,
+}
+
+pub(super) fn judge(events: &[Event]) -> Verdict {
+    let timeline = Timeline::new(events);
+    let mut verdict = Verdict::default();
+    let mut keys: BTreeMap<&str, KeyHistory> = BTreeMap::new();
+    let (mut listings, mut locks) = (Vec::new(), Vec::new());
+    for event in events {
+        match event {
+            Event::Change(change) => keys.entry(&change.key).or_default().changes.push(change),
+            Event::Read(read) => keys.entry(&read.key).or_default().reads.push(read),
+            Event::Listing(listing) => {
+                verdict.findings.extend(check_order(listing));
+                for key in &listing.keys {
+                    keys.entry(key).or_default();
+                }
+                listings.push((listing, listing.keys.iter().map(String::as_str).collect::<BTreeSet<_>>()));
+            }
+            Event::Lock(lock) => locks.push(lock),
+            Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
+            Event::Failure(failure) => check_failure(failure, &timeline, &mut verdict),
+            Event::Operation { .. } | Event::Barrier { .. } | Event::Fault(_) => {}
+        }
+    }
+    verdict.findings.extend(exclusion::check_locks(locks, &timeline));
+    for (key, KeyHistory { changes, reads }) in keys {
+        let as_read = |(listing, listed): &(&Listing, BTreeSet<&str>)| {
+            let Listing { place, span, .. } = **listing;
+            Read { key: key.to_owned(), place, span, opened: span.end, seen: Seen::Listed(listed.contains(key)) }
+        };
+        let listed: Vec<Read> = listings.iter().map(as_read).collect();
+        let mut reads: Vec<&Read> = reads.into_iter().chain(&listed).collect();
+        reads.sort_by_key(|read| read.span.end);
+        if changes.iter().any(|change| change.kind == ChangeKind::Records) {
+            logs::check(&changes, &reads, &timeline, &mut verdict);
+        } else {
+            versions::check(&changes, &reads, &timeline, &mut verdict);
+        }
+    }
+    verdict
+}
+
+fn check_order(listing: &Listing) -> Option<Finding> {
+    let pair = listing.keys.windows(2).find(|pair| pair[0] >= pair[1])?;
+    let (expected, seen) = ("each key once, in order (S33)", format!("{} before {}", pair[0], pair[1]));
+    Some(Finding::new(FindingKind::WrongListing, &pair[1], listing.span, expected, seen).on(listing.place))
+}
+
+fn check_failure(failure: &Failure, timeline: &Timeline, verdict: &mut Verdict) {
+    if let Some(fault) = timeline.excuse(failure) {
+        *verdict.excused_failures.entry(fault.kind.name()).or_default() += 1;
+        return;
+    }
+    let Failure { key, place, span, opened, call, code, message, .. } = failure;
+    let seen = format!("{call} failed with {code}: {message}; the file was in use since {opened} s");
+    verdict.findings.push(Finding::new(FindingKind::FailedOperation, key, *span, "success", seen).on(*place));
+}
+
+fn read_finding(kind: FindingKind, read: &Read, expected: &str, seen: String) -> Finding {
+    Finding::new(kind, &read.key, read.span, expected, seen).on(read.place)
+}

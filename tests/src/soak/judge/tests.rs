@@ -1,0 +1,205 @@
+//! Small histories of one key. Times are in seconds.
+
+use std::time::Duration;
+
+use super::judge;
+use crate::soak::clock::{Span, Time};
+use crate::soak::content::{Content, generate};
+use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace, Unlink};
+use crate::soak::event::Outcome::{Done, Failed, Unknown};
+use crate::soak::event::Place::{CommandLine, MountA, MountB};
+use crate::soak::event::{
+    Access, Change, ChangeKind, ErrorCode, Event, Failure, Fault, Listing, Lock, Outcome, Place, Race, Read, Seen,
+};
+use crate::soak::fault_plan::FaultKind;
+use crate::soak::finding::FindingKind::{
+    self, DuplicateRecord, FailedOperation, FailedWriteVisible, Fragment, LockNotExclusive, LostWrite, MisplacedRecord,
+    MixedRead, RaceWithoutSingleWinner, StaleRead, SwitchedVersion, WrongListing,
+};
+
+const KEY: &str = "key";
+
+fn span((start, end): (u64, u64)) -> Span {
+    Span { start: Time::START + Duration::from_secs(start), end: Time::START + Duration::from_secs(end) }
+}
+
+/// A file that consists of these writes, or no file.
+fn content(ids: &[usize]) -> Option<Content> {
+    (!ids.is_empty()).then(|| Content::describe(&ids.iter().flat_map(|id| generate(*id, 1000)).collect::<Vec<_>>()))
+}
+
+fn change(place: Place, times: (u64, u64), kind: ChangeKind, ids: &[usize], outcome: Outcome) -> Event {
+    Event::Change(Change { key: KEY.to_owned(), place, span: span(times), kind, content: content(ids), outcome })
+}
+
+fn read(place: Place, times: (u64, u64), ids: &[usize]) -> Event {
+    let span = span(times);
+    Event::Read(Read { key: KEY.to_owned(), place, span, opened: span.start, seen: Seen::Content(content(ids)) })
+}
+
+fn fault(kind: FaultKind, target: &str, times: (u64, u64)) -> Event {
+    Event::Fault(Fault { kind, target: target.to_owned(), span: span(times) })
+}
+
+fn failure(opened: u64, times: (u64, u64), access: Access, errno: i32) -> Event {
+    let (key, call, message) = (KEY.to_owned(), "call".to_owned(), String::new());
+    let (opened, span) = (span((opened, opened)).start, span(times));
+    Event::Failure(Failure { key, place: MountA, span, opened, access, call, code: ErrorCode::Errno(errno), message })
+}
+
+#[track_caller]
+fn assert_findings(history: &[Event], more: &[Event], expected: &[FindingKind]) {
+    let findings = judge(&[history, more].concat()).findings;
+    assert_eq!(findings.iter().map(|finding| finding.kind).collect::<Vec<_>>(), expected, "{findings:#?}");
+}
+
+/// Version 1 from second 2 on, and version 2 from second 51 on, both written on mount A.
+fn overwritten() -> [Event; 2] {
+    [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 51), Replace, &[2], Done)]
+}
+
+#[test]
+fn only_the_other_mount_may_lag_and_only_for_a_moment() {
+    assert_findings(&overwritten(), &[read(MountB, (52, 53), &[1])], &[]);
+    assert_findings(&overwritten(), &[read(MountB, (70, 71), &[1])], &[StaleRead]);
+    assert_findings(&overwritten(), &[read(MountA, (52, 53), &[1])], &[StaleRead]);
+    assert_findings(&overwritten(), &[read(CommandLine, (52, 53), &[1])], &[StaleRead]);
+    assert_findings(&overwritten(), &[read(MountB, (52, 53), &[])], &[LostWrite]);
+}
+
+#[test]
+fn a_stopped_mount_has_its_moment_after_it_resumes() {
+    let stop = |mount| fault(FaultKind::StopMount, mount, (55, 90));
+    assert_findings(&overwritten(), &[stop("mount-b"), read(MountB, (91, 92), &[1])], &[]);
+    assert_findings(&overwritten(), &[stop("mount-a"), read(MountB, (91, 92), &[1])], &[StaleRead]);
+}
+
+#[test]
+fn a_mount_does_not_go_back_to_an_older_version() {
+    assert_findings(&overwritten(), &[read(MountB, (52, 53), &[2]), read(MountB, (54, 55), &[1])], &[StaleRead]);
+}
+
+#[test]
+fn either_of_two_concurrent_writes_may_win() {
+    let concurrent = change(MountB, (50, 52), Replace, &[3], Done);
+    for winner in [2, 3] {
+        assert_findings(&overwritten(), &[concurrent.clone(), read(CommandLine, (80, 81), &[winner])], &[]);
+    }
+}
+
+#[test]
+fn a_handle_keeps_its_version_unless_it_was_opened_during_a_local_session() {
+    assert_findings(&overwritten(), &[read(MountA, (30, 60), &[1])], &[]);
+    assert_findings(&overwritten(), &[read(MountA, (30, 60), &[1, 2])], &[MixedRead]);
+    assert_findings(&overwritten(), &[read(MountA, (30, 60), &[2])], &[SwitchedVersion]);
+    assert_findings(&overwritten(), &[read(MountA, (3, 60), &[1, 2])], &[]);
+    assert_findings(&overwritten(), &[read(MountB, (3, 60), &[1, 2])], &[MixedRead]);
+    assert_findings(&overwritten(), &[read(MountA, (52, 60), &[1, 2])], &[MixedRead]);
+}
+
+#[test]
+fn only_the_writing_mount_sees_part_of_an_append() {
+    let history = [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 55), Append, &[1, 2, 3], Done)];
+    assert_findings(&history, &[read(MountB, (30, 60), &[1, 2, 3]), read(MountA, (30, 52), &[1, 2])], &[]);
+    assert_findings(&history, &[read(MountB, (30, 60), &[1, 2])], &[Fragment]);
+    assert_findings(&history, &[read(MountA, (30, 60), &[1, 3])], &[MixedRead]);
+}
+
+#[test]
+fn a_failed_write_never_appears_and_an_unknown_one_only_whole() {
+    let attempt =
+        |outcome| [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 51), Replace, &[2, 3], outcome)];
+    assert_findings(&attempt(Failed), &[read(CommandLine, (60, 61), &[2, 3])], &[FailedWriteVisible]);
+    assert_findings(&attempt(Failed), &[read(MountB, (60, 61), &[2])], &[FailedWriteVisible]);
+    assert_findings(&attempt(Unknown), &[read(MountB, (70, 71), &[1]), read(MountB, (90, 91), &[2, 3])], &[]);
+    assert_findings(&attempt(Unknown), &[read(MountB, (70, 71), &[2])], &[Fragment]);
+    let ended = |kind| [fault(kind, "mount-a", (49, 52)), read(MountB, (70, 71), &[2])];
+    assert_findings(&attempt(Failed), &ended(FaultKind::RestartMount), &[]);
+    assert_findings(&attempt(Failed), &ended(FaultKind::KillMount), &[FailedWriteVisible]);
+}
+
+#[test]
+fn a_deletion_is_durable_at_the_next_barrier_of_the_same_mount_process() {
+    let deleted = |kind| [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (20, 21), kind, &[], Done)];
+    let (barrier, old) = (|place| Event::Barrier { place, span: span((30, 31)) }, || read(CommandLine, (40, 41), &[1]));
+    assert_findings(&deleted(Unlink), &[barrier(MountA), old()], &[StaleRead]);
+    assert_findings(&deleted(Unlink), &[barrier(MountA), read(MountA, (22, 23), &[1])], &[StaleRead]);
+    assert_findings(&deleted(Unlink), &[barrier(MountB), old()], &[]);
+    assert_findings(&deleted(Unlink), &[fault(FaultKind::KillMount, "mount-a", (22, 25)), barrier(MountA), old()], &[]);
+    assert_findings(&deleted(ContendedUnlink), &[barrier(MountA), old()], &[]);
+    let recreated = change(MountA, (22, 23), Replace, &[2], Done);
+    assert_findings(&deleted(Unlink), &[recreated, read(CommandLine, (40, 41), &[])], &[LostWrite]);
+}
+
+#[test]
+fn a_log_has_each_acknowledged_record_once_and_each_commit_in_one_piece() {
+    let history = [
+        change(MountA, (1, 3), Records, &[1, 2], Done),
+        change(MountB, (2, 4), Records, &[3], Done),
+        change(MountB, (5, 6), Records, &[4], Failed),
+        change(MountB, (7, 8), Records, &[5, 6], Unknown),
+    ];
+    let log = |ids| read(CommandLine, (30, 31), ids);
+    assert_findings(&history, &[log(&[3, 1, 2]), log(&[3, 1, 2, 5, 6])], &[]);
+    assert_findings(&history, &[log(&[1, 2])], &[LostWrite]);
+    assert_findings(&history, &[log(&[1, 2, 3, 3])], &[DuplicateRecord]);
+    assert_findings(&history, &[log(&[1, 3, 2])], &[MisplacedRecord]);
+    assert_findings(&history, &[log(&[1, 2, 3]), log(&[3, 1, 2])], &[MisplacedRecord]);
+    assert_findings(&history, &[log(&[1, 2, 3, 4])], &[FailedWriteVisible]);
+    assert_findings(&history, &[log(&[1, 2, 3, 5])], &[Fragment]);
+    assert_findings(&history, &[log(&[1, 2, 3, 9])], &[MixedRead]);
+    assert_findings(&history, &[change(MountA, (2, 3), Records, &[7], Done), log(&[1, 7, 2, 3])], &[]);
+}
+
+#[test]
+fn a_listing_has_exactly_the_existing_keys_in_order() {
+    let listing = |keys: &[&str]| {
+        [Event::Listing(Listing {
+            place: MountB,
+            span: span((30, 31)),
+            keys: keys.iter().map(|key| (*key).to_owned()).collect(),
+        })]
+    };
+    assert_findings(&overwritten(), &listing(&[KEY]), &[]);
+    for keys in [&[][..], &[KEY, KEY], &[KEY, "never-written"]] {
+        assert_findings(&overwritten(), &listing(keys), &[WrongListing]);
+    }
+}
+
+#[test]
+fn locks_exclude_within_a_mount_and_a_race_has_one_winner() {
+    let lock = |place, times, exclusive| Event::Lock(Lock { key: KEY.to_owned(), place, span: span(times), exclusive });
+    assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountA, (2, 3), false)], &[LockNotExclusive]);
+    assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountB, (2, 3), true), lock(MountA, (6, 7), true)], &[]);
+    assert_findings(&[lock(MountA, (1, 5), false)], &[lock(MountA, (2, 3), false)], &[]);
+    let race = |winners, errors| Event::Race(Race { key: KEY.to_owned(), span: span((1, 2)), winners, errors });
+    assert_findings(&[], &[race(1, 0), race(0, 1)], &[]);
+    assert_findings(&[], &[race(2, 0), race(0, 0)], &[RaceWithoutSingleWinner; 2]);
+}
+
+#[test]
+fn a_call_may_fail_only_while_a_fault_exceeds_the_promise() {
+    let during = |errno| failure(21, (21, 22), Access::Write, errno);
+    let afterwards = |access| failure(1, (80, 81), access, libc::EIO);
+    let cases = [
+        (FaultKind::KillNode, "node-1", during(libc::EIO), false),
+        (FaultKind::KillMaster, "master-1", during(libc::ETIMEDOUT), false),
+        (FaultKind::RestartNodes, "", afterwards(Access::Write), false),
+        (FaultKind::LoseMajority, "", during(libc::ETIMEDOUT), true),
+        (FaultKind::LoseMajority, "", during(libc::ENOENT), false),
+        (FaultKind::LoseMajority, "", afterwards(Access::Write), false),
+        (FaultKind::KillTwoNodes, "", during(libc::EIO), true),
+        (FaultKind::KillTwoNodes, "", afterwards(Access::Read), false),
+        (FaultKind::KillMount, "mount-a", afterwards(Access::Write), true),
+        (FaultKind::KillMount, "mount-b", during(libc::ENOTCONN), false),
+        (FaultKind::StopMount, "mount-a", during(libc::ETIMEDOUT), true),
+        (FaultKind::StopMount, "mount-a", afterwards(Access::Write), false),
+    ];
+    for (kind, target, failure, is_permitted) in cases {
+        assert_findings(
+            &[fault(kind, target, (20, 60))],
+            &[failure],
+            if is_permitted { &[] } else { &[FailedOperation] },
+        );
+    }
+}

@@ -1,0 +1,117 @@
+//! The consequences of faults: which calls may fail, and by when a change must be visible.
+
+use std::time::Duration;
+
+use crate::soak::clock::{Span, Time};
+use crate::soak::event::{Access, ErrorCode, Event, Failure, Fault, Place};
+use crate::soak::fault_plan::FaultKind;
+
+/// Time that a mount has for its asynchronous work: applying a remote change (S50), or ending a write session after
+/// `close`. Both take milliseconds, and at most four seconds without a watch.
+pub(in crate::soak) const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
+/// Time after an outage in which calls may still fail, because they share a write session or a lock with an earlier call.
+const AFTERMATH: Duration = Duration::from_secs(5);
+/// The session timeout of a dev cluster, and the shortest deadline of a mount (S42).
+const LONG_STOP: Duration = Duration::from_secs(10);
+
+pub(super) struct Timeline<'a> {
+    /// Sorted by start.
+    faults: Vec<&'a Fault>,
+    /// Sorted by start.
+    barriers: Vec<(Place, Span)>,
+}
+
+impl<'a> Timeline<'a> {
+    pub(super) fn new(events: &'a [Event]) -> Self {
+        let (mut faults, mut barriers) = (Vec::new(), Vec::new());
+        for event in events {
+            match event {
+                Event::Fault(fault) => faults.push(fault),
+                Event::Barrier { place, span } => barriers.push((*place, *span)),
+                _ => {}
+            }
+        }
+        faults.sort_by_key(|fault| fault.span.start);
+        barriers.sort_by_key(|(_, span)| span.start);
+        Self { faults, barriers }
+    }
+
+    /// Returns the time by which `place` has caught up with everything that happened until `time`.
+    pub(super) fn caught_up(&self, place: Place, time: Time) -> Time {
+        if place == Place::CommandLine {
+            return time;
+        }
+        let mut limit = time + CATCH_UP_LIMIT;
+        for fault in &self.faults {
+            if fault.span.overlaps(Span { start: time, end: limit }) && delays(fault, place) {
+                limit = limit.max(fault.span.end + CATCH_UP_LIMIT);
+            }
+        }
+        limit
+    }
+
+    /// Returns the time by which a deletion is durable, or `None` if it may have been lost (S65).
+    pub(super) fn durable(&self, place: Place, deletion: Span) -> Option<Time> {
+        let later = &self.barriers[self.barriers.partition_point(|(_, span)| span.start <= deletion.end)..];
+        let (_, barrier) = later.iter().find(|(other, _)| *other == place)?;
+        let pending = deletion.with_end(barrier.end);
+        let outage =
+            self.faults.iter().any(|fault| fault.kind == FaultKind::LoseMajority && fault.span.overlaps(pending));
+        (!outage && !self.mount_ended(place, pending)).then_some(barrier.end)
+    }
+
+    /// Returns true if the mount's process was killed or restarted during `span`.
+    pub(super) fn mount_ended(&self, place: Place, span: Span) -> bool {
+        self.hit(FaultKind::KillMount, place, span) || self.mount_restarted(place, span)
+    }
+
+    /// Returns true if the mount was shut down during `span`, which commits open files as they are (S43).
+    pub(super) fn mount_restarted(&self, place: Place, span: Span) -> bool {
+        self.hit(FaultKind::RestartMount, place, span)
+    }
+
+    fn hit(&self, kind: FaultKind, place: Place, span: Span) -> bool {
+        self.faults.iter().any(|fault| fault.kind == kind && fault.span.overlaps(span) && fault.target == place.name())
+    }
+
+    /// Returns a fault that permits this failure.
+    pub(super) fn excuse(&self, failure: &Failure) -> Option<&'a Fault> {
+        self.faults.iter().copied().find(|fault| excuses(fault, failure))
+    }
+}
+
+/// Returns true if the fault can keep a mount from updating the kernel's caches. During an election, a call that waits
+/// for the masters can hold the kernel's lock of the directory.
+fn delays(fault: &Fault, mount: Place) -> bool {
+    match fault.kind {
+        FaultKind::StopMount => fault.target == mount.name(),
+        FaultKind::KillMaster
+        | FaultKind::StopMaster
+        | FaultKind::RestartMasters
+        | FaultKind::KillNodeAndMaster
+        | FaultKind::LoseMajority
+        | FaultKind::MachineStall => true,
+        _ => false,
+    }
+}
+
+fn excuses(fault: &Fault, failure: &Failure) -> bool {
+    let is_target = fault.target == failure.place.name();
+    let during_call = fault.span.with_end(fault.span.end + AFTERMATH).overlaps(failure.span);
+    let while_open = fault.span.overlaps(Span { start: failure.opened, end: failure.span.end });
+    let timed_out =
+        matches!(failure.code, ErrorCode::Errno(libc::ETIMEDOUT | libc::EHOSTUNREACH) | ErrorCode::Exit(1 | 5 | 6));
+    let lacks_chunks = matches!(failure.code, ErrorCode::Errno(libc::EIO | libc::ESTALE));
+    match fault.kind {
+        FaultKind::KillMount | FaultKind::RestartMount => is_target && while_open,
+        FaultKind::LoseMajority | FaultKind::MachineStall => during_call && (timed_out || lacks_chunks),
+        // A file is written without M - 1 nodes, and read without M.
+        FaultKind::KillTwoNodes => failure.access == Access::Write && while_open && (timed_out || lacks_chunks),
+        // The deadlines of calls in flight expire. Without a session, replaced versions of open files are collected.
+        FaultKind::StopMount if is_target && fault.span.duration() >= LONG_STOP => {
+            let in_flight = fault.span.overlaps(failure.span);
+            (in_flight && timed_out) || (failure.access == Access::Read && while_open && lacks_chunks)
+        }
+        _ => false,
+    }
+}

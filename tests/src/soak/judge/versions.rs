@@ -1,0 +1,196 @@
+//! Checks the reads of a key whose changes each produce a known version.
+//!
+//! A read may return a version unless a change that certainly came later was certainly visible before the read began.
+
+use super::timeline::Timeline;
+use super::{Verdict, read_finding};
+use crate::soak::clock::{Span, Time};
+use crate::soak::content::Content;
+use crate::soak::event::{Change, ChangeKind, Outcome, Place, Read, Seen};
+use crate::soak::finding::{Finding, FindingKind};
+
+/// Permitted versions that a finding shows.
+const SHOWN_VERSIONS: usize = 4;
+
+/// A change, with the bounds on when it takes effect. Arrays are indexed by [`Place`].
+struct Version<'a> {
+    change: &'a Change,
+    /// The change cannot take effect after this time.
+    applied_by: Time,
+    /// From this time on, the place must not return older versions.
+    visible_by: [Time; 3],
+    /// When the place first returned this version. It must not go back afterwards.
+    first_read: [Time; 3],
+    /// Until this time, the change may alter what an open handle at the place sees.
+    active_until: [Time; 3],
+    /// From the start of the change until its write session has certainly ended.
+    session: Span,
+    /// Whether the mount may have committed the file half written while it shut down (S43).
+    may_be_partial: bool,
+}
+
+impl<'a> Version<'a> {
+    fn new(change: &'a Change, timeline: &Timeline) -> Self {
+        let Change { place, span, kind, outcome, .. } = *change;
+        let may_be_partial = outcome != Outcome::Done && timeline.mount_restarted(place, span);
+        let durable = match (outcome, kind) {
+            (Outcome::Done, ChangeKind::Unlink | ChangeKind::ContendedUnlink) => timeline.durable(place, span),
+            (Outcome::Done, _) => Some(span.end),
+            (Outcome::Failed | Outcome::Unknown, _) => None,
+        };
+        let session = span.with_end(timeline.caught_up(place, span.end));
+        let active_until = Place::ALL.map(|reader| match durable {
+            Some(_) if reader == place => span.end,
+            Some(time) => timeline.caught_up(reader, time),
+            None if outcome != Outcome::Failed || may_be_partial => Time::NEVER,
+            None if reader == place => session.end,
+            None => Time::START,
+        });
+        let is_certain = durable.is_some() && kind != ChangeKind::ContendedUnlink;
+        Self {
+            change,
+            applied_by: durable.unwrap_or(Time::NEVER),
+            visible_by: if is_certain { active_until } else { [Time::NEVER; 3] },
+            first_read: [Time::NEVER; 3],
+            active_until,
+            session,
+            may_be_partial,
+        }
+    }
+
+    fn is_visible_to(&self, read: &Read) -> bool {
+        let place = read.place as usize;
+        self.visible_by[place] < read.span.start
+            || (self.first_read[place] < read.span.start && matches!(read.seen, Seen::Content(_)))
+    }
+
+    fn is_active_during(&self, read: &Read) -> bool {
+        self.change.span.start <= read.span.end && read.span.start <= self.active_until[read.place as usize]
+    }
+
+    fn is_local_to(&self, read: &Read) -> bool {
+        self.change.place == read.place && read.place != Place::CommandLine
+    }
+
+    fn explains(&self, seen: &Seen) -> bool {
+        seen.matches(self.change.content.as_ref()) || (self.may_be_partial && self.begins_with(seen))
+    }
+
+    fn begins_with(&self, seen: &Seen) -> bool {
+        match (seen, &self.change.content) {
+            (Seen::Content(Some(part)), Some(whole)) => part.is_prefix_of(whole),
+            (Seen::Length(Some(length)), Some(whole)) => *length <= whole.length(),
+            _ => false,
+        }
+    }
+}
+
+/// Checks `reads`, which are sorted by their end.
+pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, verdict: &mut Verdict) {
+    let initial = Change {
+        key: String::new(),
+        place: Place::CommandLine,
+        span: Span::default(),
+        kind: ChangeKind::Replace,
+        content: None,
+        outcome: Outcome::Done,
+    };
+    let mut versions: Vec<Version> = changes.iter().map(|change| Version::new(change, timeline)).collect();
+    versions.push(Version { active_until: [Time::START; 3], ..Version::new(&initial, timeline) });
+    versions.sort_by_key(|version| version.change.span.start);
+    for read in reads {
+        let begun = &versions[..versions.partition_point(|version| version.change.span.start <= read.span.end)];
+        let permitted = permitted(begun, read);
+        let matching: Vec<usize> =
+            permitted.iter().copied().filter(|index| begun[*index].explains(&read.seen)).collect();
+        if matching.is_empty() && !follows_local_append(begun, &permitted, read) {
+            if may_see_changes(begun, &permitted, read) {
+                verdict.unchecked_reads += 1;
+                continue;
+            }
+            verdict.findings.push(finding(begun, &permitted, read));
+        }
+        verdict.checked_reads += 1;
+        if let ([only], Seen::Content(Some(content))) = (&matching[..], &read.seen) {
+            let version = &mut versions[*only];
+            // An empty file can also be the start of a local write session.
+            if version.change.outcome == Outcome::Done && content.length() > 0 {
+                let first_read = &mut version.first_read[read.place as usize];
+                *first_read = read.span.end.min(*first_read);
+            }
+        }
+    }
+}
+
+/// Returns the indexes of the versions that the read may return.
+fn permitted(versions: &[Version], read: &Read) -> Vec<usize> {
+    // For each place, the start of its latest change that the read must see.
+    let mut latest = [Time::START; 3];
+    for version in versions.iter().filter(|version| version.is_visible_to(read)) {
+        latest[version.change.place as usize] = version.change.span.start;
+    }
+    let latest_anywhere = latest.into_iter().max().unwrap_or_default();
+    let follows = opened_in_session(versions, read);
+    let is_permitted = |version: &Version| {
+        let Change { place, span, kind, outcome, .. } = *version.change;
+        // A mount applies its own deferred changes in order.
+        let replaced =
+            version.applied_by < latest_anywhere || (outcome == Outcome::Done && span.end < latest[place as usize]);
+        let too_late = span.start > read.opened && kind != ChangeKind::Append && !follows;
+        (outcome != Outcome::Failed || version.may_be_partial) && !replaced && !too_late
+    };
+    (0..versions.len()).filter(|index| is_permitted(&versions[*index])).collect()
+}
+
+fn opened_in_session(versions: &[Version], read: &Read) -> bool {
+    let opening = read.span.with_end(read.opened);
+    versions.iter().any(|version| version.session.overlaps(opening) && version.is_local_to(read))
+}
+
+/// Returns true if the read saw a permitted version, followed by part of an append in progress on its own mount.
+fn follows_local_append(versions: &[Version], permitted: &[usize], read: &Read) -> bool {
+    let Seen::Content(Some(seen)) = &read.seen else { return false };
+    let mut bases = permitted.iter().filter_map(|index| versions[*index].change.content.as_ref());
+    let is_in_progress = |version: &Version| {
+        version.change.kind == ChangeKind::Append && version.is_local_to(read) && version.is_active_during(read)
+    };
+    bases.any(|base| base.is_prefix_of(seen))
+        && versions.iter().any(|version| is_in_progress(version) && version.begins_with(&read.seen))
+}
+
+/// Returns true if the read may see the file as it currently is (S7, S9), and the file was changing.
+fn may_see_changes(versions: &[Version], permitted: &[usize], read: &Read) -> bool {
+    if read.place == Place::CommandLine || !read.seen.exists() {
+        return false;
+    }
+    let active = || versions.iter().filter(|version| version.is_active_during(read));
+    if !matches!(read.seen, Seen::Content(_)) {
+        return active().any(|version| version.is_local_to(read) && version.session.overlaps(read.span));
+    }
+    let only_grows =
+        |version: &Version| version.change.kind == ChangeKind::Append && version.change.outcome == Outcome::Done;
+    let was_empty = permitted.iter().any(|index| versions[*index].change.content == Some(Content::default()));
+    let may_have_followed = was_empty || active().any(|version| version.change.kind == ChangeKind::Append);
+    (may_have_followed || opened_in_session(versions, read)) && !active().all(only_grows)
+}
+
+fn finding(versions: &[Version], permitted: &[usize], read: &Read) -> Finding {
+    let exact = versions.iter().rfind(|version| read.seen.matches(version.change.content.as_ref()));
+    let partial = versions.iter().rfind(|version| version.begins_with(&read.seen));
+    let (kind, origin) = match (&read.seen, exact.or(partial)) {
+        (Seen::Listed(_), _) => (FindingKind::WrongListing, None),
+        (Seen::Length(Some(_)), _) => (FindingKind::WrongLength, exact),
+        (Seen::Content(None) | Seen::Length(None), _) => (FindingKind::LostWrite, None),
+        (_, None) => (FindingKind::MixedRead, None),
+        (_, Some(origin)) if origin.change.outcome == Outcome::Failed => {
+            (FindingKind::FailedWriteVisible, Some(origin))
+        }
+        (_, Some(origin)) if exact.is_none() => (FindingKind::Fragment, Some(origin)),
+        (_, Some(origin)) if origin.change.span.start > read.opened => (FindingKind::SwitchedVersion, Some(origin)),
+        (_, Some(origin)) => (FindingKind::StaleRead, Some(origin)),
+    };
+    let newest = permitted.iter().rev().take(SHOWN_VERSIONS);
+    let expected: Vec<String> = newest.map(|index| versions[*index].change.to_string()).collect();
+    let origin = origin.map(|origin| format!(", from {}", origin.change)).unwrap_or_default();
+    read_finding(kind, read, &expected.join(" or "), format!("{}{origin}", read.seen))
+}

@@ -1,0 +1,105 @@
+//! The operations that workers draw from.
+//!
+//! To add one, write a function and list it in [`OPERATIONS`]. Calls through `Client`, `Reader` and `Writer` are
+//! recorded and judged without further code. Two workers must not write one key on the same mount, except for logs and
+//! under locks: they would share a write session, and neither could predict the content.
+
+mod locks;
+mod long_lived;
+mod private;
+mod races;
+mod readers;
+mod shared;
+
+use std::collections::VecDeque;
+use std::thread;
+
+use super::client::{Client, Recorded};
+use super::worker::Worker;
+
+pub(super) struct Operation {
+    pub(super) name: &'static str,
+    /// Relative frequency.
+    pub(super) weight: u32,
+    pub(super) needs_both_mounts: bool,
+    pub(super) run: fn(&mut Worker) -> Recorded,
+}
+
+const fn on_one_mount(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
+    Operation { name, weight, needs_both_mounts: false, run }
+}
+
+const fn on_both_mounts(name: &'static str, weight: u32, run: fn(&mut Worker) -> Recorded) -> Operation {
+    Operation { name, weight, needs_both_mounts: true, run }
+}
+
+pub(super) const OPERATIONS: &[Operation] = &[
+    on_one_mount("overwrite", 4, private::overwrite),
+    on_one_mount("append", 4, private::append),
+    on_one_mount("write-in-place", 3, private::write_in_place),
+    on_one_mount("truncate", 2, private::truncate),
+    on_one_mount("ftruncate", 2, private::ftruncate),
+    on_one_mount("copy", 3, private::copy),
+    on_one_mount("delete-and-create", 4, private::delete),
+    on_one_mount("synchronous-write", 2, private::write_synchronously),
+    on_one_mount("read-only-fsync", 1, private::sync_read_only),
+    on_one_mount("rename-chain", 4, private::rename_chain),
+    on_one_mount("put-mv-rm", 1, private::use_command_line),
+    on_one_mount("shared-overwrite", 4, shared::overwrite),
+    on_one_mount("shared-rename", 3, shared::rename_over),
+    on_one_mount("shared-delete", 1, shared::delete),
+    on_one_mount("shared-read", 6, shared::read),
+    on_one_mount("log-append", 8, shared::append_to_log),
+    on_one_mount("log-read", 2, shared::read_log),
+    on_one_mount("flock", 5, locks::flock),
+    on_one_mount("fcntl-lock", 5, locks::fcntl),
+    on_one_mount("list", 2, readers::list),
+    on_one_mount("stat", 3, readers::stat),
+    on_one_mount("read", 6, readers::read),
+    on_one_mount("long-lived-writer", 4, long_lived::write),
+    on_one_mount("long-lived-reader", 4, long_lived::read),
+    on_both_mounts("open-together", 14, readers::open_together),
+    on_both_mounts("fstat-between-reads", 6, readers::fstat_between_reads),
+    on_both_mounts("rename-race", 4, races::rename),
+    on_both_mounts("create-race", 3, races::create_exclusively),
+];
+
+/// What a worker keeps between operations.
+#[derive(Default)]
+pub(super) struct State {
+    /// Private files that are changed in place.
+    edited: Vec<private::OwnFile>,
+    /// Private files that are renamed. They are never appended to, since a reader of the old name would follow.
+    renamed: Vec<private::OwnFile>,
+    /// Keys that this worker writes on the other mount and reads on its own, least recently written first.
+    remote: VecDeque<String>,
+    /// The latest listing.
+    listed: Vec<String>,
+    handles: long_lived::Handles,
+}
+
+impl State {
+    /// Reads and commits the files that are still open.
+    pub(super) fn finish(self) {
+        self.handles.finish();
+    }
+}
+
+/// Creates the keys that operations expect to exist.
+pub(super) fn prepare(client: &Client) -> Recorded {
+    shared::prepare(client)?;
+    locks::prepare(client)
+}
+
+/// Runs `task` for each input in a thread of its own, starting all at the same moment.
+fn simultaneously<I: Sync, T: Send>(inputs: &[I], task: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    let barrier = std::sync::Barrier::new(inputs.len());
+    let run = |input| {
+        barrier.wait();
+        task(input)
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = inputs.iter().map(|input| scope.spawn(move || run(input))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("the task does not panic")).collect()
+    })
+}

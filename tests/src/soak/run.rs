@@ -1,0 +1,222 @@
+//! One run: starts the cluster and the workers, injects faults, and judges the history.
+
+use std::panic::{self, AssertUnwindSafe};
+use std::path::{Path, PathBuf};
+use std::process::{self, Child, Command, Stdio};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use std::{fs, thread};
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::client::{Client, Environment, Recorded};
+use super::clock::{Clock, Span, Time};
+use super::event::{Event, Fault};
+use super::fault_plan::{FaultKind, plan};
+use super::faults::Injection;
+use super::finding::{Finding, FindingKind};
+use super::report::Report;
+use super::slow_links::SlowLinks;
+use super::testbed::{self, RECOVERY_LIMIT, Testbed};
+use super::worker::{WORKERS, WorkerConfiguration};
+use super::{final_checks, history, operations, planted, stalls};
+use crate::binary::{cairn_program, profile_directory};
+use crate::{COMMAND_DEADLINE, Finished, StopAtDrop, wait};
+
+/// No fault begins this close to the end of the load, so that the recovery from the last one is under load too.
+const QUIET_END: Duration = Duration::from_secs(10);
+const EXIT_INTERRUPTED: i32 = 130;
+
+/// The parameters of a run.
+#[derive(Debug, Clone)]
+pub struct SoakOptions {
+    /// Duration of the load.
+    pub duration: Duration,
+    /// Seed for faults and operations.
+    pub seed: u64,
+    /// Names of the fault kinds to inject; all if `None`.
+    pub faults: Option<Vec<String>>,
+    /// Whether to plant faults that must be found.
+    pub plant: bool,
+}
+
+/// Runs the soak test. The running program must call `run_worker` when it is started with `--worker`.
+///
+/// # Panics
+/// If a fault name is unknown, or the cluster cannot be started.
+pub fn run(options: &SoakOptions) -> Report {
+    let kinds = fault_kinds(options.faults.as_deref());
+    let parent = profile_directory().join("soak");
+    fs::create_dir_all(&parent).expect("the target directory is writable");
+    let directory = tempfile::Builder::new().prefix(&format!("seed-{}-", options.seed)).tempdir_in(parent);
+    let directory = directory.expect("the target directory is writable").keep();
+    clean_up_on_signal(directory.clone());
+    let mut report = None;
+    SlowLinks::with(|links| report = Some(run_in(&directory, options, kinds, links)));
+    let report = report.expect("the run has finished");
+    if report.passed() {
+        fs::remove_dir_all(&directory).expect("the run's directory can be removed");
+    } else {
+        fs::write(directory.join("report.txt"), format!("{report:#}\n")).expect("the run's directory is writable");
+    }
+    report
+}
+
+fn fault_kinds(names: Option<&[String]>) -> Vec<FaultKind> {
+    let Some(names) = names else { return FaultKind::injected().collect() };
+    let known: Vec<&str> = FaultKind::injected().map(FaultKind::name).collect();
+    let find = |name: &String| {
+        let kind = FaultKind::injected().find(|kind| kind.name() == name);
+        kind.unwrap_or_else(|| panic!("unknown fault {name}; choose from {}", known.join(", ")))
+    };
+    names.iter().filter(|name| *name != "none").map(find).collect()
+}
+
+/// The daemons of a dev cluster would outlive an interrupted run.
+fn clean_up_on_signal(directory: PathBuf) {
+    thread::spawn(move || {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
+        runtime.block_on(async {
+            let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
+                .map(|kind| signal(kind).expect("a signal handler can be installed"));
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        });
+        testbed::abandon(&directory);
+        process::exit(EXIT_INTERRUPTED);
+    });
+}
+
+fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, links: Option<SlowLinks>) -> Report {
+    kinds.retain(|kind| *kind != FaultKind::SlowLinks || links.is_some());
+    let mut testbed = Testbed::start(directory, options.duration, links);
+    // The daemons' logs have wall clock times.
+    let date = Finished::of(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
+    let title = format!("seed {}, {}, time 0 is {}", options.seed, cairn_program().display(), date.trim());
+    let masters = testbed.cluster.masters().to_owned();
+    let environment = Environment { directory: directory.to_owned(), masters, clock: Clock::start() };
+    let client = Client::new(environment.clone(), 0);
+    let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let _stop = StopAtDrop(&stop);
+        scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
+        operations::prepare(&client).expect("a new cluster accepts writes");
+        if options.plant {
+            // The history has the error.
+            let _: Recorded = planted::plant(&client);
+        }
+        let workers: Vec<Child> =
+            (1..=WORKERS).map(|number| start_worker(&environment, number, options.seed)).collect();
+        let end = client.clock().now() + options.duration;
+        let recovery = inject_faults(&mut testbed, &client, options.seed, &kinds, end);
+        findings.extend(recovery.err());
+        findings.extend(stop_workers(workers, &environment));
+        if findings.is_empty() {
+            match attempt(&client, "final checks", || final_checks::run(&testbed, &client)) {
+                Ok(more) => findings.extend(more),
+                Err(finding) => findings.push(finding),
+            }
+        }
+    });
+    for (log, line) in testbed.keep_logs() {
+        findings.push(Finding::new(
+            FindingKind::DaemonCrash,
+            &log,
+            client.clock().since(Time::START),
+            "no panic",
+            line,
+        ));
+    }
+    drop(testbed);
+    let events: Vec<Event> = (0..=WORKERS).flat_map(|process| history::load(directory, process)).collect();
+    Report::new(title, &events, findings, directory.to_owned())
+}
+
+/// Turns a panic of the harness, which means that the cluster did not respond as it must, into a finding.
+fn attempt<T>(client: &Client, subject: &str, step: impl FnOnce() -> T) -> Result<T, Finding> {
+    let start = client.clock().now();
+    panic::catch_unwind(AssertUnwindSafe(step)).map_err(|panic| {
+        let message = panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "see standard error".to_owned());
+        Finding::new(FindingKind::NoRecovery, subject, client.clock().since(start), "a healthy cluster", message)
+    })
+}
+
+/// Injects faults until `end`. Stops early if the cluster does not recover or a daemon ends by itself.
+fn inject_faults(
+    testbed: &mut Testbed,
+    client: &Client,
+    seed: u64,
+    kinds: &[FaultKind],
+    end: Time,
+) -> Result<(), Finding> {
+    let clock = client.clock();
+    // A round has each kind once, so nothing fits any more after two rounds' worth of faults that were too long.
+    let mut skipped = 0;
+    for fault in plan(seed, kinds) {
+        if clock.now() + fault.pause + fault.duration + QUIET_END > end {
+            skipped += 1;
+            if skipped > 2 * kinds.len() {
+                break;
+            }
+            continue;
+        }
+        wait::pause(fault.pause);
+        check_daemons(testbed, clock)?;
+        let injection = attempt(client, fault.kind.name(), || Injection::prepare(testbed, fault))?;
+        let (target, start) = (injection.target(), clock.now());
+        let recovery = attempt(client, fault.kind.name(), || injection.run(testbed));
+        client.record(&Event::Fault(Fault { kind: fault.kind, target, span: clock.since(start) }));
+        recovery?;
+    }
+    wait::pause(clock.now().until(end));
+    check_daemons(testbed, clock)
+}
+
+fn check_daemons(testbed: &Testbed, clock: Clock) -> Result<(), Finding> {
+    let ended = testbed.ended_daemons();
+    if ended.is_empty() {
+        return Ok(());
+    }
+    let span = clock.since(clock.now());
+    Err(Finding::new(FindingKind::DaemonCrash, &ended.join(","), span, "a running process", "none".to_owned()))
+}
+
+fn start_worker(environment: &Environment, number: usize, seed: u64) -> Child {
+    let configuration = serde_json::to_string(&WorkerConfiguration { environment: environment.clone(), number, seed });
+    // Unlike the program's path, this still works after a rebuild has replaced the file.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg("--worker").arg(configuration.expect("the configuration can be serialised"));
+    command.stdin(Stdio::piped()).spawn().expect("a worker can be started")
+}
+
+fn stop_workers(mut workers: Vec<Child>, environment: &Environment) -> Vec<Finding> {
+    for worker in &mut workers {
+        worker.stdin = None;
+    }
+    let (clock, mut findings) = (environment.clock, Vec::new());
+    let deadline = clock.now() + RECOVERY_LIMIT;
+    for (number, mut worker) in (1..).zip(workers) {
+        let status = wait::within(clock.now().until(deadline), || worker.try_wait().expect("the worker is a child"));
+        let seen = match status {
+            Some(status) if status.success() => continue,
+            Some(status) => status.to_string(),
+            None => {
+                let stack = fs::read_to_string(format!("/proc/{}/stack", worker.id())).unwrap_or_default();
+                worker.kill().expect("a running child can be killed");
+                format!("it still runs; kernel stack:\n{stack}")
+            }
+        };
+        let last_operation =
+            history::load(&environment.directory, number).into_iter().rev().find_map(|event| match event {
+                Event::Operation { name, start } => Some((name, start)),
+                _ => None,
+            });
+        let (name, start) = last_operation.unwrap_or_default();
+        let (subject, span) = (format!("worker {number} in {name}"), Span { start, end: clock.now() });
+        findings.push(Finding::new(FindingKind::StuckWorker, &subject, span, "the worker finishes (S42)", seen));
+    }
+    findings
+}

@@ -1,0 +1,124 @@
+//! The cluster and the two mounts of a run.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::event::Place;
+use super::slow_links::SlowLinks;
+use crate::watchdog::named_processes_of;
+use crate::{ClusterOptions, DevCluster, Finished, Mount, Process, fuse, wait};
+
+/// One more than the layout 4+2 needs, so that a node can be drained or replaced.
+const NODES: usize = 7;
+/// Limit for each step of a recovery. Steps take seconds on an idle machine.
+pub(super) const RECOVERY_LIMIT: Duration = Duration::from_mins(3);
+/// The pause between polls that start a command.
+const POLL_PAUSE: Duration = Duration::from_millis(400);
+
+pub(super) struct Testbed {
+    /// Indexed by [`Place`]. Dropped before the cluster.
+    mounts: [Option<Mount>; 2],
+    pub(super) cluster: DevCluster,
+    pub(super) links: Option<SlowLinks>,
+    directory: PathBuf,
+}
+
+impl Testbed {
+    pub(super) fn start(directory: &Path, duration: Duration, links: Option<SlowLinks>) -> Self {
+        let cluster = DevCluster::start_in(directory, ClusterOptions::default().nodes(NODES).longer_life(duration));
+        let mut testbed = Self { mounts: [None, None], cluster, links, directory: directory.to_owned() };
+        for mount in Place::MOUNTS {
+            testbed.remount(mount);
+        }
+        testbed
+    }
+
+    /// Starts a mount, in place of its previous process.
+    pub(super) fn remount(&mut self, mount: Place) {
+        let (path, log) = (self.directory.join(mount.name()), self.directory.join(format!("{mount}.log")));
+        self.mounts[mount as usize] = None;
+        self.mounts[mount as usize] = Some(Mount::start(&path, self.cluster.masters(), &[], &log));
+    }
+
+    pub(super) fn mount_process(&self, mount: Place) -> Process {
+        self.mounts[mount as usize].as_ref().expect("the mount was started").process()
+    }
+
+    /// Returns the names of the daemons and mounts that do not run.
+    pub(super) fn ended_daemons(&self) -> Vec<String> {
+        let running = named_processes_of(&self.cluster.dir());
+        let mut names = [self.cluster.master_names(), self.cluster.node_names()].concat();
+        names.retain(|name| !running.iter().any(|(other, _)| other == name));
+        let has_ended =
+            |mount: &Place| !self.mounts[*mount as usize].as_ref().is_some_and(|mount| mount.process().is_alive());
+        names.extend(Place::MOUNTS.into_iter().filter(has_ended).map(|mount| mount.name().to_owned()));
+        names
+    }
+
+    /// Starts a master or node. `cairn dev start` stops waiting after 30 s, so it is repeated.
+    pub(super) fn start_daemon(&self, name: &str) {
+        retry(|| self.cluster.dev_start(name));
+    }
+
+    /// Repeats a command until it succeeds.
+    pub(super) fn command(&self, arguments: &[&str]) -> Finished {
+        retry(|| self.cluster.run(arguments))
+    }
+
+    /// Repeats a command with `--json` until it succeeds.
+    pub(super) fn query<T: DeserializeOwned>(&self, arguments: &[&str]) -> T {
+        self.command(&[arguments, &["--json"]].concat()).json()
+    }
+
+    /// Copies the daemons' logs next to the histories, and returns the lines of all logs that report a panic.
+    pub(super) fn keep_logs(&self) -> Vec<(String, String)> {
+        for log in fs::read_dir(self.cluster.dir().join("log")).expect("the cluster has logs").flatten() {
+            fs::copy(log.path(), self.directory.join(log.file_name())).expect("the run's directory is writable");
+        }
+        let files = fs::read_dir(&self.directory).expect("the run's directory exists").flatten();
+        let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
+        let panic_in = |log: fs::DirEntry| {
+            let bytes = fs::read(log.path()).expect("a log can be read");
+            let line = String::from_utf8_lossy(&bytes).lines().find(|line| line.contains("panicked"))?.to_owned();
+            Some((log.file_name().to_string_lossy().into_owned(), line))
+        };
+        logs.filter_map(panic_in).collect()
+    }
+}
+
+/// Ends the daemons and mounts of a run that is interrupted.
+pub(super) fn abandon(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with("cluster-") {
+            crate::watchdog::end(&entry.path().join("dev"), &entry.path().join("mount"));
+        }
+    }
+    for mount in Place::MOUNTS {
+        fuse::detach(&directory.join(mount.name()));
+    }
+}
+
+/// Calls `probe` until it succeeds, and returns its last error if it has not after `limit`.
+pub(super) fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let mut last_error = String::new();
+    let found = wait::within(limit, || {
+        let result = probe().map_err(|error| last_error = error);
+        result.inspect_err(|()| wait::pause(POLL_PAUSE)).ok()
+    });
+    found.ok_or(last_error)
+}
+
+/// Calls `probe` until it succeeds, and panics with its last error after [`RECOVERY_LIMIT`].
+pub(super) fn await_recovery<T>(probe: impl FnMut() -> Result<T, String>) -> T {
+    poll(RECOVERY_LIMIT, probe).unwrap_or_else(|error| panic!("after {RECOVERY_LIMIT:?}: {error}"))
+}
+
+fn retry(mut run: impl FnMut() -> Finished) -> Finished {
+    await_recovery(|| {
+        let finished = run();
+        if finished.succeeded() { Ok(finished) } else { Err(finished.to_string()) }
+    })
+}

@@ -1,0 +1,50 @@
+//! Goal: a minute of the soak test finds nothing, and the soak test finds the faults that are planted for it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::{Finished, Machine, fuse};
+
+/// Longer than the soak test's own limits, so that it reports a hang itself.
+const DEADLINE: Duration = Duration::from_mins(20);
+
+fn soak(arguments: &[&str]) -> Finished {
+    let finished = Finished::of(Command::new(env!("CARGO_BIN_EXE_cairn-soak")).args(arguments), DEADLINE);
+    println!("{}", finished.text());
+    finished
+}
+
+#[test]
+fn a_minute_of_operations_and_faults_has_no_finding() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let seed = std::env::var("CAIRN_SEED").unwrap_or_else(|_| "1".to_owned());
+    soak(&["--minutes", "1", "--seed", &seed]).expect_success();
+}
+
+#[test]
+fn planted_faults_are_found() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let summary = soak(&["--minutes", "0", "--plant"]).expect_code(1).text();
+    let directory = summary.trim_end().rsplit_once(" are in ").unwrap().1;
+    let report = std::fs::read_to_string(format!("{directory}/report.txt")).unwrap();
+    for finding in [
+        "StaleRead: planted-stale",
+        "MixedRead: planted-mix",
+        "Fragment: planted-fragment",
+        "FailedWriteVisible: planted-failed",
+        "DuplicateRecord: planted-duplicate",
+        "LostWrite: planted-loss",
+        "WrongListing: planted-loss",
+        "FailedOperation: planted-loss",
+    ] {
+        assert!(report.contains(&format!("FINDING {finding}")), "{finding} is missing");
+    }
+    assert!(report.lines().filter(|line| line.starts_with("FINDING")).all(|line| line.contains(": planted-")));
+    std::fs::remove_dir_all(directory).unwrap();
+}
