@@ -223,6 +223,13 @@ pub(super) struct Failure {
     pub(super) message: String,
 }
 
+impl Failure {
+    /// Returns the time from opening the file to the failure.
+    pub(super) fn in_use(&self) -> Span {
+        Span { start: self.opened, end: self.span.end }
+    }
+}
+
 /// A fault, from before its injection until the cluster has recovered.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Fault {

@@ -36,7 +36,7 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
             findings.push(Finding::new(kind, "cluster", client.clock().since(start), expected, seen));
         }
     };
-    // The history has the errors.
+    // The history has the errors of calls. The checks continue, so that one error does not hide others.
     let _: Recorded = read_everything(client);
     check(FindingKind::FsckProblem, "no problem and no pending repair in `fsck --deep`", &|| {
         poll(RECOVERY_LIMIT, || consistent(testbed, &[]))?;
@@ -50,12 +50,17 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
     findings
 }
 
+fn sync_directories(client: &Client) {
+    for mount in Place::MOUNTS {
+        let _: Recorded = client.sync_directory(mount);
+    }
+}
+
 fn read_everything(client: &Client) -> Recorded {
-    Place::MOUNTS.into_iter().try_for_each(|mount| client.sync_directory(mount))?;
+    sync_directories(client);
     let caught_up = client.clock().now() + CATCH_UP_LIMIT;
     for place in [Place::CommandLine, Place::MountA, Place::MountB] {
         for key in client.list(place)? {
-            // One unreadable file must not hide the others.
             let _: Recorded = reader::read(client, place, &key);
         }
         // From then on, the mounts may return only the final versions.
@@ -66,9 +71,9 @@ fn read_everything(client: &Client) -> Recorded {
 
 fn delete_everything(client: &Client) -> Recorded {
     for (key, place) in client.list(Place::CommandLine)?.iter().zip(Place::ALL.into_iter().cycle()) {
-        client.delete(place, key, false)?;
+        let _: Recorded = client.delete(place, key, false);
     }
-    Place::MOUNTS.into_iter().try_for_each(|mount| client.sync_directory(mount))?;
+    sync_directories(client);
     client.list(Place::CommandLine).map(drop)
 }
 

@@ -9,7 +9,8 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::event::{Change, ChangeKind, Event, Failure, Listing, Read, Seen};
+use super::clock::{Span, Time};
+use super::event::{Change, ChangeKind, Event, Failure, Listing, Outcome, Read, Seen};
 use super::finding::{Finding, FindingKind};
 pub(super) use timeline::CATCH_UP_LIMIT;
 use timeline::Timeline;
@@ -55,11 +56,19 @@ pub(super) fn judge(events: &[Event]) -> Verdict {
     }
     verdict.findings.extend(exclusion::check_locks(locks, &timeline));
     for (key, KeyHistory { changes, reads }) in keys {
-        let as_read = |(listing, listed): &(&Listing, BTreeSet<&str>)| {
-            let Listing { place, span, .. } = **listing;
-            Read { key: key.to_owned(), place, span, opened: span.end, seen: Seen::Listed(listed.contains(key)) }
+        let lifetime = lifetime(&changes);
+        let as_read = |(listing, keys): &(&Listing, BTreeSet<&str>)| {
+            let (Listing { place, span, .. }, is_listed) = (listing, keys.contains(key));
+            let read = || Read {
+                key: key.to_owned(),
+                place: *place,
+                span: *span,
+                opened: span.end,
+                seen: Seen::Listed(is_listed),
+            };
+            (is_listed || lifetime.overlaps(*span)).then(read)
         };
-        let listed: Vec<Read> = listings.iter().map(as_read).collect();
+        let listed: Vec<Read> = listings.iter().filter_map(as_read).collect();
         let mut reads: Vec<&Read> = reads.into_iter().chain(&listed).collect();
         reads.sort_by_key(|read| read.span.end);
         if changes.iter().any(|change| change.kind == ChangeKind::Records) {
@@ -69,6 +78,14 @@ pub(super) fn judge(events: &[Event]) -> Verdict {
         }
     }
     verdict
+}
+
+/// Returns the interval outside which a listing may always omit the key. Most keys are short-lived.
+fn lifetime(changes: &[&Change]) -> Span {
+    let start = changes.iter().map(|change| change.span.start).min().unwrap_or(Time::NEVER);
+    let last = changes.iter().max_by_key(|change| change.span.start);
+    let removal = last.filter(|change| change.content.is_none() && change.outcome != Outcome::Failed);
+    Span { start, end: removal.map_or(Time::NEVER, |change| change.span.start) }
 }
 
 fn check_order(listing: &Listing) -> Option<Finding> {

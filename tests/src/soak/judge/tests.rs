@@ -203,3 +203,10 @@ fn a_call_may_fail_only_while_a_fault_exceeds_the_promise() {
         );
     }
 }
+
+#[test]
+fn a_reader_may_get_the_error_of_a_write_session_that_was_permitted_to_fail() {
+    let history = [fault(FaultKind::LoseMajority, "", (20, 60)), failure(1, (21, 51), Access::Write, libc::ETIMEDOUT)];
+    assert_findings(&history, &[failure(10, (90, 91), Access::Read, libc::ETIMEDOUT)], &[]);
+    assert_findings(&history, &[failure(80, (90, 91), Access::Read, libc::ETIMEDOUT)], &[FailedOperation]);
+}

@@ -19,21 +19,23 @@ pub(super) struct Timeline<'a> {
     faults: Vec<&'a Fault>,
     /// Sorted by start.
     barriers: Vec<(Place, Span)>,
+    write_failures: Vec<&'a Failure>,
 }
 
 impl<'a> Timeline<'a> {
     pub(super) fn new(events: &'a [Event]) -> Self {
-        let (mut faults, mut barriers) = (Vec::new(), Vec::new());
+        let (mut faults, mut barriers, mut write_failures) = (Vec::new(), Vec::new(), Vec::new());
         for event in events {
             match event {
                 Event::Fault(fault) => faults.push(fault),
                 Event::Barrier { place, span } => barriers.push((*place, *span)),
+                Event::Failure(failure) if failure.access == Access::Write => write_failures.push(failure),
                 _ => {}
             }
         }
         faults.sort_by_key(|fault| fault.span.start);
         barriers.sort_by_key(|(_, span)| span.start);
-        Self { faults, barriers }
+        Self { faults, barriers, write_failures }
     }
 
     /// Returns the time by which `place` has caught up with everything that happened until `time`.
@@ -76,7 +78,14 @@ impl<'a> Timeline<'a> {
 
     /// Returns a fault that permits this failure.
     pub(super) fn excuse(&self, failure: &Failure) -> Option<&'a Fault> {
-        self.faults.iter().copied().find(|fault| excuses(fault, failure))
+        let direct = |failure: &Failure| self.faults.iter().copied().find(|fault| excuses(fault, failure));
+        // Every handle of a failed write session returns its error (S21).
+        let shares_session = |writer: &&Failure| {
+            (writer.place, writer.code, &writer.key) == (failure.place, failure.code, &failure.key)
+                && failure.place != Place::CommandLine
+                && writer.in_use().overlaps(failure.in_use())
+        };
+        direct(failure).or_else(|| self.write_failures.iter().copied().filter(shares_session).find_map(direct))
     }
 }
 
@@ -98,7 +107,7 @@ fn delays(fault: &Fault, mount: Place) -> bool {
 fn excuses(fault: &Fault, failure: &Failure) -> bool {
     let is_target = fault.target == failure.place.name();
     let during_call = fault.span.with_end(fault.span.end + AFTERMATH).overlaps(failure.span);
-    let while_open = fault.span.overlaps(Span { start: failure.opened, end: failure.span.end });
+    let while_open = fault.span.overlaps(failure.in_use());
     let timed_out =
         matches!(failure.code, ErrorCode::Errno(libc::ETIMEDOUT | libc::EHOSTUNREACH) | ErrorCode::Exit(1 | 5 | 6));
     let lacks_chunks = matches!(failure.code, ErrorCode::Errno(libc::EIO | libc::ESTALE));

@@ -42,8 +42,9 @@ impl<'a> Version<'a> {
         let active_until = Place::ALL.map(|reader| match durable {
             Some(_) if reader == place => span.end,
             Some(time) => timeline.caught_up(reader, time),
-            None if outcome != Outcome::Failed || may_be_partial => Time::NEVER,
-            None if reader == place => session.end,
+            None if outcome != Outcome::Failed || may_be_partial || reader == place => {
+                timeline.caught_up(reader, session.end)
+            }
             None => Time::START,
         });
         let is_certain = durable.is_some() && kind != ChangeKind::ContendedUnlink;
