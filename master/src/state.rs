@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::ids::{BlobId, ClusterId, NodeId, SegmentId, SessionId};
-use cairn_proto::records::{Blob, BlobState, Key, KeyEntry, Node, Segment};
+use cairn_proto::records::{Blob, BlobState, Key, KeyEntry, Node, Segment, StampedEntry};
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
@@ -80,6 +80,11 @@ impl State<'_> {
     /// What a key points at.
     pub fn entry(&self, key: &Key) -> Result<Option<Stored<KeyEntry>>, StateError> {
         self.record::<wire::KeyEntry, _>(&keys::key(key))
+    }
+
+    /// The entry of a key with its change time.
+    pub fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, StateError> {
+        Ok(self.record::<wire::KeyEntry, _>(&keys::key(key))?.map(|found| found.record))
     }
 
     /// A blob. The index of its deletion is the version of the record: nothing writes it after its deletion.

@@ -1,6 +1,7 @@
 //! Records as both sides use them: checked, with typed ids. The wire form is in [`crate::wire`].
 
 mod blob;
+mod change_time;
 mod kept_contents;
 mod key;
 mod key_change;
@@ -8,8 +9,10 @@ mod layout;
 mod node;
 mod precondition;
 mod segment;
+mod stamped_entry;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
+pub use change_time::ChangeTime;
 pub use kept_contents::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
 pub use key_change::{KeyChange, KeyEvent};
@@ -17,6 +20,7 @@ pub use layout::{checked_layout, wire_layout};
 pub use node::Node;
 pub use precondition::Precondition;
 pub use segment::{Chunk, ChunkPlace, Segment};
+pub use stamped_entry::StampedEntry;
 
 use crate::Refusal;
 

@@ -5,7 +5,7 @@ mod key_watch;
 mod name_changes;
 mod values;
 
-pub use entries::ListPage;
 pub(crate) use entries::none_if_not_found;
+pub use entries::{ListPage, StampedPage};
 pub use key_watch::{KeyWatch, WatchEvent};
 pub use name_changes::{NAME_CHANGES_LIMIT, NameChange, NameChangeKind};

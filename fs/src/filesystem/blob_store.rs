@@ -5,10 +5,10 @@ use std::future::{Future, ready};
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment};
+use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
 
 use super::DirectoryAttributes;
-use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, WatchEvent};
+use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedPage, WatchEvent};
 
 /// Logical bytes of the cluster, after coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -94,6 +94,33 @@ pub trait BlobStore: Send + Sync + 'static {
     fn watch(&self) -> Self::Watch;
     /// Whether the command at `index` is known to be a change that was made through this store.
     fn made_change(&self, index: u64) -> bool;
+
+    /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the default
+    /// is the time of the last commit.
+    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.known_entry(key).map(Into::into)
+    }
+    /// Returns [`BlobStore::entry`] with the file's change time.
+    fn stamped_entry(&self, key: &Key) -> impl Future<Output = Result<Option<StampedEntry>, ClientError>> + Send {
+        async move { Ok(self.entry(key).await?.map(Into::into)) }
+    }
+    /// Returns [`BlobStore::list`] with the change time of each file.
+    fn list_stamped(
+        &self,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> impl Future<Output = Result<StampedPage, ClientError>> + Send {
+        async move { Ok(self.list(start_after, limit).await?.into()) }
+    }
+    /// As [`BlobStore::set_attributes`], and returns the file's new change time too.
+    fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+    ) -> impl Future<Output = Result<StampedEntry, ClientError>> + Send {
+        async move { Ok(self.set_attributes(key, &current.entry, attributes).await?.into()) }
+    }
 }
 
 /// A store that makes several changes of names by one command.
@@ -102,6 +129,10 @@ pub trait NameStore: BlobStore {
     fn owns(&self, keys: &[&Key]) -> impl Future<Output = bool> + Send;
     /// An open blob, as it is once its key has these attributes.
     fn with_attributes(blob: Self::Blob, attributes: Attributes) -> Self::Blob;
+    /// As [`NameStore::with_attributes`], with the attributes and the change time of `stamped`.
+    fn with_stamped_entry(blob: Self::Blob, stamped: StampedEntry) -> Self::Blob {
+        Self::with_attributes(blob, stamped.entry.attributes)
+    }
     /// Makes changes of names, one after the other; those that fail do not keep the others from being made.
     fn change_names(&self, changes: &[NameChange]) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send;
     /// As [`BlobStore::commit`], and changes names before. Answers what became of each change. If the commit fails, none is made.
@@ -142,6 +173,10 @@ pub trait OpenSegment: Send + 'static {
 pub trait OpenBlob: Send + Sync + 'static {
     /// What the key pointed at when the blob was opened.
     fn entry(&self) -> KeyEntry;
+    /// Returns [`OpenBlob::entry`] with the file's change time.
+    fn stamped_entry(&self) -> StampedEntry {
+        self.entry().into()
+    }
     /// Where its bytes are.
     fn extents(&self) -> Vec<Extent>;
     /// Layout of its extents; `None` for an empty blob.

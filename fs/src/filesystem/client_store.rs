@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
-use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment};
+use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry};
 
 use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyWatch, ListPage, NameChange, Precondition,
-    SegmentWriter, WatchEvent,
+    SegmentWriter, StampedPage, WatchEvent,
 };
 
 /// Where the key-value service has what was set of the directory.
@@ -27,7 +27,7 @@ pub struct ClientStore {
 
 /// A committed blob and the reader of one handle.
 pub struct ClientBlob {
-    entry: KeyEntry,
+    stamped: StampedEntry,
     found: Arc<FoundBlob>,
     reader: BlobReader,
 }
@@ -105,7 +105,7 @@ impl BlobStore for ClientStore {
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
         let Some(found) = self.client.look_up(&self.full(key)?).await? else { return Ok(None) };
         let found = Arc::new(found);
-        Ok(Some(ClientBlob { entry: *found.entry(), reader: self.client.reader(found.clone()), found }))
+        Ok(Some(ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }))
     }
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {
@@ -113,13 +113,17 @@ impl BlobStore for ClientStore {
     }
 
     async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
+        Ok(self.list_stamped(start_after, limit).await?.into())
+    }
+
+    async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
         let start_after = start_after.map(|name| self.full(name)).transpose()?;
-        let page = self.client.list(&self.pattern(), start_after.as_ref(), limit).await?;
+        let page = self.client.list_stamped(&self.pattern(), start_after.as_ref(), limit).await?;
         if self.prefix.is_empty() {
             return Ok(page);
         }
         let keys = page.keys.into_iter().filter_map(|(key, entry)| Some((self.name(&key)?, entry)));
-        Ok(ListPage { keys: keys.collect(), continue_after: page.continue_after.and_then(|key| self.name(&key)) })
+        Ok(StampedPage { keys: keys.collect(), continue_after: page.continue_after.and_then(|key| self.name(&key)) })
     }
 
     async fn begin(
@@ -183,12 +187,34 @@ impl BlobStore for ClientStore {
     fn made_change(&self, index: u64) -> bool {
         self.client.made_change(index)
     }
+
+    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
+        self.client.known_stamped_entry(&self.full(key).ok()?)
+    }
+
+    async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
+        self.client.stamped_entry(&self.full(key)?).await
+    }
+
+    async fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+    ) -> Result<StampedEntry, ClientError> {
+        self.client.set_attributes_stamped(&self.full(key)?, current.entry.blob, attributes).await
+    }
 }
 
 impl NameStore for ClientStore {
     fn with_attributes(mut blob: ClientBlob, attributes: Attributes) -> ClientBlob {
-        blob.entry.attributes = attributes;
+        blob.stamped.entry.attributes = attributes;
         blob
+    }
+
+    fn with_stamped_entry(mut blob: ClientBlob, stamped: StampedEntry) -> ClientBlob {
+        blob.stamped.changed = stamped.changed;
+        Self::with_attributes(blob, stamped.entry.attributes)
     }
 
     async fn commit_after(
@@ -258,7 +284,11 @@ impl OpenSegment for ClientSegment {
 
 impl OpenBlob for ClientBlob {
     fn entry(&self) -> KeyEntry {
-        self.entry
+        self.stamped.entry
+    }
+
+    fn stamped_entry(&self) -> StampedEntry {
+        self.stamped
     }
 
     fn extents(&self) -> Vec<Extent> {

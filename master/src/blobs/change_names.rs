@@ -1,4 +1,4 @@
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
+use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
@@ -16,6 +16,8 @@ pub struct NameChange {
     kind: Kind,
     /// What must be under the key, or the old one of two.
     expected: Option<ExpectedFile>,
+    /// The change time that the client already shows.
+    changed: Option<ChangeTime>,
 }
 
 /// The file that a change was meant for when it was answered.
@@ -58,7 +60,8 @@ impl NameChange {
         matches!(&self.kind, Kind::Rename(request) if request.is_longer())
     }
 
-    fn plan(&self, session: &mut StoreSession, retired: &mut Retired) -> Result<(), Failure> {
+    fn plan(&self, session: &mut StoreSession, now: ChangeTime, retired: &mut Retired) -> Result<(), Failure> {
+        let now = self.changed.unwrap_or(now);
         if let Some(expected) = self.expected {
             let (Kind::Delete(key) | Kind::Rename(RenameRequest { from: key, .. }) | Kind::Attributes(key, _)) =
                 &self.kind;
@@ -66,9 +69,9 @@ impl NameChange {
         }
         match &self.kind {
             Kind::Delete(key) => plan_delete(session, key, Precondition::None, retired).map(drop),
-            Kind::Rename(request) => plan_rename(session, request, retired).map(drop),
+            Kind::Rename(request) => plan_rename(session, request, now, retired).map(drop),
             Kind::Attributes(key, attributes) => {
-                plan_set_attributes(session, key, Precondition::None, *attributes).map(drop)
+                plan_set_attributes(session, key, Precondition::None, *attributes, now).map(drop)
             }
         }
     }
@@ -88,7 +91,8 @@ impl TryFrom<wire::NameChange> for NameChange {
         };
         let serial = (change.serial != 0).then_some(change.serial);
         let expected = (change.file != 0).then_some(ExpectedFile { number: change.file, serial });
-        Ok(Self { kind, expected })
+        let changed = (change.changed_at_ns != 0).then_some(ChangeTime(change.changed_at_ns));
+        Ok(Self { kind, expected, changed })
     }
 }
 
@@ -102,13 +106,14 @@ pub fn plan_change_names(
     session: &mut StoreSession,
     changes: &[NameChange],
     room: &Result<(), Refusal>,
+    now: ChangeTime,
     retired: &mut Retired,
 ) -> Result<wire::ChangeNamesResponse, Failure> {
     let mut refused = Vec::new();
     for (position, change) in (0..).zip(changes) {
         let planned = match room {
             Err(refusal) if change.grows() => Err(refusal.clone().into()),
-            _ => change.plan(session, retired),
+            _ => change.plan(session, now, retired),
         };
         // Each plan writes only once nothing can stand against it any more.
         let refusal = match planned {

@@ -2,7 +2,9 @@ use std::collections::{HashMap, HashSet};
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{SegmentId, SessionId};
-use cairn_proto::records::{Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, checked_layout};
+use cairn_proto::records::{
+    Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, checked_layout,
+};
 use cairn_proto::{Refusal, wire};
 
 use super::extents::{Extended, check_extents};
@@ -58,7 +60,8 @@ pub fn plan_commit(
     if let Some(reply) = committed_already(&State(session), request)? {
         return Ok(reply);
     }
-    let entry = State(session).entry(&request.key)?.map(|found| found.record);
+    let replaced = State(session).stamped_entry(&request.key)?;
+    let entry = replaced.map(|replaced| replaced.entry);
     request.precondition.check(&request.key, entry.as_ref())?;
     if let Some(entry) = &entry {
         if !context.origin.may_replace {
@@ -89,7 +92,7 @@ pub fn plan_commit(
         file,
         grown_since,
     };
-    let new = wire::KeyEntry::from(new);
+    let new = wire::KeyEntry::from(StampedEntry::committed(new, replaced.map(|replaced| replaced.changed)));
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&blob_of(request, context))));
     session.put(key, encode(&new));
     Ok(wire::CommitBlobResponse { entry: Some(new), ..wire::CommitBlobResponse::default() })
@@ -124,15 +127,15 @@ pub(super) fn committed_already(
     if !same {
         return Err(invalid(format!("blob {} exists and is another", request.blob)).into());
     }
-    let current = state.entry(&request.key)?.map(|found| found.record).filter(|entry| entry.blob == blob.id);
-    let entry = current.unwrap_or(KeyEntry {
+    let current = state.stamped_entry(&request.key)?.filter(|current| current.entry.blob == blob.id);
+    let entry = current.unwrap_or(StampedEntry::from(KeyEntry {
         blob: blob.id,
         serial: blob.serial,
         size_bytes: blob.size_bytes,
         attributes: request.attributes,
         file: if request.file == 0 { blob.serial } else { request.file },
         grown_since: blob.serial,
-    });
+    }));
     Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
 }
 

@@ -1,5 +1,5 @@
 use cairn_proto::ids::{BlobId, NodeId};
-use cairn_proto::records::{Blob, Key, KeyEntry, Segment};
+use cairn_proto::records::{Blob, Key, Segment, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use crate::failure::Failure;
@@ -31,7 +31,7 @@ impl TryFrom<Option<wire::look_up_request::Target>> for LookUpTarget {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {
     /// The entry, if a key was looked up.
-    pub entry: Option<KeyEntry>,
+    pub entry: Option<StampedEntry>,
     /// The blob, unless only the entry was wanted.
     pub blob: Option<Blob>,
     /// Every segment that the blob's extents name, once each.
@@ -53,8 +53,8 @@ impl Found {
 pub fn look_up(state: &State<'_>, target: &LookUpTarget, entry_only: bool) -> Result<Found, Failure> {
     let (entry, id) = match target {
         LookUpTarget::Key(key) => {
-            let entry = state.entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?.record;
-            (Some(entry), entry.blob)
+            let found = state.stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
+            (Some(found), found.entry.blob)
         }
         LookUpTarget::Blob(id) => (None, *id),
     };

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{ChunkPlace, Key, Precondition};
+use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::change_names::given_attributes;
@@ -66,7 +66,7 @@ impl Blobs {
         let plan = |session: &mut StoreSession| {
             self.ledger.check_room()?;
             Retired::by(session, context.now_ms, |session, retired| {
-                let made = plan_change_names(session, &before, &Ok(()), retired)?;
+                let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), retired)?;
                 let reply = plan_commit(session, &request, &context, retired)?;
                 Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
             })
@@ -122,7 +122,9 @@ impl Blobs {
             if request.is_longer() {
                 self.ledger.check_room()?;
             }
-            Retired::by(session, now_ms, |session, retired| plan_rename(session, &request, retired))
+            Retired::by(session, now_ms, |session, retired| {
+                plan_rename(session, &request, ChangeTime::at(now_ms), retired)
+            })
         };
         self.ledger.transact_once(id, plan).await
     }
@@ -135,7 +137,8 @@ impl Blobs {
         let now_ms = self.clock.unix_ms();
         let plan = |session: &mut StoreSession| {
             let room = self.ledger.check_room();
-            Retired::by(session, now_ms, |session, retired| plan_change_names(session, &changes, &room, retired))
+            let now = ChangeTime::at(now_ms);
+            Retired::by(session, now_ms, |session, retired| plan_change_names(session, &changes, &room, now, retired))
         };
         self.ledger.transact_once(id, plan).await
     }
@@ -149,7 +152,8 @@ impl Blobs {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
         let attributes = given_attributes(request.attributes)?;
-        self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes)).await
+        let now = ChangeTime::at(self.clock.unix_ms());
+        self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes, now)).await
     }
 
     /// Finds a key or a blob, with all that is needed to read it.

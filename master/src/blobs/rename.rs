@@ -1,4 +1,4 @@
-use cairn_proto::records::Key;
+use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use super::{Overwrite, Retired};
@@ -34,28 +34,31 @@ impl TryFrom<wire::RenameRequest> for RenameRequest {
 }
 
 /// Moves an entry to another key; a blob that this key pointed at is marked deleted, if keys are overwritten. A key
-/// renamed to itself stays as it is.
+/// renamed to itself stays as it is; otherwise the change time is raised to at least `now`.
 pub fn plan_rename(
     session: &mut StoreSession,
     request: &RenameRequest,
+    now: ChangeTime,
     retired: &mut Retired,
 ) -> Result<wire::RenameResponse, Failure> {
-    let Some(moved) = State(session).entry(&request.from)? else {
+    let Some(moved) = State(session).stamped_entry(&request.from)? else {
         return Err(Refusal::KeyNotFound { key: request.from.to_string() }.into());
     };
     let target = State(session).entry(&request.to)?;
     if target.is_some() && (request.no_replace || !may_replace(session, request)?) {
         return Err(Refusal::KeyExists { key: request.to.to_string() }.into());
     }
-    if request.from != request.to {
-        let to = keys::key(&request.to);
-        if let Some(replaced) = &target {
-            retired.add(session, replaced.record.blob, &to)?;
-        }
-        session.put(to, encode(&wire::KeyEntry::from(moved.record)));
-        session.delete(keys::key(&request.from));
+    if request.from == request.to {
+        return Ok(wire::RenameResponse { entry: Some(moved.into()), applied_index: 0 });
     }
-    Ok(wire::RenameResponse::default())
+    let to = keys::key(&request.to);
+    if let Some(replaced) = &target {
+        retired.add(session, replaced.record.blob, &to)?;
+    }
+    let moved = wire::KeyEntry::from(StampedEntry { changed: now.after(moved.changed), ..moved });
+    session.put(to, encode(&moved));
+    session.delete(keys::key(&request.from));
+    Ok(wire::RenameResponse { entry: Some(moved), applied_index: 0 })
 }
 
 /// Read through the session: the command applies only as long as it is so.

@@ -1,4 +1,4 @@
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
+use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use crate::failure::Failure;
@@ -6,17 +6,21 @@ use crate::keys;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Changes the attributes of a key that is still as wanted.
+/// Changes the attributes of a key that is still as wanted, and raises its change time to at least `now`.
 pub fn plan_set_attributes(
     session: &mut StoreSession,
     key: &Key,
     precondition: Precondition,
     attributes: Attributes,
+    now: ChangeTime,
 ) -> Result<wire::SetAttributesResponse, Failure> {
-    let current = State(session).entry(key)?.map(|found| found.record);
-    precondition.check(key, current.as_ref())?;
-    let Some(entry) = current else { return Err(Refusal::KeyNotFound { key: key.to_string() }.into()) };
-    let changed = wire::KeyEntry::from(KeyEntry { attributes, ..entry });
+    let current = State(session).stamped_entry(key)?;
+    precondition.check(key, current.as_ref().map(|current| &current.entry))?;
+    let Some(old) = current else { return Err(Refusal::KeyNotFound { key: key.to_string() }.into()) };
+    let changed = wire::KeyEntry::from(StampedEntry {
+        entry: KeyEntry { attributes, ..old.entry },
+        changed: now.after(old.changed),
+    });
     session.put(keys::key(key), encode(&changed));
     Ok(wire::SetAttributesResponse { entry: Some(changed), applied_index: 0 })
 }

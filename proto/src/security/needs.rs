@@ -192,8 +192,7 @@ mod tests {
     fn changes_that_are_asked_for_together_need_the_rights_of_each() {
         let delete = |key: &str| NameChange {
             change: Some(Change::Delete(DeleteRequest { key: key.to_owned(), ..DeleteRequest::default() })),
-            file: 0,
-            serial: 0,
+            ..NameChange::default()
         };
         let request = Some(RequestId { client: 7, ..RequestId::default() });
         let both = ChangeNamesRequest { request, changes: vec![delete("a"), delete("b")] };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Precondition, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -22,9 +22,37 @@ pub struct ListPage {
     pub continue_after: Option<Key>,
 }
 
+/// A [`ListPage`] with the change time of each file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StampedPage {
+    /// Keys and their entries.
+    pub keys: Vec<(Key, StampedEntry)>,
+    /// Where the next page starts; `None` at the end.
+    pub continue_after: Option<Key>,
+}
+
+impl From<StampedPage> for ListPage {
+    fn from(page: StampedPage) -> Self {
+        let keys = page.keys.into_iter().map(|(key, stamped)| (key, stamped.entry)).collect();
+        Self { keys, continue_after: page.continue_after }
+    }
+}
+
+impl From<ListPage> for StampedPage {
+    fn from(page: ListPage) -> Self {
+        let keys = page.keys.into_iter().map(|(key, entry)| (key, entry.into())).collect();
+        Self { keys, continue_after: page.continue_after }
+    }
+}
+
 impl Client {
     /// What `key` points at now.
     pub async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
+        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
+    }
+
+    /// Returns [`Client::entry`] with the file's change time.
+    pub async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
         let request = wire::LookUpRequest {
             target: Some(wire::look_up_request::Target::Key(key.as_str().to_owned())),
             min_applied_index: self.connection.open_segments.applied_index(),
@@ -36,20 +64,33 @@ impl Client {
             return Ok(None);
         };
         self.connection.open_segments.observe_index(answer.applied_index);
-        let (_, entry) = checked_entry(key.as_str(), answer.entry)?;
-        self.connection.key_cache.insert(key, answer.applied_index, entry);
-        Ok(Some(entry))
+        self.connection.cache_entry(key, answer.applied_index, answer.entry).map(Some)
     }
 
     /// What `key` points at, if this client knows without asking: a master said so to it, and a
     /// [`crate::client::KeyWatch`] of all keys has told of no change since and goes on. Never older than what that
     /// watch was told.
     pub fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
+        self.known_stamped_entry(key).map(|stamped| stamped.entry)
+    }
+
+    /// Returns [`Client::known_entry`] with the file's change time.
+    pub fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
         self.connection.key_cache.get(key)
     }
 
     /// Keys that match the shell pattern (empty: all), in order.
     pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
+        Ok(self.list_stamped(pattern, start_after, limit).await?.into())
+    }
+
+    /// Returns [`Client::list`] with the change time of each file.
+    pub async fn list_stamped(
+        &self,
+        pattern: &str,
+        start_after: Option<&Key>,
+        limit: u32,
+    ) -> Result<StampedPage, ClientError> {
         let request = wire::ListRequest {
             pattern: pattern.to_owned(),
             start_after: start_after.map(|key| key.as_str().to_owned()).unwrap_or_default(),
@@ -72,7 +113,7 @@ impl Client {
         } else {
             self.connection.key_cache.insert_listed(answer.applied_index, &keys);
         }
-        Ok(ListPage { keys, continue_after: more })
+        Ok(StampedPage { keys, continue_after: more })
     }
 
     /// Deletes a key.
@@ -98,10 +139,15 @@ impl Client {
             request: Some(id),
             ..request.clone()
         });
-        let applied_index = self.connection.invalidate_on_error(&keys, answer.await)?.applied_index;
+        let wire::RenameResponse { applied_index, entry } = self.connection.invalidate_on_error(&keys, answer.await)?;
         self.connection.changed(applied_index);
-        for key in keys {
-            self.connection.key_cache.mark_changed(key, applied_index);
+        let [from, to] = keys;
+        self.connection.key_cache.mark_changed(from, applied_index);
+        if entry.is_some() {
+            self.connection.key_cache.invalidate(to);
+            self.connection.cache_entry(to, applied_index, entry)?;
+        } else {
+            self.connection.key_cache.mark_changed(to, applied_index);
         }
         Ok(())
     }
@@ -113,6 +159,16 @@ impl Client {
         blob: BlobId,
         attributes: Attributes,
     ) -> Result<KeyEntry, ClientError> {
+        Ok(self.set_attributes_stamped(key, blob, attributes).await?.entry)
+    }
+
+    /// As [`Client::set_attributes`], and returns the file's new change time too.
+    pub async fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        blob: BlobId,
+        attributes: Attributes,
+    ) -> Result<StampedEntry, ClientError> {
         let request = wire::SetAttributesRequest {
             request: None,
             key: key.as_str().to_owned(),
@@ -123,7 +179,8 @@ impl Client {
             wire::SetAttributesRequest { request: Some(id), ..request.clone() }
         });
         let answer = self.connection.invalidate_on_error(&[key], answer.await)?;
-        self.connection.changed_to(key, answer.applied_index, answer.entry)
+        self.connection.changed(answer.applied_index);
+        self.connection.cache_entry(key, answer.applied_index, answer.entry)
     }
 }
 
@@ -142,6 +199,16 @@ impl Connection {
         entry: Option<wire::KeyEntry>,
     ) -> Result<KeyEntry, ClientError> {
         self.changed(applied_index);
+        Ok(self.cache_entry(key, applied_index, entry)?.entry)
+    }
+
+    /// Checks and caches the entry of `key` in a response.
+    fn cache_entry(
+        &self,
+        key: &Key,
+        applied_index: u64,
+        entry: Option<wire::KeyEntry>,
+    ) -> Result<StampedEntry, ClientError> {
         let (_, entry) = checked_entry(key.as_str(), entry)?;
         self.key_cache.insert(key, applied_index, entry);
         Ok(entry)
@@ -164,10 +231,10 @@ impl Connection {
 }
 
 /// Checks the key and entry of a listing or look-up.
-pub(crate) fn checked_entry(key: &str, entry: Option<wire::KeyEntry>) -> Result<(Key, KeyEntry), ClientError> {
+pub(crate) fn checked_entry(key: &str, entry: Option<wire::KeyEntry>) -> Result<(Key, StampedEntry), ClientError> {
     let key = Key::try_from(key).map_err(|error| ClientError::protocol(PEER, error))?;
     let entry = entry.ok_or_else(|| ClientError::protocol(PEER, "a key without an entry"))?;
-    Ok((key, KeyEntry::try_from(entry).map_err(|error| ClientError::protocol(PEER, error))?))
+    Ok((key, StampedEntry::try_from(entry).map_err(|error| ClientError::protocol(PEER, error))?))
 }
 
 /// Turns `KeyNotFound` into `None`.

@@ -74,7 +74,7 @@ impl NameChange {
                 })
             }
         };
-        wire::NameChange { change: Some(change), file: self.file, serial: self.serial }
+        wire::NameChange { change: Some(change), file: self.file, serial: self.serial, changed_at_ns: 0 }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::records::{Blob, Chunk, KeyEntry, Node, Segment};
+use cairn_proto::records::{Blob, Chunk, KeyEntry, Node, Segment, StampedEntry};
 use cairn_proto::wire;
 
 use super::chunk_state::ChunkState;
@@ -17,7 +17,7 @@ const PEER: &str = "master";
 /// A blob with all that reading it takes, checked. Its segments count as open while it lives.
 #[derive(Debug)]
 pub struct FoundBlob {
-    entry: KeyEntry,
+    stamped: StampedEntry,
     blob: Blob,
     layout: Option<Layout>,
     segments: Vec<Segment>,
@@ -56,7 +56,12 @@ impl Drop for OpenSegmentsGuard {
 impl FoundBlob {
     /// What the key pointed at when it was looked up.
     pub fn entry(&self) -> &KeyEntry {
-        &self.entry
+        &self.stamped.entry
+    }
+
+    /// Returns [`Self::entry`] with the file's change time.
+    pub fn stamped_entry(&self) -> StampedEntry {
+        self.stamped
     }
 
     /// The blob.
@@ -99,12 +104,12 @@ impl FoundBlob {
     /// `known` is the entry of a blob that is looked up again by its id.
     pub(crate) fn from_wire(
         answer: wire::LookUpResponse,
-        known: Option<KeyEntry>,
+        known: Option<StampedEntry>,
         registry: &Arc<OpenSegments>,
     ) -> Result<Self, ClientError> {
         let broken = |error: cairn_proto::Refusal| ClientError::protocol(PEER, error);
-        let entry = answer.entry.map(KeyEntry::try_from).transpose().map_err(broken)?.or(known);
-        let entry = entry.ok_or_else(|| ClientError::protocol(PEER, "a key looked up without its entry"))?;
+        let stamped = answer.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
+        let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "a key looked up without its entry"))?;
         let blob = answer.blob.ok_or_else(|| ClientError::protocol(PEER, "an answer without the blob"))?;
         let blob = Blob::try_from(blob).map_err(broken)?;
         let nodes = answer.nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
@@ -112,14 +117,14 @@ impl FoundBlob {
             answer.segments.into_iter().map(Segment::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
         let tokens = records.iter().map(|segment| segment.id).zip(answer.tokens).collect();
         let (layout, segments, starts) = map(&blob, records)?;
-        if entry.blob != blob.id || entry.size_bytes != blob.size_bytes {
+        if stamped.entry.blob != blob.id || stamped.entry.size_bytes != blob.size_bytes {
             return Err(ClientError::protocol(PEER, "an entry that is not of the blob it came with"));
         }
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         registry.add(&ids);
         let open = OpenSegmentsGuard { registry: Arc::clone(registry), segments: ids };
         let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
-        Ok(Self { entry, blob, layout, segments, nodes, tokens, starts, _open: open })
+        Ok(Self { stamped, blob, layout, segments, nodes, tokens, starts, _open: open })
     }
 
     /// What to show a node that is asked for a chunk of a segment.

@@ -1,4 +1,4 @@
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -20,7 +20,7 @@ impl Connection {
     async fn look_up_key(&self, key: &Key) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
         let (found, applied_index) = self.invalidate_on_error(&[key], self.look_up(target, None).await)?;
-        self.key_cache.insert(key, applied_index, *found.entry());
+        self.key_cache.insert(key, applied_index, found.stamped_entry());
         Ok(found)
     }
 
@@ -29,7 +29,7 @@ impl Connection {
     async fn look_up(
         &self,
         target: wire::look_up_request::Target,
-        known: Option<KeyEntry>,
+        known: Option<StampedEntry>,
     ) -> Result<(FoundBlob, u64), ClientError> {
         // First, so that a session which expires from here on is replaced.
         let _under_way = self.open_segments.start_look_up();
@@ -47,6 +47,6 @@ impl Connection {
     /// Looks a blob up again, whatever its key points at by now.
     pub(crate) async fn look_up_again(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Blob(found.blob().id.to_wire());
-        self.look_up(target, Some(*found.entry())).await.map(|(found, _)| found)
+        self.look_up(target, Some(found.stamped_entry())).await.map(|(found, _)| found)
     }
 }

@@ -2,7 +2,7 @@
 mod tests;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyChange, KeyEntry};
+use cairn_proto::records::{Key, KeyChange, StampedEntry};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -38,7 +38,7 @@ struct CacheState {
 #[derive(Debug, Clone, Copy)]
 struct CachedKey {
     index: u64,
-    entry: KeyEntry,
+    stamped: StampedEntry,
 }
 
 /// The last change of a key.
@@ -64,29 +64,29 @@ impl KeyCache {
     }
 
     /// The cached entry of `key`, if the watch is running.
-    pub(crate) fn get(&self, key: &Key) -> Option<KeyEntry> {
+    pub(crate) fn get(&self, key: &Key) -> Option<StampedEntry> {
         let state = self.state.lock();
-        if state.is_told { state.known.peek(key).map(|known| known.entry) } else { None }
+        if state.is_told { state.known.peek(key).map(|known| known.stamped) } else { None }
     }
 
-    /// A master answered that `key` points at `entry`, as of `index`.
-    pub(crate) fn insert(&self, key: &Key, index: u64, entry: KeyEntry) {
+    /// A master answered that `key` has the entry `stamped`, as of `index`.
+    pub(crate) fn insert(&self, key: &Key, index: u64, stamped: StampedEntry) {
         let mut state = self.state.lock();
-        if state.may_take(key, index, entry.blob) {
-            state.keep(key, CachedKey { index, entry });
+        if state.may_take(key, index, stamped.entry.blob) {
+            state.keep(key, CachedKey { index, stamped });
         }
     }
 
     /// A listing as of `index` had these entries. They are cached while there is room: a long one would drive out what is in
     /// use.
-    pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, KeyEntry)]) {
+    pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, StampedEntry)]) {
         let mut state = self.state.lock();
-        for (key, entry) in listed {
+        for (key, stamped) in listed {
             if state.known_bytes + size(key) > KNOWN_LIMIT_BYTES {
                 return;
             }
-            if state.may_take(key, index, entry.blob) {
-                state.keep(key, CachedKey { index, entry: *entry });
+            if state.may_take(key, index, stamped.entry.blob) {
+                state.keep(key, CachedKey { index, stamped: *stamped });
             }
         }
     }
@@ -174,7 +174,7 @@ impl CacheState {
         let entry = change.event.entry().copied();
         let answered = self.known.peek_mut(&change.key).filter(|known| known.index == change.index);
         match (answered, entry) {
-            (Some(known), Some(entry)) if known.entry.blob == entry.blob => known.entry = entry,
+            (Some(known), Some(entry)) if known.stamped.entry.blob == entry.blob => known.stamped.entry = entry,
             _ => self.change(&change.key, LastChange { index: change.index, blob: entry.map(|entry| entry.blob) }),
         }
     }

@@ -1,6 +1,7 @@
 //! Several changes by one command.
 
-use cairn_proto::records::KeyEntry;
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{KeyEntry, StampedEntry};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
@@ -80,4 +81,33 @@ async fn more_changes_than_one_command_takes_are_refused() {
     let changes = (0..257).map(|number| delete(&number.to_string()));
     let refused = refusal(world.leader.blobs().change_names(request(request_id(session, 2), changes)).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_change_raises_the_change_time_whatever_the_clocks_say() {
+    let (world, session, _) = prepared(6).await;
+    let first = world.put(session, 2, "a").await;
+    let changed =
+        async |key| StampedEntry::try_from(world.look_up(key).await.unwrap().entry.unwrap()).unwrap().changed.0;
+    let apply = async |sequence, change| {
+        let reply = world.leader.blobs().change_names(request(request_id(session, sequence), [change])).await;
+        assert_eq!(reply.unwrap().refused, []);
+    };
+    let ahead = u64::MAX / 2;
+    apply(3, wire::NameChange { changed_at_ns: ahead, ..set_mode("a", 0o600) }).await;
+    assert_eq!(changed("a").await, ahead, "the client shows this time already");
+    apply(4, wire::NameChange { changed_at_ns: 1, ..set_mode("a", 0o640) }).await;
+    assert_eq!(changed("a").await, ahead + 1);
+    apply(5, rename("a", "b")).await;
+    assert_eq!(changed("b").await, ahead + 2);
+    let overwrite = wire::CommitBlobRequest {
+        request: Some(request_id(session, 6)),
+        key: "b".into(),
+        blob: BlobId::generate().to_wire(),
+        sealed: None,
+        precondition: None,
+        ..first
+    };
+    world.leader.blobs().commit(overwrite).await.unwrap();
+    assert_eq!(changed("b").await, ahead + 3);
 }

@@ -1,5 +1,5 @@
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent};
+use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent, StampedEntry};
 
 use super::{CHANGED_LIMIT, ENTRY_BYTES, KNOWN_LIMIT_BYTES, KeyCache};
 
@@ -7,9 +7,9 @@ fn key(name: &str) -> Key {
     Key::try_from(name).unwrap()
 }
 
-fn entry() -> KeyEntry {
+fn entry() -> StampedEntry {
     let (blob, attributes) = (BlobId::generate(), Attributes::default());
-    KeyEntry { blob, serial: 1, size_bytes: 1, attributes, file: 1, grown_since: 1 }
+    KeyEntry { blob, serial: 1, size_bytes: 1, attributes, file: 1, grown_since: 1 }.into()
 }
 
 fn change(index: u64, name: &str, event: KeyEvent) -> [KeyChange; 1] {
@@ -27,10 +27,10 @@ fn told() -> KeyCache {
 fn cached_key_is_valid_until_the_watch_reports_a_change() {
     let (known, first, second) = (told(), entry(), entry());
     known.insert(&key("a"), 11, first);
-    known.apply(&change(12, "b", KeyEvent::Created(second)));
+    known.apply(&change(12, "b", KeyEvent::Created(second.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
     assert_eq!(known.get(&key("b")), None, "nobody here asked for it");
-    known.apply(&change(13, "a", KeyEvent::Replaced(second)));
+    known.apply(&change(13, "a", KeyEvent::Replaced(second.entry)));
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 14, second);
     assert_eq!(known.get(&key("a")), Some(second));
@@ -59,7 +59,7 @@ fn answers_older_than_watch_or_change_are_not_cached() {
     let (known, old, new) = (told(), entry(), entry());
     known.insert(&key("a"), 10, old);
     assert_eq!(known.get(&key("a")), None);
-    known.apply(&change(20, "a", KeyEvent::Replaced(new)));
+    known.apply(&change(20, "a", KeyEvent::Replaced(new.entry)));
     known.insert(&key("a"), 19, old);
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 21, new);
@@ -77,12 +77,12 @@ fn answers_older_than_watch_or_change_are_not_cached() {
 fn own_change_is_cached_in_either_order_of_answer_and_watch() {
     let (known, first, second) = (told(), entry(), entry());
     known.insert(&key("a"), 11, first);
-    known.apply(&change(11, "a", KeyEvent::Created(first)));
+    known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
-    known.apply(&change(12, "a", KeyEvent::Replaced(second)));
+    known.apply(&change(12, "a", KeyEvent::Replaced(second.entry)));
     known.insert(&key("a"), 12, second);
     assert_eq!(known.get(&key("a")), Some(second));
-    known.apply(&change(13, "a", KeyEvent::Replaced(first)));
+    known.apply(&change(13, "a", KeyEvent::Replaced(first.entry)));
     known.insert(&key("a"), 13, second);
     assert_eq!(known.get(&key("a")), None, "of the command at 13 another blob was told");
 }
@@ -92,7 +92,7 @@ fn own_removal_outranks_older_answers_and_changes() {
     let (known, first) = (told(), entry());
     known.insert(&key("a"), 11, first);
     known.mark_changed(&key("a"), 12);
-    known.apply(&change(11, "a", KeyEvent::Created(first)));
+    known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
     known.insert(&key("a"), 11, first);
     assert_eq!(known.get(&key("a")), None);
 }

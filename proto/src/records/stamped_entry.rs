@@ -1,0 +1,64 @@
+use super::{ChangeTime, KeyEntry};
+use crate::{Refusal, wire};
+
+/// The entry of a key together with the file's change time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StampedEntry {
+    /// The entry.
+    pub entry: KeyEntry,
+    /// When the file last changed.
+    pub changed: ChangeTime,
+}
+
+impl StampedEntry {
+    /// Stamps the entry of a commit. `previous` is the change time of the entry that it replaces.
+    #[must_use]
+    pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
+        Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()) }
+    }
+}
+
+/// Without a recorded change time, a file last changed at its commit.
+impl From<KeyEntry> for StampedEntry {
+    fn from(entry: KeyEntry) -> Self {
+        Self::committed(entry, None)
+    }
+}
+
+impl TryFrom<wire::KeyEntry> for StampedEntry {
+    type Error = Refusal;
+
+    fn try_from(entry: wire::KeyEntry) -> Result<Self, Refusal> {
+        let changed = ChangeTime(entry.changed_at_ns);
+        let entry = KeyEntry::try_from(entry)?;
+        Ok(if changed.0 == 0 { entry.into() } else { Self { entry, changed } })
+    }
+}
+
+impl From<StampedEntry> for wire::KeyEntry {
+    fn from(stamped: StampedEntry) -> Self {
+        let is_implied = stamped == StampedEntry::from(stamped.entry);
+        Self { changed_at_ns: if is_implied { 0 } else { stamped.changed.0 }, ..stamped.entry.into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ChangeTime, KeyEntry, StampedEntry};
+    use crate::ids::BlobId;
+    use crate::records::Attributes;
+    use crate::wire;
+
+    #[test]
+    fn only_a_change_after_the_commit_is_recorded() {
+        let (blob, attributes) = (BlobId::generate(), Attributes::default());
+        let entry = KeyEntry { blob, serial: 7, size_bytes: 0, attributes, file: 7, grown_since: 7 };
+        let unstamped = wire::KeyEntry::from(entry);
+        let read = StampedEntry::try_from(unstamped.clone()).unwrap();
+        assert_eq!(read.changed, ChangeTime::of_blob(blob));
+        assert_eq!(wire::KeyEntry::from(read), unstamped);
+        let later = StampedEntry::committed(entry, Some(read.changed));
+        assert!(later.changed > read.changed);
+        assert_eq!(StampedEntry::try_from(wire::KeyEntry::from(later)), Ok(later));
+    }
+}
