@@ -21,7 +21,9 @@ mod writing;
 pub use admin::{ChunkFault, Inspection, MasterBackup};
 pub use cairn_proto::records::Precondition;
 pub use error::ClientError;
-pub use keys::{KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedPage, WatchEvent};
+pub use keys::{
+    KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, WatchEvent,
+};
 pub use options::ClientOptions;
 pub use reading::{BlobReader, ChunkState, FoundBlob, VerifiedRows};
 pub use shared::Client;

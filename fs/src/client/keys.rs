@@ -1,10 +1,12 @@
 //! Keys and small values, as the masters keep them: conditions, changes, watches.
 
+mod deferred_batch;
 mod entries;
 mod key_watch;
 mod name_changes;
 mod values;
 
+pub use deferred_batch::StampedChange;
 pub(crate) use entries::none_if_not_found;
 pub use entries::{ListPage, StampedPage};
 pub use key_watch::{KeyWatch, WatchEvent};

@@ -1,6 +1,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cairn_proto::records::{Attributes, KeyEntry};
+use cairn_proto::records::{Attributes, ChangeTime, KeyEntry};
 
 use super::{FsError, Inode};
 
@@ -87,6 +87,12 @@ pub(super) fn new_attributes(mode: u32, uid: u32, gid: u32) -> Attributes {
 /// As a write leaves them.
 pub(super) fn touched(attributes: Attributes) -> Attributes {
     with_mtime(attributes, SystemTime::now())
+}
+
+/// Returns the change time for a change that happens now, to a file that last changed at `previous`.
+pub(super) fn next_change_time(previous: ChangeTime) -> ChangeTime {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    ChangeTime::at(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)).after(previous)
 }
 
 /// Without the bits that lend the owner's rights, which a write by another user takes away.

@@ -1,6 +1,7 @@
 //! What the file system needs of the store below it.
 
 use std::future::{Future, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
@@ -8,7 +9,9 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
 
 use super::DirectoryAttributes;
-use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedPage, WatchEvent};
+use crate::client::{
+    BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
+};
 
 /// Logical bytes of the cluster, after coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -84,6 +87,14 @@ pub trait BlobStore: Send + Sync + 'static {
     fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
     }
+    /// Waits until the acknowledged attribute changes of `key` are durable. Fails once if one of them was lost.
+    fn sync_key(&self, _key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
+    /// Lists the acknowledged deletions and attribute changes that failed, or that are not durable after `wait`.
+    fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
+        ready(Vec::new())
+    }
     /// Room in the cluster.
     fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
     /// What was set of the directory.
@@ -135,6 +146,15 @@ pub trait NameStore: BlobStore {
     }
     /// Makes changes of names, one after the other; those that fail do not keep the others from being made.
     fn change_names(&self, changes: &[NameChange]) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send;
+    /// As [`NameStore::change_names`], for changes that must not apply twice. When this returns, the request can no longer
+    /// take effect. [`ClientError::OutcomeUnknown`] means that it may have done so before.
+    fn change_names_once(
+        &self,
+        changes: &[StampedChange],
+    ) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send {
+        let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
+        async move { self.change_names(&changes).await }
+    }
     /// As [`BlobStore::commit`], and changes names before. Answers what became of each change. If the commit fails, none is made.
     fn commit_after(
         &self,

@@ -12,7 +12,7 @@ use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyWatch, ListPage, NameChange, Precondition,
-    SegmentWriter, StampedPage, WatchEvent,
+    SegmentWriter, StampedChange, StampedPage, WatchEvent,
 };
 
 /// Where the key-value service has what was set of the directory.
@@ -237,6 +237,16 @@ impl NameStore for ClientStore {
     async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
         match self.full_changes(changes) {
             Ok(changes) => self.client.change_names(&changes).await,
+            Err(error) => vec![Err(error); changes.len()],
+        }
+    }
+
+    async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
+        let full = |stamped: &StampedChange| {
+            Ok(StampedChange { change: stamped.change.with_keys(|name| self.full(name))?, changed: stamped.changed })
+        };
+        match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
+            Ok(changes) => self.client.change_names_once(&changes).await,
             Err(error) => vec![Err(error); changes.len()],
         }
     }

@@ -1,5 +1,7 @@
-//! Changes of names that are answered at once and made in the store soon after, many by one command.
+//! Deletions and attribute changes that are acknowledged immediately and sent to the store in batches.
 
+mod change;
+mod failures;
 mod queue;
 mod sender;
 #[cfg(test)]
@@ -8,42 +10,47 @@ mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, Key, KeyEntry, Segment};
+use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::DirectoryAttributes;
+use super::attributes::next_change_time;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
-use crate::client::{BlobCommit, ClientError, FileChange, ListPage, NameChange, NameChangeKind, Precondition};
+use crate::client::{BlobCommit, ClientError, FileChange, ListPage, Precondition, StampedPage};
+use change::DeferredChange;
 use queue::{PATIENCE, Queue, Shown};
-use sender::BatchInFlight;
 use watch::DeferringWatch;
 
-/// A store in which deletions, renames and new attributes need not be waited for.
+/// How long an operation waits for earlier deferred changes before it fails without having been sent.
+const ORDERING_LIMIT: Duration = Duration::from_secs(30);
+
+/// A store that acknowledges deletions and attribute changes before the masters have applied them.
 ///
-/// They are carried out in the order in which they were asked for. Whoever asks for a key that one of them touches sees it
-/// done, or waits until it is; whoever commits something or asks for it waits for all that was asked for before.
+/// Each is applied once, in order. Lookups show their result immediately. Commits and renames are never deferred, and are
+/// sent after all earlier changes are settled.
 pub struct DeferredNames<S: NameStore> {
     store: Arc<S>,
     pending: Arc<Pending>,
     _sender: AbortOnDropHandle<()>,
 }
 
-/// What was answered and is not made yet.
+/// The queue and its signals, shared with the sender and the watch.
 struct Pending {
     queue: Mutex<Queue>,
-    /// Something was queued.
+    /// A change was queued.
     queued: Notify,
-    /// Somebody waits for what is queued.
+    /// The next batch should be sent without delay.
     wanted: Notify,
-    /// Some of it was made, or given up.
+    /// A batch was settled.
     settled: Notify,
-    /// Changes made elsewhere are told, so that the kernel knows which names there are.
-    is_told: AtomicBool,
+    /// The watch is connected, so cached entries are current.
+    is_watching: AtomicBool,
 }
 
 impl<S: NameStore> DeferredNames<S> {
@@ -54,72 +61,43 @@ impl<S: NameStore> DeferredNames<S> {
         Self { store, pending, _sender: AbortOnDropHandle::new(sender) }
     }
 
-    /// Whether changes of these keys may be answered before they are made: they will be allowed, and the kernel is told in
-    /// time what others do.
-    async fn may_defer(&self, keys: &[&Key]) -> bool {
-        self.pending.is_told.load(Ordering::Relaxed) && self.store.owns(keys).await
+    /// Returns true if the masters are expected to accept a change of `key`.
+    async fn may_defer(&self, key: &Key) -> bool {
+        self.pending.is_watching.load(Ordering::Relaxed) && self.store.owns(&[key]).await
     }
 
-    /// Queues a change of the file that is known, so that it never meets another one that takes its name later; `shown`: what
-    /// its key, or the new one of two, points at then.
-    async fn push(&self, kind: NameChangeKind, known: KeyEntry, shown: Option<KeyEntry>) {
-        // New attributes are for whatever is written to the file. Its name goes with what it had when that was asked for.
-        let serial = if matches!(kind, NameChangeKind::Attributes(..)) { 0 } else { known.serial };
-        self.pending.push(NameChange { kind, file: known.file, serial }, shown).await;
+    /// Waits until the queued changes of `key` are settled. Fails after [`ORDERING_LIMIT`].
+    async fn settle_key(&self, key: &Key) -> Result<(), ClientError> {
+        within_ordering_limit(self.pending.wait_for_key(key)).await
     }
 
-    /// What `key` points at: whoever changes its name is answered before others could say that it changed.
-    async fn existing(&self, key: &Key) -> Result<KeyEntry, ClientError> {
-        match self.known_entry(key) {
-            Some(known) => Ok(known),
-            None => self.entry(key).await?.ok_or_else(|| missing(key)),
-        }
+    /// Waits until all queued changes are settled. Fails after [`ORDERING_LIMIT`].
+    async fn settle_all(&self) -> Result<(), ClientError> {
+        within_ordering_limit(self.pending.wait_for_all()).await
     }
+}
 
-    /// Commits, and makes the changes by the same command.
-    async fn commit_with(
-        &self,
-        taken: BatchInFlight<'_>,
-        commit: BlobCommit,
-        file: FileChange,
-    ) -> Result<KeyEntry, ClientError> {
-        match self.store.commit_after(taken.changes(), commit, file).await {
-            Ok((committed, answers)) => {
-                taken.finish(self.store.as_ref(), answers).await;
-                Ok(committed)
-            }
-            Err(error) => {
-                if error.is_no_answer() {
-                    taken.may_be_made();
-                }
-                Err(error)
-            }
-        }
-    }
-
-    /// Returns once no change of `key` is queued.
-    async fn settle(&self, key: &Key) {
-        let last = self.pending.queue.lock().last_change(key);
-        if let Some(last) = last {
-            self.pending.wait_for(last).await;
-        }
-    }
+async fn within_ordering_limit(settled: impl Future<Output = ()>) -> Result<(), ClientError> {
+    timeout(ORDERING_LIMIT, settled).await.map_err(|_| ClientError::Unavailable {
+        what: "send the request",
+        why: "no master has confirmed earlier deletions or attribute changes".to_owned(),
+    })
 }
 
 impl Pending {
     fn new() -> Self {
         let (queued, wanted, settled) = (Notify::new(), Notify::new(), Notify::new());
-        Self { queue: Mutex::default(), queued, wanted, settled, is_told: AtomicBool::new(false) }
+        Self { queue: Mutex::default(), queued, wanted, settled, is_watching: AtomicBool::new(false) }
     }
 
-    /// Queues a change once there is room. While masters are late, that is once they have answered.
-    async fn push(&self, change: NameChange, shown: Option<KeyEntry>) {
+    /// Queues a change as soon as the queue has room.
+    async fn push(&self, change: DeferredChange) {
         loop {
             let settled = self.settled.notified();
             {
                 let mut queue = self.queue.lock();
-                if queue.takes_more(Instant::now()) {
-                    if queue.push(change, shown, Instant::now()) {
+                if queue.has_room(Instant::now()) {
+                    if queue.push(change, Instant::now()) {
                         self.wanted.notify_one();
                     }
                     self.queued.notify_one();
@@ -130,7 +108,7 @@ impl Pending {
         }
     }
 
-    /// Returns once the change with this number, and all before it, are made or given up.
+    /// Waits until the change with this number and all earlier ones are settled.
     async fn wait_for(&self, number: u64) {
         loop {
             let settled = self.settled.notified();
@@ -142,25 +120,23 @@ impl Pending {
         }
     }
 
-    /// Has all that is queued made at once; the future ends when it is, or was given up.
-    fn wait_for_all(&self) -> impl Future<Output = ()> {
-        let (last, is_settled) = {
-            let queue = self.queue.lock();
-            (queue.last(), queue.is_settled(queue.last()))
-        };
-        if !is_settled {
-            self.wanted.notify_one();
-        }
-        self.wait_for(last)
+    async fn wait_for_key(&self, key: &Key) {
+        let last = self.queue.lock().last_change(key);
+        self.wait_for(last.unwrap_or(0)).await;
     }
 
-    /// Returns how many changes were given up so far, once it is another number than `known`.
-    async fn failures_beyond(&self, known: u64) -> u64 {
+    async fn wait_for_all(&self) {
+        let last = self.queue.lock().last();
+        self.wait_for(last).await;
+    }
+
+    /// Waits until [`Queue::invalidations`] differs from `known`, and returns it.
+    async fn invalidations_beyond(&self, known: u64) -> u64 {
         loop {
             let settled = self.settled.notified();
-            let failures = self.queue.lock().failures();
-            if failures != known {
-                return failures;
+            let invalidations = self.queue.lock().invalidations();
+            if invalidations != known {
+                return invalidations;
             }
             settled.await;
         }
@@ -181,36 +157,42 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     type Watch = DeferringWatch<S>;
 
     fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
+        self.known_stamped_entry(key).map(|stamped| stamped.entry)
+    }
+
+    fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
         match self.pending.shown(key) {
-            Some(Shown::Entry(entry)) => Some(entry),
-            Some(Shown::Removed | Shown::Moved) => None,
-            None => self.store.known_entry(key),
+            Some(Shown::Entry(stamped)) => Some(stamped),
+            Some(Shown::Removed) => None,
+            None => self.store.known_stamped_entry(key),
         }
     }
 
     async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
+        Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
+    }
+
+    async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
         match self.pending.shown(key) {
-            Some(Shown::Entry(entry)) => return Ok(Some(entry)),
-            Some(Shown::Removed) => return Ok(None),
-            Some(Shown::Moved) => self.settle(key).await,
-            None => {}
+            Some(Shown::Entry(stamped)) => Ok(Some(stamped)),
+            Some(Shown::Removed) => Ok(None),
+            None => self.store.stamped_entry(key).await,
         }
-        self.store.entry(key).await
     }
 
     async fn open(&self, key: &Key) -> Result<Option<S::Blob>, ClientError> {
         match self.pending.shown(key) {
             Some(Shown::Removed) => return Ok(None),
-            // New attributes alone are not waited for: rsync opens each file between setting its times and its mode.
+            // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
             Some(Shown::Entry(shown)) => {
-                let blob = self.store.open(key).await?.map(|blob| S::with_attributes(blob, shown.attributes));
-                if blob.as_ref().is_some_and(|blob| blob.entry() == shown) {
+                let blob = self.store.open(key).await?.map(|blob| S::with_stamped_entry(blob, shown));
+                if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
                     return Ok(blob);
                 }
+                self.settle_key(key).await?;
             }
-            Some(Shown::Moved) | None => {}
+            None => {}
         }
-        self.settle(key).await;
         self.store.open(key).await
     }
 
@@ -219,12 +201,16 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
+        Ok(self.list_stamped(start_after, limit).await?.into())
+    }
+
+    async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
         if timeout(PATIENCE, self.pending.wait_for_all()).await.is_err() {
-            // The store will say what is wrong sooner than they are made.
-            tracing::debug!("a listing does not wait for changes of names any more");
-            self.pending.queue.lock().doubt();
+            // During an outage the listing fails within seconds, while the changes keep waiting.
+            tracing::debug!("listing without waiting for deferred changes");
+            self.pending.queue.lock().invalidate_when_settled();
         }
-        self.store.list(start_after, limit).await
+        self.store.list_stamped(start_after, limit).await
     }
 
     async fn begin(
@@ -234,24 +220,17 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         layout: Option<Layout>,
     ) -> Result<S::Segment, ClientError> {
         if precondition != Precondition::None {
-            self.settle(key).await;
+            self.settle_key(key).await?;
         }
         self.store.begin(key, precondition, layout).await
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        // All that was asked for with this key goes before it: in the same command, or in one that is waited for.
-        let taken = BatchInFlight::next(&self.pending).filter(|taken| taken.has_latest(&commit.key));
-        if taken.is_none() {
-            self.settle(&commit.key).await;
-        }
-        // Those that others send, at the same time: they are about other keys.
-        let before = self.pending.wait_for_all();
-        let committed = match taken {
-            Some(taken) => self.commit_with(taken, commit, file).await?,
-            None => self.store.commit(commit, file).await?,
-        };
-        before.await;
+        self.settle_all().await?;
+        let key = commit.key.clone();
+        let committed = self.store.commit(commit, file).await?;
+        // A commit stores all attributes, so an earlier failure no longer concerns the file under this key.
+        self.pending.queue.lock().failures.take_for_key(&key);
         Ok(committed)
     }
 
@@ -263,25 +242,22 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         if let Some(Shown::Removed) = self.pending.shown(key) {
             return Err(missing(key));
         }
-        if !self.may_defer(&[key]).await {
-            self.settle(key).await;
+        if !self.may_defer(key).await {
+            self.settle_all().await?;
             return self.store.delete(key).await;
         }
-        self.push(NameChangeKind::Delete(key.clone()), self.existing(key).await?, None).await;
+        let target = match self.known_entry(key) {
+            Some(known) => known,
+            None => self.entry(key).await?.ok_or_else(|| missing(key))?,
+        };
+        self.pending.push(DeferredChange { key: key.clone(), target, result: Shown::Removed }).await;
         Ok(())
     }
 
     async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        if let Some(Shown::Removed) = self.pending.shown(from) {
-            return Err(missing(from));
-        }
-        if no_replace || !self.may_defer(&[from, to]).await {
-            self.settle(from).await;
-            self.settle(to).await;
-            return self.store.rename(from, to, no_replace).await;
-        }
-        let moved = self.existing(from).await?;
-        self.push(NameChangeKind::Rename(from.clone(), to.clone()), moved, Some(moved)).await;
+        self.settle_all().await?;
+        self.store.rename(from, to, no_replace).await?;
+        self.pending.queue.lock().failures.rename(from, to);
         Ok(())
     }
 
@@ -291,25 +267,54 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         entry: &KeyEntry,
         attributes: Attributes,
     ) -> Result<KeyEntry, ClientError> {
-        match self.pending.shown(key) {
+        let current = self.known_stamped_entry(key).filter(|known| known.entry == *entry).unwrap_or((*entry).into());
+        Ok(self.set_attributes_stamped(key, &current, attributes).await?.entry)
+    }
+
+    async fn set_attributes_stamped(
+        &self,
+        key: &Key,
+        current: &StampedEntry,
+        attributes: Attributes,
+    ) -> Result<StampedEntry, ClientError> {
+        let previous = match self.pending.shown(key) {
             Some(Shown::Removed) => return Err(missing(key)),
-            Some(Shown::Entry(shown)) if shown.blob != entry.blob => {
+            Some(Shown::Entry(shown)) if shown.entry.blob != current.entry.blob => {
                 return Err(ClientError::KeyChanged { key: key.to_string() });
             }
-            _ => {}
+            Some(Shown::Entry(shown)) => shown.changed.max(current.changed),
+            None => current.changed,
+        };
+        if !self.may_defer(key).await {
+            self.settle_all().await?;
+            return self.store.set_attributes_stamped(key, current, attributes).await;
         }
-        if !self.may_defer(&[key]).await {
-            self.settle(key).await;
-            return self.store.set_attributes(key, entry, attributes).await;
-        }
-        let changed = KeyEntry { attributes, ..*entry };
-        self.push(NameChangeKind::Attributes(key.clone(), attributes), *entry, Some(changed)).await;
-        Ok(changed)
+        let new = StampedEntry { entry: KeyEntry { attributes, ..current.entry }, changed: next_change_time(previous) };
+        self.pending.push(DeferredChange { key: key.clone(), target: current.entry, result: Shown::Entry(new) }).await;
+        Ok(new)
     }
 
     async fn sync_names(&self) -> Result<(), ClientError> {
         self.pending.wait_for_all().await;
-        self.pending.queue.lock().take_failure().map_or(Ok(()), Err)
+        self.pending.queue.lock().failures.take_for_directory().map_or(Ok(()), Err)
+    }
+
+    async fn sync_key(&self, key: &Key) -> Result<(), ClientError> {
+        self.pending.wait_for_key(key).await;
+        self.pending.queue.lock().failures.take_for_key(key).map_or(Ok(()), Err)
+    }
+
+    async fn lost_changes(&self, wait: Duration) -> Vec<(Key, ClientError)> {
+        let is_settled = timeout(wait, self.pending.wait_for_all()).await.is_ok();
+        let queue = self.pending.queue.lock();
+        let mut lost: Vec<_> = queue.failures.list().collect();
+        if !is_settled {
+            let unconfirmed = |change: &DeferredChange| {
+                (change.key.clone(), change.describe_failure("no master has confirmed the change".to_owned()))
+            };
+            lost.extend(queue.changes().map(unconfirmed));
+        }
+        lost
     }
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
@@ -325,7 +330,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     fn watch(&self) -> DeferringWatch<S> {
-        DeferringWatch::new(self.store.watch(), Arc::clone(&self.pending))
+        DeferringWatch::new(Arc::clone(&self.store), Arc::clone(&self.pending))
     }
 
     fn made_change(&self, index: u64) -> bool {

@@ -4,6 +4,9 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::wire;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::client::error::ClientError;
 
 /// Limit of unanswered mutations of a session: the masters keep that many replies.
 const IN_FLIGHT_LIMIT: u64 = 64;
@@ -49,6 +52,16 @@ impl RequestSlots {
             }
             freed.await;
         }
+    }
+
+    /// As [`Self::take`], but fails at `deadline`: a mutation may hold its slot throughout an outage.
+    pub(crate) async fn take_before(
+        &self,
+        deadline: Instant,
+        what: &'static str,
+    ) -> Result<RequestSlot<'_>, ClientError> {
+        let why = || "no master has responded to earlier requests".to_owned();
+        timeout_at(deadline, self.take()).await.map_err(|_| ClientError::Unavailable { what, why: why() })
     }
 
     fn try_take(&self) -> Option<u64> {

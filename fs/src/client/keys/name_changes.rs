@@ -1,5 +1,6 @@
 use std::collections::HashMap;
 
+use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::name_change::Change;
@@ -11,7 +12,7 @@ use crate::client::shared::{Client, Connection};
 /// Changes that the masters make by one command.
 pub const NAME_CHANGES_LIMIT: usize = 256;
 
-const WHAT: &str = "change names";
+pub(super) const WHAT: &str = "change names";
 
 /// A change of the name of a committed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,16 +105,33 @@ impl Client {
         results
     }
 
+    /// Sends a change as a request of its own. Those name a blob instead of a file, so the file is compared here.
     async fn change_alone(&self, change: &NameChange) -> Result<(), ClientError> {
         match &change.kind {
-            NameChangeKind::Delete(key) => self.delete(key, Precondition::None).await,
-            NameChangeKind::Rename(from, to) => self.rename(from, to, false).await,
+            NameChangeKind::Delete(key) if change.file == 0 => self.delete(key, Precondition::None).await,
+            NameChangeKind::Delete(key) => {
+                self.delete(key, Precondition::Blob(self.target_of(key, change).await?)).await
+            }
+            NameChangeKind::Rename(from, to) => {
+                if change.file != 0 {
+                    self.target_of(from, change).await?;
+                }
+                self.rename(from, to, false).await
+            }
             NameChangeKind::Attributes(key, attributes) => {
-                let gone = || ClientError::KeyNotFound { key: key.to_string() };
-                let entry = self.entry(key).await?.ok_or_else(gone)?;
-                self.set_attributes(key, entry.blob, *attributes).await.map(drop)
+                self.set_attributes(key, self.target_of(key, change).await?, *attributes).await.map(drop)
             }
         }
+    }
+
+    /// Returns the blob of `key`. Fails if the key does not have the file that `change` is meant for.
+    async fn target_of(&self, key: &Key, change: &NameChange) -> Result<BlobId, ClientError> {
+        let entry = self.entry(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
+        let is_overwritten = change.serial != 0 && entry.grown_since > change.serial;
+        if change.file != 0 && (entry.file != change.file || is_overwritten) {
+            return Err(ClientError::KeyChanged { key: key.to_string() });
+        }
+        Ok(entry.blob)
     }
 }
 
@@ -121,8 +139,16 @@ impl Connection {
     async fn change_together(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
         let wanted: Vec<wire::NameChange> = changes.iter().map(NameChange::to_wire).collect();
         let request = |id| wire::ChangeNamesRequest { request: Some(id), changes: wanted.clone() };
+        self.batch_results(changes, self.mutate(WHAT, MetadataClient::CHANGE_NAMES, request).await)
+    }
+
+    /// Returns the result of each change of a batch, and updates the key cache.
+    pub(super) fn batch_results(
+        &self,
+        changes: &[NameChange],
+        answer: Result<wire::ChangeNamesResponse, ClientError>,
+    ) -> Vec<Result<(), ClientError>> {
         let keys: Vec<&Key> = changes.iter().flat_map(NameChange::keys).collect();
-        let answer = self.mutate(WHAT, MetadataClient::CHANGE_NAMES, request).await;
         let answer = match self.invalidate_on_error(&keys, answer) {
             Ok(answer) => answer,
             Err(error) => return vec![Err(error); changes.len()],

@@ -1,24 +1,23 @@
+//! Sends deferred changes to the store, one batch at a time, until each is applied or has failed.
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::records::Key;
 use tokio::time::{sleep, sleep_until};
 
 use super::Pending;
-use super::queue::Batch;
-use crate::client::{ClientError, NameChange, NameChangeKind};
+use super::change::{DeferredChange, Evidence};
+use super::queue::Shown;
+use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 use crate::filesystem::blob_store::NameStore;
 
-/// From an attempt that no master answered to the next.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Pause after an attempt that got no response.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Changes that this task has to itself. Dropped before they are made, they are sent again.
-pub(super) struct BatchInFlight<'a> {
-    pending: &'a Pending,
-    batch: Option<Batch>,
-}
+/// The final result of a change, or `None` if it must be sent again.
+type Outcome = Option<Result<(), ClientError>>;
 
-/// Has the store make what is queued, one batch after the other, for ever.
+/// Runs until it is dropped.
 pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
     loop {
         let due = pending.queue.lock().due();
@@ -30,80 +29,63 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
             () = pending.wanted.notified() => {}
             () = sleep_until(due) => {}
         }
-        // A commit may have taken them along.
-        if let Some(taken) = BatchInFlight::next(&pending) {
-            let answers = store.change_names(taken.changes()).await;
-            taken.finish(store.as_ref(), answers).await;
-        }
+        let batch: Vec<DeferredChange> = pending.queue.lock().changes().take(NAME_CHANGES_LIMIT).cloned().collect();
+        let results = apply(store.as_ref(), &batch).await;
+        pending.queue.lock().settle(results);
+        pending.settled.notify_waiters();
     }
 }
 
-impl<'a> BatchInFlight<'a> {
-    /// What goes next, if nothing is under way.
-    pub(super) fn next(pending: &'a Pending) -> Option<Self> {
-        let batch = pending.queue.lock().take()?;
-        Some(Self { pending, batch: Some(batch) })
-    }
-
-    /// Whether no later change of `key` waits.
-    pub(super) fn has_latest(&self, key: &Key) -> bool {
-        let queue = self.pending.queue.lock();
-        queue.last_change(key).is_none_or(|number| queue.is_taken(number))
-    }
-
-    pub(super) fn changes(&self) -> &[NameChange] {
-        self.batch.as_ref().map_or(&[], |batch| &batch.changes)
-    }
-
-    /// They were sent and `answers` came. Those that no master answered are asked for until one does: whoever wanted them was
-    /// told long ago that they are made.
-    pub(super) async fn finish<S: NameStore>(mut self, store: &S, mut answers: Vec<Result<(), ClientError>>) {
-        let Some(batch) = &mut self.batch else { return };
-        let mut left: Vec<&NameChange> = batch.changes.iter().collect();
-        let mut failures = Vec::new();
-        loop {
-            let mut unanswered = Vec::new();
-            for (change, answer) in left.into_iter().zip(answers) {
-                match answer {
-                    Ok(()) => {}
-                    Err(error) if error.is_no_answer() => unanswered.push((change, error)),
-                    // Somebody else was faster, or it was this change, whose answer got lost.
-                    Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })
-                        if batch.may_be_made || matches!(change.kind, NameChangeKind::Delete(_)) => {}
-                    Err(error) => {
-                        tracing::error!(?change, %error, "a name was not changed although a program was told so");
-                        failures.push(error);
-                    }
-                }
+/// Returns the result of each change. Never gives up, because the callers have been told that their changes succeeded.
+async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
+    let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
+    loop {
+        let open: Vec<usize> = (0..batch.len()).filter(|index| outcomes[*index].is_none()).collect();
+        let request: Vec<_> = open.iter().map(|index| batch[*index].to_request()).collect();
+        for (index, response) in open.into_iter().zip(store.change_names_once(&request).await) {
+            let change = &batch[index];
+            outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
+            if let Some(Err(error)) = &outcomes[index] {
+                let error = change.describe_failure(error.to_string());
+                tracing::error!(key = %change.key, %error, "an acknowledged change is lost");
             }
-            let Some((_, error)) = unanswered.first() else { break };
-            tracing::warn!(%error, changes = unanswered.len(), "changes of names wait for the masters");
-            batch.may_be_made = true;
-            left = unanswered.into_iter().map(|(change, _)| change).collect();
-            sleep(PAUSE).await;
-            let asked: Vec<NameChange> = left.iter().map(|change| (*change).clone()).collect();
-            answers = store.change_names(&asked).await;
         }
-        if let Some(batch) = self.batch.take() {
-            self.pending.queue.lock().settle(&batch, failures);
+        if outcomes.iter().all(Option::is_some) {
+            return outcomes.into_iter().flatten().collect();
         }
-    }
-
-    /// They were sent and nobody knows what became of them.
-    pub(super) fn may_be_made(mut self) {
-        if let Some(batch) = &mut self.batch {
-            batch.may_be_made = true;
-        }
+        sleep(RETRY_PAUSE).await;
     }
 }
 
-impl Drop for BatchInFlight<'_> {
-    fn drop(&mut self) {
-        if let Some(batch) = self.batch.take() {
-            self.pending.queue.lock().put_back(batch);
-            self.pending.wanted.notify_one();
+/// Interprets the response to a change. `later` are the changes that follow it in its batch.
+async fn outcome<S: NameStore>(
+    store: &S,
+    change: &DeferredChange,
+    later: &[DeferredChange],
+    response: Result<(), ClientError>,
+) -> Outcome {
+    match (change.result, response) {
+        // The file is gone, or another client wrote a new version that counts as created after the deletion.
+        (Shown::Removed, Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })) => Some(Ok(())),
+        (Shown::Entry(wanted), Err(unknown @ ClientError::OutcomeUnknown { .. })) => {
+            if later.iter().any(|later| later.supersedes(change)) {
+                return Some(Ok(()));
+            }
+            let current = loop {
+                match store.stamped_entry(&change.key).await {
+                    Ok(current) => break current,
+                    Err(error) if error.is_no_answer() => sleep(RETRY_PAUSE).await,
+                    Err(error) => return Some(Err(error)),
+                }
+            };
+            match Evidence::of(&wanted, current.as_ref()) {
+                Evidence::Applied => Some(Ok(())),
+                Evidence::NotApplied => None,
+                Evidence::Inconclusive => Some(Err(unknown)),
+            }
         }
-        self.pending.settled.notify_waiters();
-        self.pending.queued.notify_one();
+        // A deletion may always be sent again: it names a file number, which is never reused.
+        (_, Err(error)) if error.is_no_answer() => None,
+        (_, result) => Some(result),
     }
 }

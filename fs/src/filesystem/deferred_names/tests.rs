@@ -2,11 +2,11 @@ use std::time::Duration;
 
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyChange, KeyEvent};
+use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent};
 use futures_util::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::DeferredNames;
+use super::{DeferredNames, ORDERING_LIMIT};
 use crate::client::{BlobCommit, ClientError, FileChange, Precondition, WatchEvent};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, StoreWatch};
 use crate::filesystem::fake_store::{Call, FakeStore};
@@ -42,29 +42,26 @@ async fn changes_are_seen_here_at_once_and_made_soon_in_one_request() {
     let attributes = Attributes { mode: 0o600, ..entry.attributes };
     let changed = names.set_attributes(&key("b"), &entry, attributes).await.unwrap();
     assert_eq!(changed.attributes, attributes);
-    names.rename(&key("b"), &key("c"), false).await.unwrap();
     assert_eq!(store.keys(), ["a", "b", "c"]);
 
     assert_eq!(names.entry(&key("a")).await, Ok(None));
     assert!(names.open(&key("a")).await.unwrap().is_none());
-    assert!(matches!(names.delete(&key("b")).await, Err(ClientError::KeyNotFound { .. })));
-    assert_eq!(names.entry(&key("c")).await, Ok(Some(changed)));
+    assert!(matches!(names.delete(&key("a")).await, Err(ClientError::KeyNotFound { .. })));
+    assert_eq!(names.entry(&key("b")).await, Ok(Some(changed)));
     assert_eq!(store.calls(Call::ChangeNames), 0);
     sleep(Duration::from_millis(6)).await;
-    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["c".to_owned()], 1));
-    assert_eq!(store.attributes("c"), Some(attributes));
+    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["b".to_owned(), "c".to_owned()], 1));
+    assert_eq!(store.attributes("b"), Some(attributes));
 }
 
 #[tokio::test(start_paused = true)]
-async fn list_open_and_sync_wait_for_deferred_name_changes() {
+async fn list_and_sync_wait_for_deferred_name_changes() {
     let (store, names, _watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
     assert_eq!(names.list(None, 10).await.unwrap().keys.len(), 2);
-    names.rename(&key("b"), &key("a"), false).await.unwrap();
-    assert_eq!(names.open(&key("a")).await.unwrap().unwrap().read(0, 9).await.unwrap(), "b");
     names.delete(&key("c")).await.unwrap();
     names.sync_names().await.unwrap();
-    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["a".to_owned()], 3));
+    assert_eq!((store.keys(), store.calls(Call::ChangeNames)), (vec!["b".to_owned()], 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,15 +71,23 @@ async fn open_shows_new_attributes_without_waiting_for_them() {
     let attributes = Attributes { mode: 0o601, ..entry.attributes };
     let changed = names.set_attributes(&key("a"), &entry, attributes).await.unwrap();
     assert_eq!(names.open(&key("a")).await.unwrap().unwrap().entry(), changed);
-    names.commit(commit("d"), FileChange::default()).await.unwrap();
-    assert_eq!((store.attributes("a"), store.calls(Call::ChangeNames)), (Some(attributes), 0));
+    assert_eq!(store.calls(Call::ChangeNames), 0);
+    names.sync_key(&key("a")).await.unwrap();
+    assert_eq!(store.attributes("a"), Some(attributes));
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_never_gives_the_file_that_a_rename_replaces() {
-    let (_store, names, _watch) = deferred().await;
-    names.rename(&key("b"), &key("a"), false).await.unwrap();
-    assert_eq!(names.open(&key("a")).await.unwrap().unwrap().read(0, 9).await.unwrap(), "b");
+async fn rename_is_applied_after_earlier_changes_and_before_it_returns() {
+    let (store, names, _watch) = deferred().await;
+    names.delete(&key("a")).await.unwrap();
+    chmod(&names, "b", 0o600).await;
+    names.rename(&key("b"), &key("a"), true).await.unwrap();
+    assert_eq!((store.bytes("a").unwrap(), store.attributes("a").unwrap().mode), ("b".into(), 0o600));
+}
+
+async fn chmod(names: &DeferredNames<FakeStore>, name: &str, mode: u32) -> KeyEntry {
+    let entry = names.entry(&key(name)).await.unwrap().unwrap();
+    names.set_attributes(&key(name), &entry, Attributes { mode, ..entry.attributes }).await.unwrap()
 }
 
 /// An empty file.
@@ -101,27 +106,83 @@ fn commit(name: &str) -> BlobCommit {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_go_with_the_next_commit_also_of_a_key_that_they_free() {
+async fn commit_is_not_sent_before_earlier_changes_are_settled() {
     let (store, names, _watch) = deferred().await;
-    names.rename(&key("b"), &key("c"), false).await.unwrap();
-    names.commit(commit("b"), FileChange::default()).await.unwrap();
-    assert_eq!((store.bytes("b").unwrap(), store.bytes("c").unwrap()), ("".into(), "b".into()));
-    assert_eq!((store.calls(Call::Commit), store.calls(Call::ChangeNames)), (1, 0));
+    names.delete(&key("b")).await.unwrap();
+    names.commit(commit("d"), FileChange::default()).await.unwrap();
+    assert_eq!(store.keys(), ["a", "c", "d"]);
 
+    store.halt_after(0);
     names.delete(&key("a")).await.unwrap();
-    store.fail_next(Call::Commit, ClientError::KeyExists { key: "d".to_owned() });
-    names.commit(commit("d"), FileChange::default()).await.unwrap_err();
+    let refused = timeout(2 * ORDERING_LIMIT, names.commit(commit("a"), FileChange::default())).await;
+    assert!(matches!(refused, Ok(Err(ClientError::Unavailable { .. }))), "{refused:?}");
+    store.go_on();
     names.sync_names().await.unwrap();
-    assert_eq!(store.keys(), ["b", "c"], "what a failed commit left is made without it");
+    assert_eq!(store.keys(), ["c", "d"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn attributes_of_unknown_outcome_are_sent_again_only_if_the_file_is_unchanged() {
+    let (store, names, _watch) = deferred().await;
+    store.fail_next(Call::ChangeNames, no_answer());
+    for name in ["a", "b"] {
+        chmod(&names, name, 0o600).await;
+        chmod(&names, name, 0o640).await;
+    }
+    // Change times come from the wall clock, which keeps running while the test's clock is paused.
+    let shown = names.stamped_entry(&key("b")).await.unwrap().unwrap().changed;
+    while store.stamped_entry(&key("b")).await.unwrap().unwrap().changed < shown {
+        store.put("b", b"theirs");
+    }
+    assert_eq!(names.sync_key(&key("a")).await, Ok(()));
+    assert_eq!(names.sync_key(&key("b")).await, Err(no_answer()));
+    assert_eq!(["a", "b"].map(|name| store.attributes(name).unwrap().mode), [0o640, 0o644]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_attributes_are_reported_once_to_the_file_and_listed_at_the_end() {
+    let (store, names, _watch) = deferred().await;
+    let refused = ClientError::AccessDenied { what: "change names", why: "the key was disabled".to_owned() };
+    store.fail_next(Call::ChangeNames, refused.clone());
+    chmod(&names, "a", 0o600).await;
+    names.rename(&key("a"), &key("d"), false).await.unwrap();
+    assert_eq!(names.sync_key(&key("b")).await, Ok(()));
+    assert_eq!(names.sync_key(&key("d")).await, Err(refused));
+    assert_eq!(names.sync_key(&key("d")).await, Ok(()));
+
+    store.halt_after(0);
+    names.delete(&key("b")).await.unwrap();
+    let lost = names.lost_changes(Duration::from_secs(10)).await;
+    assert_eq!(
+        lost.iter().map(|(key, error)| format!("{key}: {error}")).collect::<Vec<_>>(),
+        [
+            "a: cannot change the file's attributes: cannot change names: the key was disabled",
+            "b: cannot delete the file: no master has confirmed the change"
+        ]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_hidden_by_queued_attributes_invalidates_the_kernel_afterwards() {
+    let (store, names, mut watch) = deferred().await;
+    store.halt_after(1);
+    let shown = chmod(&names, "a", 0o600).await;
+    let grown = KeyEntry { size_bytes: 9, ..shown };
+    let changes = vec![KeyChange { index: 2, key: key("a"), event: KeyEvent::Replaced(grown) }];
+    let event = WatchEvent::Changes { changes, applied_index: 2 };
+    store.tell(&Ok(event.clone()));
+    assert_eq!(watch.next().await, Ok(event));
+    store.go_on();
+    assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 2 }));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_that_no_master_answers_is_asked_for_again() {
     let (store, names, _watch) = deferred().await;
     store.fail_next(Call::ChangeNames, no_answer());
-    names.rename(&key("b"), &key("a"), false).await.unwrap();
+    names.delete(&key("a")).await.unwrap();
     names.sync_names().await.unwrap();
-    assert_eq!((store.bytes("a").unwrap(), store.calls(Call::ChangeNames)), ("b".into(), 2));
+    assert_eq!((store.bytes("a"), store.calls(Call::ChangeNames)), (None, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,14 +222,12 @@ async fn without_a_watch_or_the_right_to_it_a_change_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deferred_delete_and_rename_spare_files_rewritten_by_others() {
+async fn deferred_delete_spares_files_rewritten_by_others() {
     let (store, names, _watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
-    names.rename(&key("b"), &key("c"), false).await.unwrap();
     store.put("a", b"theirs");
-    store.put("b", b"theirs");
-    names.sync_names().await.unwrap_err();
-    assert_eq!(["a", "b", "c"].map(|name| store.bytes(name).unwrap()), ["theirs", "theirs", "c"]);
+    names.sync_names().await.unwrap();
+    assert_eq!(store.bytes("a").unwrap(), "theirs");
 }
 
 #[tokio::test(start_paused = true)]

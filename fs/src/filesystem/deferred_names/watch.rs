@@ -1,31 +1,42 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cairn_proto::records::KeyChange;
+
 use super::Pending;
+use super::queue::Shown;
 use crate::client::{ClientError, WatchEvent};
 use crate::filesystem::blob_store::{BlobStore, StoreWatch};
 
-/// A watch that keeps back what was asked for here, and says that history is lost when a change was not made after all:
-/// whoever was told of it looks again.
+/// A watch that omits the results of queued changes. If the kernel may have cached a wrong result, it reports lost
+/// history, which invalidates every name.
 pub struct DeferringWatch<S: BlobStore> {
+    store: Arc<S>,
     watch: S::Watch,
     pending: Arc<Pending>,
-    /// Failures that were told.
-    told_failures: u64,
-    /// Up to which index changes were told.
-    told_index: u64,
+    /// Invalidations that were reported.
+    invalidations: u64,
+    /// The index up to which changes were reported.
+    reported_index: u64,
 }
 
 impl<S: BlobStore> DeferringWatch<S> {
-    pub(super) fn new(watch: S::Watch, pending: Arc<Pending>) -> Self {
-        let told_failures = pending.queue.lock().failures();
-        Self { watch, pending, told_failures, told_index: 0 }
+    pub(super) fn new(store: Arc<S>, pending: Arc<Pending>) -> Self {
+        let invalidations = pending.queue.lock().invalidations();
+        Self { watch: store.watch(), store, pending, invalidations, reported_index: 0 }
     }
 
     fn without_own(&self, event: WatchEvent) -> WatchEvent {
         let WatchEvent::Changes { mut changes, applied_index } = event else { return event };
-        let queue = self.pending.queue.lock();
-        changes.retain(|change| !queue.foresaw(change));
+        let mut queue = self.pending.queue.lock();
+        changes.retain(|change| !queue.expects(change));
+        // Queued attributes come with a whole entry, which hides another client's change until they are settled.
+        let is_hidden = |change: &KeyChange| {
+            matches!(queue.shown(&change.key), Some(Shown::Entry(_))) && !self.store.made_change(change.index)
+        };
+        if changes.iter().any(is_hidden) {
+            queue.invalidate_when_settled();
+        }
         WatchEvent::Changes { changes, applied_index }
     }
 }
@@ -34,9 +45,9 @@ impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = tokio::select! {
             event = self.watch.next() => event,
-            failures = self.pending.failures_beyond(self.told_failures) => {
-                self.told_failures = failures;
-                return Ok(WatchEvent::HistoryLost { applied_index: self.told_index });
+            invalidations = self.pending.invalidations_beyond(self.invalidations) => {
+                self.invalidations = invalidations;
+                return Ok(WatchEvent::HistoryLost { applied_index: self.reported_index });
             }
         };
         match &event {
@@ -44,17 +55,17 @@ impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
                 WatchEvent::Begun { applied_index }
                 | WatchEvent::Changes { applied_index, .. }
                 | WatchEvent::HistoryLost { applied_index },
-            ) => self.told_index = *applied_index,
+            ) => self.reported_index = *applied_index,
             Ok(WatchEvent::CutOff) | Err(_) => {}
         }
-        let is_told = !matches!(event, Ok(WatchEvent::CutOff) | Err(_));
-        self.pending.is_told.store(is_told, Ordering::Relaxed);
+        let is_watching = !matches!(event, Ok(WatchEvent::CutOff) | Err(_));
+        self.pending.is_watching.store(is_watching, Ordering::Relaxed);
         event.map(|event| self.without_own(event))
     }
 }
 
 impl<S: BlobStore> Drop for DeferringWatch<S> {
     fn drop(&mut self) {
-        self.pending.is_told.store(false, Ordering::Relaxed);
+        self.pending.is_watching.store(false, Ordering::Relaxed);
     }
 }

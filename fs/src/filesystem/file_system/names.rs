@@ -7,7 +7,7 @@ use std::time::Instant;
 use cairn_proto::records::{Key, KeyEntry};
 
 use super::FileSystem;
-use crate::client::{ClientError, Precondition};
+use crate::client::ClientError;
 use crate::filesystem::attributes::FileAttributes;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -129,7 +129,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Returns once every change of a name that was answered is durable.
     pub async fn sync_names(&self) -> Result<(), FsError> {
-        Ok(self.store.sync_names().await?)
+        while_caller_waits(self.store.sync_names()).await
     }
 
     /// Removes a name. A file that is being written under it goes on without a name and is never committed again.
@@ -166,8 +166,8 @@ impl<S: BlobStore> FileSystem<S> {
         self.sessions.unbind(key, session);
     }
 
-    /// Renames a file, atomically replacing what is under `to` unless `no_replace`. The next commit of a file that
-    /// is being written goes to the new name.
+    /// Renames a file, atomically replacing what is under `to` unless `no_replace`. Returns once the masters have applied
+    /// it. A file that is being written is committed first, and its later commits use the new name.
     pub async fn rename(&self, from: &OsStr, to: &OsStr, no_replace: bool) -> Result<(), FsError> {
         let (from, to) = (self.shown_key(key_of(from)?).await?, self.shown_key(key_of(to)?).await?);
         if from == to {
@@ -186,9 +186,17 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(state) = &mut replaced_state {
             state.outlive_name().await;
         }
-        match (&moved, &mut moved_state) {
-            (Some(_), Some(state)) => self.rename_session(state, &from, &to, no_replace).await?,
-            _ => self.rename_committed(&from, &to, no_replace).await?,
+        if let Some(state) = &mut moved_state {
+            // The masters can only rename what is committed, and the new name must never show older bytes.
+            check_caller()?;
+            state.commit(0).await?;
+        }
+        let renamed = while_caller_waits(self.store.rename(&from, &to, no_replace)).await.map_err(of_name);
+        // Also after a failure: the response may have been lost.
+        self.kernel.names_changed();
+        renamed?;
+        if let Some(state) = &mut moved_state {
+            state.bind(to.clone());
         }
         self.inodes.rename(&from, &to);
         if let (Some(session), Some(state)) = (&replaced, &mut replaced_state) {
@@ -198,38 +206,6 @@ impl<S: BlobStore> FileSystem<S> {
             self.sessions.rebind(&from, &to, session);
         }
         Ok(())
-    }
-
-    async fn rename_session(
-        &self,
-        state: &mut Locked<'_, S>,
-        from: &Key,
-        to: &Key,
-        no_replace: bool,
-    ) -> Result<(), FsError> {
-        if state.is_ahead_of_store() {
-            // The new name must never show the old bytes.
-            state.commit(0).await?;
-        }
-        if state.is_in_store() {
-            while_caller_waits(self.store.rename(from, to, no_replace)).await.map_err(of_name)?;
-            state.bind(to.clone(), None, false);
-            return Ok(());
-        }
-        let shadows = self.store.entry(to).await?.is_some();
-        check_caller()?;
-        if no_replace && shadows {
-            return Err(FsError::Exists);
-        }
-        let precondition = if no_replace { Precondition::Absent } else { Precondition::None };
-        state.bind(to.clone(), Some(precondition), shadows);
-        Ok(())
-    }
-
-    async fn rename_committed(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), FsError> {
-        let renamed = while_caller_waits(self.store.rename(from, to, no_replace)).await.map_err(of_name);
-        self.kernel.names_changed();
-        renamed
     }
 
     /// The key that the directory shows under `name`: that of the same text, or one that is shown escaped.

@@ -152,18 +152,8 @@ impl<S: BlobStore> SessionState<S> {
         self.committed.is_some() || self.shadows
     }
 
-    /// Whether the store has older bytes under the key.
-    pub(crate) fn is_ahead_of_store(&self) -> bool {
-        self.is_in_store() && self.is_dirty
-    }
-
-    /// The next commit points `key` at the file, with `precondition` unless that of the last commit still holds.
-    /// `shadows`: the store has something else under `key` until then.
-    pub(crate) fn bind(&mut self, key: Key, precondition: Option<Precondition>, shadows: bool) {
+    /// Makes later commits use `key`, to which the last commit was renamed.
+    pub(crate) fn bind(&mut self, key: Key) {
         self.target.key = key;
-        self.shadows = shadows;
-        if let Some(precondition) = precondition {
-            self.target.precondition = precondition;
-        }
     }
 }

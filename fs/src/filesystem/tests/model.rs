@@ -248,12 +248,7 @@ impl Run {
         prop_assert_eq!(renamed, Ok(()));
         let mut moved = std::mem::take(&mut self.files[from]);
         let replaced = std::mem::take(&mut self.files[to]);
-        // A file that the store has under the old name is brought up to date there first.
-        if moved.elsewhere.is_some() {
-            moved.mark_committed();
-        } else {
-            (moved.elsewhere, moved.stored_mode) = (replaced.elsewhere, replaced.stored_mode);
-        }
+        moved.mark_committed();
         self.files[to] = moved;
         if let Some((handle, _)) = replaced.writer {
             prop_assert_eq!(self.kernel.close(handle).await, Ok(()));

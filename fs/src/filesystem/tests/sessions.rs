@@ -327,15 +327,14 @@ async fn s27_renaming_without_replacing_fails_on_any_existing_name() {
 }
 
 #[tokio::test]
-async fn s28_renaming_moves_the_name_of_the_next_commit() {
+async fn s28_renaming_commits_a_file_that_is_being_written() {
     let kernel = Kernel::new();
     kernel.store.put("b", b"old b");
     let handle = kernel.open("a", WRITE).await.unwrap();
     kernel.write(handle, 0, b"one").await.unwrap();
     kernel.rename("a", "b").await.unwrap();
     assert_eq!(kernel.stat("a").await, Err(FsError::NotFound));
-    assert_eq!(kernel.elsewhere("b").unwrap(), b"old b");
-    kernel.flush(handle).await.unwrap();
+    assert_eq!(kernel.elsewhere("b").unwrap(), b"one", "its first commit came before the rename");
     kernel.write(handle, 3, b" two").await.unwrap();
     kernel.rename("b", "c").await.unwrap();
     assert_eq!(kernel.elsewhere("c").unwrap(), b"one two", "brought up to date before its name changed");

@@ -1,0 +1,73 @@
+//! Sends changes that were acknowledged in advance, so that they apply at most once however long the masters are away.
+
+use std::time::Duration;
+
+use cairn_proto::records::ChangeTime;
+use cairn_proto::wire::metadata_client::MetadataClient;
+use cairn_proto::{Refusal, wire};
+use tokio::time::sleep;
+
+use super::name_changes::{NameChange, WHAT};
+use crate::client::error::ClientError;
+use crate::client::master::{Call, CallError, CallKind};
+use crate::client::shared::{Client, Connection};
+
+/// Pause after a call that ended without a response.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A change together with the change time that its file already shows to the client's user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StampedChange {
+    /// The change.
+    pub change: NameChange,
+    /// The masters raise the file's change time to at least this. Zero selects their own clock.
+    pub changed: ChangeTime,
+}
+
+impl Client {
+    /// Applies up to [`crate::client::NAME_CHANGES_LIMIT`] changes by one command, and returns the result of each. The client
+    /// must [own](Client::owns) their keys.
+    ///
+    /// The request is repeated under one request id, without a deadline, until the masters respond. If the client session
+    /// expires after an attempt without a response, every result is [`ClientError::OutcomeUnknown`]: the command may have
+    /// been applied, but cannot be applied later.
+    pub async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
+        let to_wire =
+            |stamped: &StampedChange| wire::NameChange { changed_at_ns: stamped.changed.0, ..stamped.change.to_wire() };
+        let response = self.connection.send_batch(changes.iter().map(to_wire).collect()).await;
+        let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
+        self.connection.batch_results(&changes, response)
+    }
+}
+
+impl Connection {
+    /// Sends a batch in the current client session, and again in a new one if no attempt can have been applied.
+    async fn send_batch(&self, changes: Vec<wire::NameChange>) -> Result<wire::ChangeNamesResponse, ClientError> {
+        loop {
+            let session = self.sessions.current(self.deadline()).await?;
+            let slot = session.requests().take().await;
+            let mut may_be_applied = false;
+            loop {
+                let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Mutation };
+                let request = wire::ChangeNamesRequest { request: Some(slot.id()), changes: changes.clone() };
+                let error = match self.masters.call(call, MetadataClient::CHANGE_NAMES, request).await {
+                    Ok(response) => return Ok(response),
+                    Err(CallError::Refused { refusal: refusal @ Refusal::SessionExpired { .. }, maybe_ran }) => {
+                        session.mark_expired();
+                        if may_be_applied || maybe_ran {
+                            return Err(CallError::Refused { refusal, maybe_ran: true }.into_client_error(WHAT));
+                        }
+                        break;
+                    }
+                    Err(error) => error.into_client_error(WHAT),
+                };
+                if !error.is_no_answer() {
+                    return Err(error);
+                }
+                may_be_applied |= matches!(error, ClientError::OutcomeUnknown { .. });
+                tracing::warn!(%error, changes = changes.len(), "deferred changes wait for the masters");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}

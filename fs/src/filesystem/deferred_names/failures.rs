@@ -1,0 +1,70 @@
+use std::collections::VecDeque;
+
+use cairn_proto::records::Key;
+
+use super::change::DeferredChange;
+use crate::client::ClientError;
+
+/// Failures that are remembered. The log has all of them.
+const FAILURE_LIMIT: usize = 1000;
+
+/// Acknowledged changes that the masters did not apply. `fsync` of the file and of the directory each report a failure
+/// once; unmounting lists all of them.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    latest: VecDeque<Failure>,
+    /// The first failure since the last `fsync` of the directory.
+    for_directory: Option<ClientError>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    change: DeferredChange,
+    error: ClientError,
+    /// The key whose next `fsync` reports the failure.
+    report_to: Option<Key>,
+}
+
+impl Failures {
+    pub(super) fn add(&mut self, change: DeferredChange, error: ClientError) {
+        if self.latest.len() == FAILURE_LIMIT {
+            self.latest.pop_front();
+        }
+        self.for_directory.get_or_insert_with(|| error.clone());
+        let report_to = (!change.is_deletion()).then(|| change.key.clone());
+        self.latest.push_back(Failure { change, error, report_to });
+    }
+
+    /// Returns the first failure that `fsync` of the directory has not reported.
+    pub(super) fn take_for_directory(&mut self) -> Option<ClientError> {
+        self.for_directory.take()
+    }
+
+    /// Returns the first failed attribute change that `fsync` of `key` has not reported, and marks all as reported.
+    pub(super) fn take_for_key(&mut self, key: &Key) -> Option<ClientError> {
+        let mut first = None;
+        for failure in &mut self.latest {
+            if failure.report_to.take_if(|report_to| report_to == key).is_some() {
+                first.get_or_insert_with(|| failure.error.clone());
+            }
+        }
+        first
+    }
+
+    /// Moves unreported failures with a renamed file, and drops those of the file that it replaced.
+    pub(super) fn rename(&mut self, from: &Key, to: &Key) {
+        for failure in &mut self.latest {
+            match &failure.report_to {
+                Some(key) if key == from => failure.report_to = Some(to.clone()),
+                Some(key) if key == to => failure.report_to = None,
+                _ => {}
+            }
+        }
+    }
+
+    /// Lists all remembered failures, oldest first.
+    pub(super) fn list(&self) -> impl Iterator<Item = (Key, ClientError)> {
+        let describe = |failure: &Failure| failure.change.describe_failure(failure.error.to_string());
+        self.latest.iter().map(move |failure| (failure.change.key.clone(), describe(failure)))
+    }
+}
