@@ -168,6 +168,11 @@ impl<S: NameStore> Detached<S> {
         }
     }
 
+    /// Lists the files, deletions and attribute changes that are lost so far. Waits up to ten seconds for deferred changes.
+    pub async fn losses(&self) -> Vec<LostFile> {
+        self.files.losses().await
+    }
+
     /// Commits every file that is still being written, as it is, and says what became of them.
     pub async fn drain(self) -> Drained {
         self.files.drain().await

@@ -16,8 +16,8 @@ const UMOUNT: &str = "umount";
 const WAITING: &str = "waiting";
 /// How long a mount may take to let go of its place.
 const LET_GO_LIMIT: Duration = Duration::from_secs(10);
-/// Longest line that is read from the other side.
-const LINE_LIMIT_BYTES: u64 = 1 << 20;
+/// Longest line that is read from the other side. An outcome may name some three thousand losses.
+const LINE_LIMIT_BYTES: u64 = 16 << 20;
 
 /// Where a running mount can be told to end, and says how that went. The socket has no file: its name is
 /// taken while the process lives, and only its owner and root are heard.

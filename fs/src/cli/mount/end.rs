@@ -10,7 +10,7 @@ use super::failure::MountFailure;
 use crate::cli::output::Failure;
 use crate::cli::service::StopSignals;
 use crate::client::Client;
-use crate::filesystem::{ClientStore, Drained};
+use crate::filesystem::{ClientStore, Drained, LostFile};
 use crate::fuse::{Detached, Mount};
 
 /// How long programs may go on with the files that they have open when `cairn umount` takes the directory away.
@@ -41,7 +41,8 @@ pub(super) async fn serve_to_the_end(
             let detached = mount.detach().await.map_err(MountFailure::from)?;
             if detached.open_handles() > 0 {
                 let users_limit_s = Some(USERS_LIMIT.as_secs());
-                tell(request, &UmountOutcome { users_limit_s, ..UmountOutcome::default() }).await;
+                let failures = describe(&detached.losses().await);
+                tell(request, &UmountOutcome { committed: 0, failures, users_limit_s }).await;
                 return Ok(finish_late(detached, client, signals).await);
             }
             signals.exit_at_next();
@@ -107,8 +108,11 @@ async fn finish_soon(detached: Detached<ClientStore>, client: Client) -> UmountO
 async fn finish(detached: Detached<ClientStore>, client: Client) -> UmountOutcome {
     let Drained { committed, lost } = detached.drain().await;
     client.close().await;
-    let failures = lost.iter().map(|lost| format!("{}: {}", lost.key, lost.error)).collect();
-    UmountOutcome { committed, failures, users_limit_s: None }
+    UmountOutcome { committed, failures: describe(&lost), users_limit_s: None }
+}
+
+fn describe(lost: &[LostFile]) -> Vec<String> {
+    lost.iter().map(|lost| format!("{}: {}", lost.key, lost.error)).collect()
 }
 
 async fn tell(request: UmountRequest, outcome: &UmountOutcome) {

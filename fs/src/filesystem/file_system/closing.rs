@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::records::Key;
+use futures_util::{StreamExt, stream};
 
 use super::FileSystem;
 use crate::filesystem::blob_store::BlobStore;
@@ -18,10 +19,13 @@ use crate::filesystem::{FsError, Inode};
 /// Files kept in [`FileSystem::lost_files`]: the latest.
 const LOST_FILE_LIMIT: usize = 1000;
 
-/// How long the end of a mount waits for changes of names that programs take for made.
+/// Files that the end of a mount commits concurrently. During an outage each of them waits for its deadline.
+const CONCURRENT_COMMITS_LIMIT: usize = 64;
+
+/// How long the end of a mount waits for deferred changes.
 const NAMES_WAIT: Duration = Duration::from_secs(10);
 
-/// A file whose last bytes could not be committed when nobody was there any more to be told.
+/// A file whose last bytes, deletion or attribute change was lost after the caller could be sent an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostFile {
     /// Its key.
@@ -35,7 +39,7 @@ pub struct LostFile {
 pub struct Drained {
     /// Files that were committed as they were.
     pub committed: usize,
-    /// Files whose last bytes are lost, those of earlier releases included.
+    /// Files whose last bytes, deletion or attribute change are lost, including earlier losses of this mount.
     pub lost: Vec<LostFile>,
 }
 
@@ -85,22 +89,39 @@ impl<S: BlobStore> FileSystem<S> {
         self.handles.all_closed().await;
     }
 
-    /// Commits every file that is still being written. No operation may follow.
+    /// Commits every file that is still being written, and lists everything that was lost. No operation may follow.
     pub async fn drain(&self) -> Drained {
-        let mut committed = 0;
-        for session in self.sessions.live() {
-            let was_written = session.has_writers();
-            session.end();
-            let lost = self.lost_files.lock().len();
-            self.close_session(&session).await;
-            committed += usize::from(was_written && self.lost_files.lock().len() == lost);
+        let draining: Vec<_> = self.sessions.live().into_iter().map(|session| self.drain_session(session)).collect();
+        let outcomes: Vec<bool> = stream::iter(draining).buffer_unordered(CONCURRENT_COMMITS_LIMIT).collect().await;
+        let committed = outcomes.into_iter().filter(|is_committed| *is_committed).count();
+        Drained { committed, lost: self.losses().await }
+    }
+
+    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the deletions and
+    /// attribute changes that failed or are still unconfirmed.
+    pub async fn losses(&self) -> Vec<LostFile> {
+        let changes = self.store.lost_changes(NAMES_WAIT).await;
+        let mut lost = self.lost_files();
+        lost.extend(changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }));
+        lost
+    }
+
+    /// Ends a session whatever handles it has. Returns true if it had a writer and is committed.
+    async fn drain_session(&self, session: Arc<WriteSession<S>>) -> bool {
+        let was_written = session.has_writers();
+        session.end();
+        let state = session.lock().await;
+        let (earlier, has_name) = (state.check(), !state.is_unlinked());
+        drop(state);
+        if was_written
+            && has_name
+            && let Err(error) = earlier
+        {
+            // The writer would have received this failure from `close`.
+            self.lose(session.key(), error);
         }
-        match tokio::time::timeout(NAMES_WAIT, self.store.sync_names()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "a name was not changed although a program was told so"),
-            Err(_) => tracing::error!("no master answers; the latest deletions, renames and attributes are lost"),
-        }
-        Drained { committed, lost: self.lost_files() }
+        self.close_session(&session).await;
+        was_written && has_name && !session.has_failed()
     }
 
     /// Ends a session that nobody writes any more.
