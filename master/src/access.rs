@@ -4,4 +4,4 @@ mod guard;
 mod keys;
 
 pub use guard::AccessGuard;
-pub use keys::{AccessKeys, own_prefixes};
+pub use keys::{AccessKeys, own_prefixes, rights};

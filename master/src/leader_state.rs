@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{AccessKeys, own_prefixes};
+use crate::access::{AccessKeys, own_prefixes, rights};
 use crate::administration::NodeAdministration;
 use crate::adoption::Adoption;
 use crate::blobs::{Blobs, Overwrite};
@@ -327,7 +327,13 @@ impl LeaderState {
             default_layout: Some(wire_layout(&cluster.layout)),
             write_once: cluster.overwrite == Overwrite::Worm,
             own_prefixes: own_prefixes(&state, opener)?,
+            rights: rights(&state, opener)?,
         })
+    }
+
+    /// Returns the grants of `peer`, or `None` if it may do everything.
+    pub fn rights(&self, peer: Peer) -> Result<Option<wire::Rights>, Failure> {
+        Ok(rights(&State(self.ledger.view()?.as_ref()), peer)?)
     }
 
     /// Takes a heartbeat.
@@ -344,6 +350,7 @@ impl LeaderState {
             default_layout: Some(wire_layout(&cluster.layout)),
             write_once: Some(cluster.overwrite == Overwrite::Worm),
             masters: Vec::new(),
+            rights: None,
         })
     }
 

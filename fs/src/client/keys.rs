@@ -4,6 +4,7 @@ mod deferred_batch;
 mod entries;
 mod key_watch;
 mod name_changes;
+mod rights;
 mod values;
 
 pub use deferred_batch::StampedChange;

@@ -7,11 +7,15 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
+use cairn_proto::security::Right;
 
 use super::DirectoryAttributes;
 use crate::client::{
     BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
 };
+
+/// The rights that a commit needs if its key exists.
+pub(super) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
 
 /// Logical bytes of the cluster, after coding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -53,6 +57,10 @@ pub trait BlobStore: Send + Sync + 'static {
     fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
     /// Whether a key that exists cannot be written again.
     fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
+    /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
+    fn check_rights(&self, _key: &Key, _rights: &[Right]) -> impl Future<Output = Result<(), ClientError>> + Send {
+        ready(Ok(()))
+    }
     /// Up to `limit` keys after `start_after`, in order.
     fn list(&self, start_after: Option<&Key>, limit: u32)
     -> impl Future<Output = Result<ListPage, ClientError>> + Send;

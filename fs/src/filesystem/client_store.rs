@@ -7,9 +7,10 @@ use bytes::Bytes;
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry};
+use cairn_proto::security::Right;
 
 use super::DirectoryAttributes;
-use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, StoreWatch};
+use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyWatch, ListPage, NameChange, Precondition,
     SegmentWriter, StampedChange, StampedPage, WatchEvent,
@@ -112,6 +113,10 @@ impl BlobStore for ClientStore {
         self.client.is_write_once().await
     }
 
+    async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
+        self.client.check_rights(&self.full(key)?, rights).await
+    }
+
     async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
         Ok(self.list_stamped(start_after, limit).await?.into())
     }
@@ -132,6 +137,9 @@ impl BlobStore for ClientStore {
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<ClientSegment, ClientError> {
+        // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
+        let replaces = matches!(precondition, Precondition::Blob(_));
+        self.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
         let writer = self.client.begin(&self.full(key)?, precondition, layout).await?;
         Ok(ClientSegment { writer, store: self.clone() })
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, Key, KeyEntry, Segment, StampedEntry};
+use cairn_proto::security::Right;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -198,6 +199,10 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     async fn is_write_once(&self) -> Result<bool, ClientError> {
         self.store.is_write_once().await
+    }
+
+    async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
+        self.store.check_rights(key, rights).await
     }
 
     async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {

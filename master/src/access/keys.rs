@@ -58,14 +58,17 @@ impl AccessKeys {
     }
 }
 
-/// What the keys begin with that `peer` may read, write and delete. Who is no holder of an access key may so with all.
+/// Returns the grants of `peer`, or `None` if it may do everything.
+pub fn rights(state: &State<'_>, peer: Peer) -> Result<Option<wire::Rights>, StateError> {
+    let Peer::Key(id) = peer else { return Ok(None) };
+    let key = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record).unwrap_or_default();
+    Ok((!key.administrator).then_some(wire::Rights { grants: key.grants }))
+}
+
+/// Returns the prefixes of the keys that `peer` may read, write and delete.
 pub fn own_prefixes(state: &State<'_>, peer: Peer) -> Result<Vec<String>, StateError> {
-    let Peer::Key(id) = peer else { return Ok(vec![String::new()]) };
-    let Some(found) = state.message::<wire::AccessKey>(&keys::access_key(id))? else { return Ok(Vec::new()) };
-    if found.record.administrator {
-        return Ok(vec![String::new()]);
-    }
-    let whole = found.record.grants.into_iter().filter(|grant| grant.read && grant.write && grant.delete);
+    let Some(rights) = rights(state, peer)? else { return Ok(vec![String::new()]) };
+    let whole = rights.grants.into_iter().filter(|grant| grant.read && grant.write && grant.delete);
     Ok(whole.map(|grant| grant.prefix).collect())
 }
 

@@ -70,7 +70,8 @@ impl Metadata for MetadataService {
     async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> Answer<wire::HeartbeatResponse> {
         let masters = addresses(self.group.as_ref());
         let beat = |leader: Arc<LeaderState>| async move {
-            Ok(wire::HeartbeatResponse { masters, ..leader.heartbeat(request.into_inner())? })
+            let rights = leader.rights(peer_of(&request))?;
+            Ok(wire::HeartbeatResponse { masters, rights, ..leader.heartbeat(request.into_inner())? })
         };
         self.gate.read(beat).await
     }

@@ -142,3 +142,43 @@ fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
     cluster.run(&["rm", "photos/z"]).expect_success();
     wait::until_true("the deleted file is gone", COMMAND_DEADLINE, || names() == "c\n");
 }
+
+#[test]
+fn s05_a_missing_right_fails_the_open_or_the_write_and_never_only_the_close() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let (cluster, file) = start();
+    for key in ["add-old", "own-old", "see-old"] {
+        cluster.run(&["put", file.path.to_str().unwrap(), key]).expect_success();
+    }
+    let rights = ["--read", "", "--list", "", "--write", "add-", "--write", "own-", "--delete", "own"];
+    let key = create_key(&cluster, "adder", &rights);
+    let mount = cluster.mount_with("adder", &["--access-key", key.to_str().unwrap()]);
+    let run = |script: &str| tools::shell(script, mount.path(), COMMAND_DEADLINE);
+    let stored = |key: &str| cluster.run(&["cat", key]).expect_success().stdout;
+
+    run("set -e; echo one > add-new; echo two > own-old; echo three >> own-old").expect_success();
+    for script in [
+        "echo x >> add-old",
+        "echo x > add-old",
+        "echo x >> add-new",
+        "echo x 1<> add-old",
+        "truncate -s 1 add-old",
+        "mv -f own-old add-old",
+        "mv add-old own-moved",
+        "rm -f add-old",
+        "chmod 600 see-old",
+        // The first `/bin/echo` commits the file when it exits.
+        "exec 3> add-log; /bin/echo one >&3; echo two >&3",
+        // Files in quick succession use transactions that were opened for another key.
+        "for n in 1 2 3 4 5 6; do echo x > own-$n; done; echo x > see-new",
+    ] {
+        let refused = run(script);
+        assert!(!refused.succeeded() && refused.stderr.contains("Permission denied"), "{script}: {refused}");
+    }
+    assert!(stored("add-old") == fs::read(&file.path).unwrap(), "the file was changed");
+    assert_eq!([stored("add-new"), stored("add-log")], [b"one\n"; 2]);
+    assert_eq!(stored("own-old"), b"two\nthree\n");
+}

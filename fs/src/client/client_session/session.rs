@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::ids::{NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::records::Key;
+use cairn_proto::security::{Right, is_granted};
 use cairn_proto::wire;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -30,6 +31,8 @@ pub(crate) struct ClientSession {
     write_once: AtomicBool,
     /// What the keys begin with that its client may do everything with, as of its opening.
     own_prefixes: Vec<String>,
+    /// The client's grants; `None` if the masters named no restriction.
+    rights: Mutex<Option<wire::Rights>>,
     requests: RequestSlots,
     last_transaction: AtomicU64,
     transactions: Mutex<BTreeMap<u64, Arc<OpenTransaction>>>,
@@ -67,6 +70,7 @@ impl ClientSession {
             default_layout: Mutex::new(wire_layout::from_wire(PEER, answer.default_layout.as_ref())?),
             write_once: AtomicBool::new(answer.write_once),
             own_prefixes: answer.own_prefixes.clone(),
+            rights: Mutex::new(answer.rights.clone()),
             requests: RequestSlots::new(id),
             last_transaction: AtomicU64::new(0),
             transactions: Mutex::default(),
@@ -97,11 +101,17 @@ impl ClientSession {
         self.own_prefixes.iter().any(|prefix| key.as_str().starts_with(prefix))
     }
 
+    /// Returns false if the masters reported that the client lacks `right` on `key`.
+    pub(crate) fn may(&self, right: Right, key: &Key) -> bool {
+        self.rights.lock().as_ref().is_none_or(|rights| is_granted(&rights.grants, right, key.as_str()))
+    }
+
     /// Updates the cluster's settings from a heartbeat's answer. Earlier versions of the masters leave them out.
     pub(crate) fn follow(&self, answer: &wire::HeartbeatResponse) -> Result<(), ClientError> {
         if answer.default_layout.is_some() {
             *self.default_layout.lock() = wire_layout::from_wire(PEER, answer.default_layout.as_ref())?;
         }
+        self.rights.lock().clone_from(&answer.rights);
         if let Some(write_once) = answer.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }

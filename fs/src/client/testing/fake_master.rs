@@ -237,6 +237,7 @@ impl Metadata for Service {
             default_layout: Some(wire_layout::to_wire(&state.layout)),
             write_once: state.write_once,
             own_prefixes: Vec::new(),
+            rights: None,
         }))
     }
 
@@ -253,6 +254,7 @@ impl Metadata for Service {
             default_layout: Some(wire_layout::to_wire(&state.layout)),
             write_once: Some(state.write_once),
             masters: Vec::new(),
+            rights: None,
         }))
     }
 

@@ -9,8 +9,8 @@ use cairn_proto::records::{Attributes, Key, KeyEntry};
 use super::closing::end_session;
 use super::opening::OpenMode;
 use super::{FileSystem, look_again};
-use crate::client::Precondition;
-use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment};
+use crate::client::{ClientError, Precondition};
+use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::contents::Contents;
 use crate::filesystem::session::{Opening, WriteSession};
@@ -29,7 +29,13 @@ impl<S: BlobStore> FileSystem<S> {
         attributes: Attributes,
         is_exclusive: bool,
     ) -> Result<Arc<WriteSession<S>>, FsError> {
-        let precondition = if is_exclusive { Precondition::Absent } else { Precondition::None };
+        // Without the right to replace, losing a race for the name must fail the open and not the commit.
+        let must_be_new = is_exclusive
+            || match self.store.check_rights(key, REPLACE_RIGHTS).await {
+                Err(ClientError::AccessDenied { .. }) => true,
+                checked => checked.map(|()| false)?,
+            };
+        let precondition = if must_be_new { Precondition::Absent } else { Precondition::None };
         let segment = self.begin(key, precondition, self.options.layout).await?;
         let new_file = segment.new_file();
         let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
@@ -66,6 +72,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// A file that takes the place of the one under `key`, with its attributes.
     async fn replacement(&self, key: &Key) -> Result<Opening<S>, FsError> {
         let entry = self.store.entry(key).await?.ok_or(FsError::LookAgain)?;
+        self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
         Ok(Opening {
             inode: self.place_session(key, &entry, true).await?,

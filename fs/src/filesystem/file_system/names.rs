@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::security::Right;
 
 use super::FileSystem;
 use crate::client::ClientError;
@@ -174,6 +175,9 @@ impl<S: BlobStore> FileSystem<S> {
             return if no_replace { Err(FsError::Exists) } else { Ok(()) };
         }
         let no_replace = no_replace || self.store.is_write_once().await?;
+        // Before anything is committed for a rename that cannot succeed.
+        self.store.check_rights(&from, &[Right::Read, Right::Delete]).await?;
+        self.store.check_rights(&to, &[Right::Write]).await?;
         let (moved, replaced) = (self.sessions.bound(&from), self.sessions.bound(&to));
         if no_replace && replaced.is_some() {
             return Err(FsError::Exists);
@@ -194,6 +198,10 @@ impl<S: BlobStore> FileSystem<S> {
         let renamed = while_caller_waits(self.store.rename(&from, &to, no_replace)).await.map_err(of_name);
         // Also after a failure: the response may have been lost.
         self.kernel.names_changed();
+        if renamed == Err(FsError::Exists) && !no_replace {
+            // The masters refuse with "exists" if the right to replace is missing.
+            self.store.check_rights(&to, &[Right::Delete]).await?;
+        }
         renamed?;
         if let Some(state) = &mut moved_state {
             state.bind(to.clone());
@@ -223,7 +231,7 @@ impl<S: BlobStore> FileSystem<S> {
     async fn find(&self, name: &Key) -> Result<(Option<InodeFile<S>>, Option<S::Blob>), FsError> {
         let committed = |key: &Key, entry: KeyEntry| InodeFile::Committed { key: key.clone(), entry };
         let is_asked = self.kernel.is_followed() && self.store.known_entry(name).is_none();
-        if is_asked && self.recent.expects_opening() {
+        if is_asked && self.recent.expects_opening() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
             if let Some(blob) = self.store.open(name).await? {
                 return Ok((Some(committed(name, blob.entry())), Some(blob)));
             }

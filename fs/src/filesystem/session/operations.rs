@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cairn_codec::Digest;
 
 use super::{AttributeChange, BlobStore, ClientError, FsError, SessionState, touched, without_privileges};
+use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 
 impl<S: BlobStore> SessionState<S> {
@@ -23,6 +24,7 @@ impl<S: BlobStore> SessionState<S> {
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
         self.contents.check_size(offset.saturating_add(data.len() as u64))?;
         self.contents.check_hole(offset)?;
+        self.check_may_replace().await?;
         if drops_privileges {
             self.attributes = without_privileges(self.attributes);
         }
@@ -38,6 +40,7 @@ impl<S: BlobStore> SessionState<S> {
         if self.contents.size_bytes() != 0 {
             return Ok(false);
         }
+        self.check_may_replace().await?;
         if drops_privileges {
             self.attributes = without_privileges(self.attributes);
         }
@@ -52,6 +55,9 @@ impl<S: BlobStore> SessionState<S> {
     pub(crate) async fn resize(&mut self, size_bytes: u64) -> Result<(), FsError> {
         self.check()?;
         self.contents.check_size(size_bytes)?;
+        if size_bytes != self.contents.size_bytes() {
+            self.check_may_replace().await?;
+        }
         // What is cut off or left is read back. If that takes too long, nothing may have changed yet.
         let is_cut = (1..self.contents.size_bytes()).contains(&size_bytes);
         let digest =
@@ -150,6 +156,15 @@ impl<S: BlobStore> SessionState<S> {
             return Err(failure.clone());
         }
         if self.is_changing { Err(FsError::Unfinished) } else { Ok(()) }
+    }
+
+    /// Refuses the first change after a commit if the access key may not replace that commit. The error would otherwise
+    /// arrive at `close`, where shells drop it.
+    async fn check_may_replace(&mut self) -> Result<(), FsError> {
+        if self.is_settled() {
+            self.store.check_rights(&self.target.key, REPLACE_RIGHTS).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn begin_change(&mut self) {
