@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use crate::foreground::ForegroundDaemon;
@@ -52,6 +53,12 @@ impl Mount {
     #[must_use]
     pub fn process(&self) -> Process {
         self.daemon.process()
+    }
+
+    /// Waits until its daemon has ended.
+    #[track_caller]
+    pub fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
+        self.daemon.wait_end(deadline)
     }
 
     /// All its daemon has said.

@@ -1,9 +1,22 @@
-//! Goal: names that change are answered at once, and are as durable as a program asks for.
+//! Goal: deferred deletions and attribute changes apply exactly once, are durable on request, and are never lost silently.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
+use cairn_fs::client::{Client, ClientOptions};
+use cairn_proto::records::{Attributes, Key};
+use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::binary::cairn_program;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, Mount, fuse, tools, wait};
+use nix::sys::signal::Signal;
+use tokio::runtime::Runtime;
+
+/// Well above the 30 s after which a mount's call gives up.
+const OUTAGE_DEADLINE: Duration = Duration::from_mins(2);
 
 /// Deletes, renames and changes attributes of more files than one command of the masters takes; then asks for all of it to be
 /// durable.
@@ -26,4 +39,109 @@ fn s65_names_changed_before_a_sync_of_the_directory_outlast_the_death_of_the_mou
     let kept = fs::metadata(&kept).unwrap();
     let changed = kept.modified().unwrap().duration_since(std::time::UNIX_EPOCH).unwrap();
     assert_eq!((kept.permissions().mode() & 0o7777, changed.as_secs()), (0o640, 1_000_000_000));
+}
+
+fn chmod(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// Waits until the mount's watch is connected. Before that it defers nothing.
+fn wait_until_deferring(mount: &Mount) {
+    wait::until_true("the mount watches", COMMAND_DEADLINE, || mount.said().contains("told from now on"));
+}
+
+/// Creates files, and mounts them with their entries cached, so that changing them needs no request.
+fn mount_with_cached(cluster: &DevCluster, names: &[&str]) -> Mount {
+    let source = cluster.folder("source").join("file");
+    fs::write(&source, "contents").unwrap();
+    chmod(&source, 0o644);
+    for name in names {
+        cluster.run(&["put", source.to_str().unwrap(), name]).expect_success();
+    }
+    let mount = cluster.mount("deferring");
+    wait_until_deferring(&mount);
+    // The commit opens the client session, and advances the log so that later responses can be cached.
+    tools::shell("echo x > first; ls -l", mount.path(), COMMAND_DEADLINE).expect_success();
+    mount
+}
+
+/// Lets the master crash after it has applied a mount's `chmod 600`, and stay away for longer than the mount's deadline.
+/// Another client then sets the mode to 640 before the mount reaches the master again. Returns the result of the next
+/// `fsync` of the directory.
+fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::Result<()> {
+    cluster.add_node("node-1", Program::Cairn);
+    cluster.add_node("node-2", Program::Cairn);
+    cluster.start_to_crash("master-1", "request-carried-out");
+    cluster.start_all();
+    let masters = cluster.addresses().join(",");
+    let ready = ["ready", "--wait", "--masters", &masters];
+    Finished::of(Command::new(cairn_program()).args(ready), COMMAND_DEADLINE).expect_success();
+    let mount = Mount::start(&cluster.root().join("mount"), &masters, &[], &cluster.root().join("mount.log"));
+    wait_until_deferring(&mount);
+    let path = mount.path().join("file");
+    wait::until_true("the file is written", COMMAND_DEADLINE, || fs::write(&path, "contents").is_ok());
+
+    cluster.arm("master-1");
+    chmod(&path, 0o600);
+    wait::until_true("the first call gives up", OUTAGE_DEADLINE, || mount.said().contains("wait for the masters"));
+    mount.process().signal(Signal::SIGSTOP);
+    cluster.start("master-1");
+    let (runtime, key) = (Runtime::new().unwrap(), Key::try_from("file").unwrap());
+    let connect = || runtime.block_on(Client::connect(ClientOptions::new(cluster.addresses(), "test"))).ok();
+    let other = wait::until("the master is back", COMMAND_DEADLINE, connect);
+    let stored = || runtime.block_on(other.entry(&key)).unwrap().unwrap();
+    let entry = stored();
+    assert_eq!(entry.attributes.mode, 0o600, "the master applied the change before it crashed");
+    if loses_session {
+        let sessions = || runtime.block_on(other.status()).unwrap().sessions;
+        wait::until_true("the mount's session expires", OUTAGE_DEADLINE, || sessions() == 0);
+    }
+    runtime.block_on(other.set_attributes(&key, entry.blob, Attributes { mode: 0o640, ..entry.attributes })).unwrap();
+    mount.process().signal(Signal::SIGCONT);
+
+    let synced = File::open(mount.path()).unwrap().sync_all();
+    assert_eq!(stored().attributes.mode, 0o640, "the change was applied twice");
+    wait::until_true("the mount shows the mode", COMMAND_DEADLINE, || {
+        fs::metadata(&path).unwrap().mode() & 0o777 == 0o640
+    });
+    synced
+}
+
+#[test]
+fn s65_a_change_whose_response_was_lost_applies_once_after_a_long_outage() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    lose_response_to_chmod(BareCluster::of_masters(1, "1+1", Program::Cairn), false).unwrap();
+}
+
+#[test]
+fn s65_a_change_whose_response_was_lost_with_the_session_applies_once() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let synced = lose_response_to_chmod(BareCluster::of_masters(1, "1+1", Program::Cairn).with_short_memory(), true);
+    assert_eq!(synced.unwrap_err().kind(), io::ErrorKind::TimedOut, "the mount cannot know the outcome");
+}
+
+#[test]
+fn s43_umount_names_the_deletions_and_attribute_changes_that_are_lost() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mut mount = mount_with_cached(&cluster, &["deleted", "private"]);
+    cluster.freeze("master-1");
+    fs::remove_file(mount.path().join("deleted")).unwrap();
+    chmod(&mount.path().join("private"), 0o600);
+    let refused = cluster.run(&["umount", mount.path().to_str().unwrap()]).expect_code(1);
+    assert_eq!(mount.wait_end(COMMAND_DEADLINE).code(), Some(1));
+    for said in [refused.stderr, mount.said()] {
+        for loss in ["deleted: cannot delete the file", "private: cannot change the file's attributes"] {
+            assert!(said.contains(loss), "{said}");
+        }
+    }
 }

@@ -54,6 +54,7 @@ mod power_cut;
 mod programs;
 mod rebalance;
 mod refused_starts;
+mod renames;
 mod repairs;
 mod restart;
 mod secured;
