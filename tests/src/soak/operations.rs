@@ -50,7 +50,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_one_mount("shared-delete", 1, shared::delete),
     on_one_mount("shared-read", 6, shared::read),
     on_one_mount("log-append", 8, shared::append_to_log),
-    on_one_mount("log-read", 2, shared::read_log),
+    on_one_mount("log-read", 4, shared::read_log),
     on_one_mount("flock", 5, locks::flock),
     on_one_mount("fcntl-lock", 5, locks::fcntl),
     on_one_mount("list", 2, readers::list),

@@ -17,14 +17,15 @@ struct Batch<'a> {
     may_be_split: bool,
     /// Indexed by [`Place`].
     visible_by: [Time; 3],
-    session_end: Time,
+    /// Until this time, readers on the batch's mount may see it uncommitted.
+    uncommitted_until: Time,
 }
 
 /// Checks `reads`, which are sorted by their end.
 pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, verdict: &mut Verdict) {
     let appends = || changes.iter().copied().filter(|change| change.kind == ChangeKind::Records);
     let batch = |change| {
-        let &Change { place, span, .. } = change;
+        let &Change { place, span, outcome, .. } = change;
         let sharing = appends().filter(|other| other.place == place && other.span.overlaps(span)).count();
         Batch {
             change,
@@ -32,7 +33,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
             may_be_split: sharing > 1 || timeline.mount_restarted(place, span),
             visible_by: Place::ALL
                 .map(|reader| if reader == place { span.end } else { timeline.caught_up(reader, span.end) }),
-            session_end: timeline.caught_up(place, span.end),
+            uncommitted_until: if outcome == Outcome::Done { span.end } else { timeline.caught_up(place, span.end) },
         }
     };
     let batches: Vec<Batch> = appends().map(batch).collect();
@@ -46,10 +47,12 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
                 // Uncommitted records are visible on their mount, and move when they are reapplied on a newer version.
                 let in_session = |batch: &Batch| {
                     batch.change.place == read.place
-                        && batch.change.span.with_end(batch.session_end).overlaps(read.span)
+                        && batch.change.span.with_end(batch.uncommitted_until).overlaps(read.span)
                 };
                 if !batches.iter().any(in_session) {
-                    finding.or(previous.replace(content).and_then(|previous| check_growth(previous, read, content)))
+                    finding.or_else(|| {
+                        previous.replace(content).and_then(|previous| check_growth(previous, read, content))
+                    })
                 } else if finding.is_some() {
                     verdict.unchecked_reads += 1;
                     continue;

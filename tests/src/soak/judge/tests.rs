@@ -210,3 +210,11 @@ fn a_reader_may_get_the_error_of_a_write_session_that_was_permitted_to_fail() {
     assert_findings(&history, &[failure(10, (90, 91), Access::Read, libc::ETIMEDOUT)], &[]);
     assert_findings(&history, &[failure(80, (90, 91), Access::Read, libc::ETIMEDOUT)], &[FailedOperation]);
 }
+
+#[test]
+fn a_log_is_exempt_only_on_the_mount_and_during_the_time_of_an_append() {
+    let history = [change(MountA, (10, 12), Records, &[1], Done)];
+    assert_findings(&history, &[read(MountA, (11, 14), &[1, 1])], &[]);
+    assert_findings(&history, &[read(MountA, (13, 14), &[1, 1])], &[DuplicateRecord]);
+    assert_findings(&history, &[read(MountB, (11, 14), &[1, 1])], &[DuplicateRecord]);
+}

@@ -59,5 +59,6 @@ pub(super) fn append_to_log(worker: &mut Worker) -> Recorded {
 }
 
 pub(super) fn read_log(worker: &mut Worker) -> Recorded {
-    worker.client.cat(LOGS[worker.random.random_range(0..LOGS.len())])
+    let key = worker.pick(&LOGS);
+    worker.read_anywhere(key)
 }
