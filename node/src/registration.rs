@@ -3,19 +3,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::ClusterId;
-use cairn_proto::transport::{Connector, DirectChannel, Liveness};
+use cairn_proto::transport::Connector;
 use cairn_proto::{Refusal, WireRefusal, wire};
 use tokio::time::{sleep, timeout};
-use tonic::Status;
-use wire::registry_client::RegistryClient;
 
 use crate::identity::IdentityError;
 use crate::node::Node;
 
 mod backoff;
+mod master_channels;
 mod ring;
 
 use backoff::Backoff;
+pub(crate) use master_channels::MasterChannels;
 pub(crate) use ring::Ring;
 
 /// Silence of the elected master after which the node joins again: six of its heartbeats. A master that was
@@ -28,8 +28,8 @@ const MASTERS_RECORD: &str = "masters";
 /// One attempt to join at one master.
 const JOIN_LIMIT: Duration = Duration::from_secs(3);
 
-/// A clean stop does not wait longer for its announcement.
-const LEAVE_LIMIT: Duration = Duration::from_secs(1);
+/// A clean stop does not wait longer for its announcement, which needs a new connection.
+const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 
 /// Keeps a node registered with the masters.
 pub(crate) struct Registration {
@@ -102,7 +102,7 @@ impl Registration {
             boot: self.node.admission.boot().to_wire(),
             maintenance_ms: self.planned_stop.map_or(0, |stop| u64::try_from(stop.as_millis()).unwrap_or(u64::MAX)),
         };
-        let leave = async { connect(&self.connector, self.ring.current())?.leave(request).await };
+        let leave = async { MasterChannels::new(&self.connector).connect(&self.ring).await?.leave(request).await };
         match timeout(LEAVE_LIMIT, leave).await {
             Ok(Ok(_)) => tracing::info!("left the cluster"),
             Ok(Err(status)) => tracing::info!(%status, "stopped without saying so to the masters"),
@@ -114,9 +114,10 @@ impl Registration {
     async fn join(&mut self) -> Result<(), JoinError> {
         let mut backoff = Backoff::new();
         let mut last_failure = String::new();
+        let mut channels = MasterChannels::new(&self.connector);
         loop {
             let master = self.ring.current().to_owned();
-            match self.attempt(&master).await? {
+            match self.attempt(&mut channels).await? {
                 JoinOutcome::Joined(cluster, masters) => {
                     self.node.adopt(cluster)?;
                     self.remember(masters).await;
@@ -140,14 +141,14 @@ impl Registration {
         }
     }
 
-    async fn attempt(&self, master: &str) -> Result<JoinOutcome, JoinError> {
+    async fn attempt(&self, channels: &mut MasterChannels) -> Result<JoinOutcome, JoinError> {
         let node = match self.node.info() {
             Ok(info) => info,
             Err(error) => return Ok(JoinOutcome::Failed(error.to_string())),
         };
         let cluster = self.node.cluster().map(ClusterId::to_wire).unwrap_or_default();
         let request = wire::JoinRequest { cluster, node: Some(node) };
-        let join = async { Ok(connect(&self.connector, master)?.join(request).await?) };
+        let join = async { Ok(channels.connect(&self.ring).await?.join(request).await?) };
         match timeout(JOIN_LIMIT, join).await {
             Err(_) => Ok(JoinOutcome::Failed(format!("no answer within {} s", JOIN_LIMIT.as_secs()))),
             Ok(Ok(response)) => {
@@ -157,7 +158,7 @@ impl Registration {
                     Err(error) => JoinOutcome::Failed(format!("the answer to the join is invalid: {error}")),
                 })
             }
-            Ok(Err(WireRefusal::Refused(refusal))) => refused(master, refusal),
+            Ok(Err(WireRefusal::Refused(refusal))) => refused(self.ring.current(), refusal),
             Ok(Err(error)) => Ok(JoinOutcome::Failed(error.to_string())),
         }
     }
@@ -189,10 +190,4 @@ fn refused(master: &str, refusal: Refusal) -> Result<JoinOutcome, JoinError> {
         }
         other => Ok(JoinOutcome::Failed(other.to_string())),
     }
-}
-
-/// Connects at the first request.
-pub(crate) fn connect(connector: &Arc<dyn Connector>, master: &str) -> Result<RegistryClient, Status> {
-    let channel = DirectChannel::new(Arc::clone(connector), master, Liveness::USUAL);
-    Ok(RegistryClient::new(channel.map_err(|error| Status::invalid_argument(error.to_string()))?))
 }

@@ -15,6 +15,8 @@ mod server;
 mod services;
 pub(crate) mod serving;
 mod silence;
+pub(crate) mod tcp;
+mod traffic;
 mod vigil;
 
 use std::time::Duration;
@@ -31,8 +33,11 @@ pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub use served_connection::serve_connection;
 pub use server::{serve, serve_all, tcp_incoming};
 pub use services::Services;
+pub use traffic::stalled;
 pub use vigil::{Gone, Vigil};
 
+/// How long a connection attempt runs alone before an alternative is tried beside it: the cost of a dead host.
+const CONNECT_STAGGER: Duration = Duration::from_millis(500);
 /// Bytes that a peer may send ahead on one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// Bytes that a peer may send ahead on one connection.

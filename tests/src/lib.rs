@@ -29,6 +29,7 @@ pub mod resident;
 pub mod sample;
 pub mod scale;
 pub mod simulation;
+pub mod slow_resolver;
 pub mod small_disk;
 pub mod soak;
 pub mod status;

@@ -2,11 +2,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_codec::Frame;
+use cairn_proto::transport::DirectChannel;
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::wire::get_chunk_request::Version;
-use cairn_proto::{Refusal, WireRefusal, wire};
+use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use parking_lot::Mutex;
-use tokio::time::timeout;
 
 use super::Rebuild;
 
@@ -31,13 +31,13 @@ impl From<String> for ReadFailure {
 /// A chunk of the segment, at its node. Once it failed it is not asked again.
 pub(crate) struct Source {
     chunk: u8,
-    client: ChunksClient,
+    channel: DirectChannel,
     failure: Mutex<Option<String>>,
 }
 
 impl Source {
-    pub(crate) fn new(chunk: u8, client: ChunksClient) -> Self {
-        Self { chunk, client, failure: Mutex::default() }
+    pub(crate) fn new(chunk: u8, channel: DirectChannel) -> Self {
+        Self { chunk, channel, failure: Mutex::default() }
     }
 
     pub(super) fn chunk(&self) -> usize {
@@ -78,15 +78,22 @@ impl Source {
             background: true,
             token: rebuild.token.clone(),
         };
-        let stalled = |_| format!("sent nothing for {} s", STALL.as_secs());
+        let stalled = || format!("sent nothing for {} s", STALL.as_secs());
         let refused = |status| match WireRefusal::from(status) {
             refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
             other => ReadFailure::Source(other.to_string()),
         };
-        let mut client = self.client.clone();
-        let answer = timeout(STALL, client.get_chunk(request)).await.map_err(stalled)?.map_err(refused)?;
+        let mut client = ChunksClient::new(self.channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
+        let answer = self
+            .channel
+            .unless_stalled(STALL, client.get_chunk(request))
+            .await
+            .ok_or_else(stalled)?
+            .map_err(refused)?;
         let (mut messages, mut cells) = (answer.into_inner(), Vec::with_capacity(rows.len()));
-        while let Some(message) = timeout(STALL, messages.message()).await.map_err(stalled)?.map_err(refused)? {
+        while let Some(message) =
+            self.channel.unless_stalled(STALL, messages.message()).await.ok_or_else(stalled)?.map_err(refused)?
+        {
             for cell in message.cells {
                 let row = *rows.get(cells.len()).ok_or_else(|| "sent more cells than were asked for".to_owned())?;
                 cells.push(self.checked(rebuild, row, row_length, cell).map_err(ReadFailure::Cell)?);

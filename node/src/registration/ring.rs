@@ -45,6 +45,11 @@ impl Ring {
         self.named.as_deref().unwrap_or_else(|| &self.masters[self.position % self.masters.len()])
     }
 
+    /// Returns all masters except the current one.
+    pub(crate) fn others(&self) -> impl Iterator<Item = &str> {
+        self.masters.iter().map(String::as_str).filter(|master| *master != self.current())
+    }
+
     /// The current one does not answer: the next in the ring.
     pub(crate) fn advance(&mut self) {
         self.followed = 0;

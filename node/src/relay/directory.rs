@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records;
-use cairn_proto::transport::{Connector, DirectChannel, Gone, InvalidAddress, Liveness, Vigil, channel};
+use cairn_proto::transport::{Connector, DirectChannel, Gone, InvalidAddress, Liveness, Vigil};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::connectors::Connectors;
-use crate::registration::{Ring, connect};
+use crate::registration::{MasterChannels, Ring};
 
 /// Nodes whose connections are kept.
 const KEPT_NODES: NonZeroUsize = NonZeroUsize::new(256).expect("not 0");
@@ -73,10 +73,10 @@ impl Directory {
         if found.incarnation != incarnation {
             return Err(LocateError::OtherIncarnation);
         }
-        let client = ChunksClient::new(channel(&*self.connectors.nodes, &found.address, Liveness::WATCHED)?)
-            .message_limit(BULK_MESSAGE_LIMIT_BYTES);
-        let probed = probed(&self.connectors.nodes, &found.address)?;
-        let way = Way { client, vigil: Arc::new(Vigil::over(probed.clone(), HANGS_AFTER)) };
+        let bulk = watched(&self.connectors.nodes, &found.address)?;
+        let client = ChunksClient::new(bulk.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
+        let probed = watched(&self.connectors.nodes, &found.address)?;
+        let way = Way { client, vigil: Arc::new(Vigil::over(probed.clone(), HANGS_AFTER).with_bulk([bulk])) };
         self.known.lock().put(node, Known { incarnation, way: way.clone(), probed });
         Ok(way)
     }
@@ -93,7 +93,7 @@ impl Directory {
 
     /// Whom to compare a node with. The masters are there even where only one other node is known.
     fn others(&self, node: NodeId) -> Vec<DirectChannel> {
-        let masters = self.masters.iter().filter_map(|master| probed(&self.connectors.masters, master).ok());
+        let masters = self.masters.iter().filter_map(|master| watched(&self.connectors.masters, master).ok());
         let known = self.known.lock();
         masters.chain(known.iter().filter(|(id, _)| **id != node).map(|(_, known)| known.probed.clone())).collect()
     }
@@ -106,8 +106,9 @@ impl Directory {
     /// Asks master after master until one knows.
     async fn locate(&self, node: NodeId) -> Result<records::Node, LocateError> {
         let mut ring = Ring::new(self.masters.clone());
+        let mut channels = MasterChannels::new(&self.connectors.masters);
         loop {
-            match ask(&self.connectors.masters, ring.current(), node).await {
+            match ask(&mut channels, &ring, node).await {
                 Ok(answer) => {
                     return records::Node::try_from(answer.node.unwrap_or_default())
                         .map_err(LocateError::InvalidAnswer);
@@ -127,11 +128,11 @@ impl Directory {
     }
 }
 
-fn probed(connector: &Arc<dyn Connector>, address: &str) -> Result<DirectChannel, InvalidAddress> {
+fn watched(connector: &Arc<dyn Connector>, address: &str) -> Result<DirectChannel, InvalidAddress> {
     DirectChannel::new(Arc::clone(connector), address, Liveness::WATCHED)
 }
 
-async fn ask(connector: &Arc<dyn Connector>, master: &str, node: NodeId) -> Result<wire::LocateResponse, WireRefusal> {
-    let mut registry = connect(connector, master)?;
+async fn ask(channels: &mut MasterChannels, ring: &Ring, node: NodeId) -> Result<wire::LocateResponse, WireRefusal> {
+    let mut registry = channels.connect(ring).await?;
     Ok(registry.locate(wire::LocateRequest { node: node.to_wire() }).await.map_err(WireRefusal::from)?.into_inner())
 }

@@ -19,8 +19,8 @@ impl Rebuild {
             if segment.chunks.get(usize::from(index)).is_none_or(|chunk| chunk.cells == 0) {
                 return Err(invalid(format!("chunk {index} is no source")));
             }
-            let client = peers.at(&source.address).map_err(|error| invalid(error.to_string()))?;
-            Ok(Source::new(index, client))
+            let channel = peers.at(&source.address).map_err(|error| invalid(error.to_string()))?;
+            Ok(Source::new(index, channel))
         };
         let is_original = |source: &&wire::RebuildSource| source.chunk_index == request.chunk_index;
         let (original, others): (Vec<_>, Vec<_>) = request.sources.iter().partition(is_original);

@@ -1,13 +1,18 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Peer;
 use super::current_tls::CurrentTls;
+use crate::transport::tcp::within;
 use crate::transport::{ByteStream, Connector, Dialling, connect_by};
+
+/// As long as a server waits for the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Encrypts the connections that another connector makes, and makes sure of who is at their other end.
 #[derive(Clone)]
@@ -28,8 +33,9 @@ impl SecuredConnector {
 
     async fn connect_to(self, address: String) -> io::Result<Box<dyn ByteStream>> {
         let stream = self.inner.dial(&address).await?;
-        match self.tls.get().connector.connect(self.name, stream).await {
+        match within(HANDSHAKE_TIMEOUT, "TLS handshake", self.tls.get().connector.connect(self.name, stream)).await {
             Ok(stream) => Ok(Box::new(stream)),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
             // It took the greeting for nonsense. A certificate that is not right is another matter.
             Err(error) if self.takes_plaintext && !is_about_certificates(&error) => self.inner.dial(&address).await,
             Err(error) => Err(error),

@@ -3,8 +3,9 @@ use std::io;
 use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
+
+use super::{connect_by, tcp};
 
 /// A connection's bytes, both ways.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -28,15 +29,11 @@ pub struct TcpConnector;
 
 impl Connector for TcpConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        endpoint.connect_lazy()
+        connect_by(*self, endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {
         let address = address.to_owned();
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn ByteStream>)
-        })
+        Box::pin(async move { Ok(Box::new(tcp::connect(&address).await?) as Box<dyn ByteStream>) })
     }
 }

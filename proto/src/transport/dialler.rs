@@ -3,6 +3,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -29,7 +30,9 @@ impl<C: Connector> Service<Uri> for Dialler<C> {
         let dialled = uri.authority().map(|address| self.0.dial(address.as_str()));
         Box::pin(async move {
             let unnamed = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} names no address"));
-            Ok(TokioIo::new(dialled.ok_or_else(unnamed)?.await?))
+            // tonic polls this only while a request waits. In a task, the attempt outlives requests with short deadlines.
+            let dialling = AbortOnDropHandle::new(tokio::spawn(dialled.ok_or_else(unnamed)?));
+            Ok(TokioIo::new(dialling.await??))
         })
     }
 }

@@ -4,8 +4,8 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, STREAM_WINDOW_BYTES};
 
-/// A peer that does not accept a connection in this time is taken for dead.
-pub(super) const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
+/// Upper limit for any connector. Name resolution, TCP and TLS have their own, shorter timeouts.
+pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How a peer is found to be gone that breaks no connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,6 +26,7 @@ use tonic::codegen::Service;
 use super::messages::Pieces;
 use super::sending::{Batch, SendError, send, unless_reset};
 use super::silence::silence;
+use super::traffic::{MeteredStream, Traffic};
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME, Liveness, ReceivedBody, STREAM_WINDOW_BYTES,
 };
@@ -49,6 +50,8 @@ where
 {
     let heard = Arc::new(AtomicBool::new(false));
     let noting = Arc::clone(&heard);
+    let traffic = Arc::<Traffic>::default();
+    let stream = MeteredStream::new(stream, Arc::clone(&traffic));
     let stream = InspectReader::new(stream, move |_: &[u8]| noting.store(true, Ordering::Relaxed));
     let mut connection = tokio::select! {
         greeted = timeout(GREETING_DEADLINE, greet(stream, streams_limit)) => match greeted {
@@ -61,7 +64,8 @@ where
     let events = FuturesUnordered::new();
     let (_, nobody_asks) = mpsc::channel(1);
     let has_spoken = move || heard.swap(false, Ordering::Relaxed);
-    events.push(silence(probes, nobody_asks, Liveness::USUAL, has_spoken).map(|()| Event::Silence).boxed());
+    let silent = async move { silence(probes, nobody_asks, Liveness::USUAL, &traffic, has_spoken).await };
+    events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());
     let has_threads = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
     let mut serving = Serving { service, connection, events, has_threads };

@@ -3,6 +3,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinSet};
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 use super::served_connection::{GREETING_DEADLINE, serve_connection};
+use super::tcp::limit_unsent_bytes;
 use super::{ByteStream, Services};
 
 /// Pause after a connection could not be accepted: what is short then, descriptors for instance, is so for a while.
@@ -21,6 +23,7 @@ type Ended = Result<Result<(), h2::Error>, JoinError>;
 
 /// The connections that a socket accepts.
 pub fn tcp_incoming(listener: TcpListener) -> TcpIncoming {
+    limit_unsent_bytes(&SockRef::from(&listener));
     TcpIncoming::from(listener).with_nodelay(Some(true))
 }
 

@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::DirectChannel;
+use super::{DirectChannel, stalled};
 
 /// Nobody is probed for what is done within this time.
 const TRUST: Duration = Duration::from_millis(250);
@@ -36,15 +36,28 @@ pub enum Gone {
     Hangs(Duration),
 }
 
-/// Watches over a peer for those that wait for its answers. However long these take: a peer is there as long as it answers
-/// probes and gets anything done, for whomever. It is gone when it leaves a probe unanswered while most of the others answer
-/// several, one after the other, so that a load which slows all of them down, or this process, is taken for what it is.
+/// Failure detector for one peer. A request may take any time, as long as the peer answers probes and makes progress for
+/// any caller: it finishes a request or moves payload. The peer is silent when it leaves a probe unanswered and moves
+/// nothing while most other peers answer several in a row. So a load that slows all peers, or this process, blames none.
 #[derive(Debug)]
 pub struct Vigil {
-    peer: DirectChannel,
+    peer: PeerChannels,
     hangs_after: Duration,
     finished: Mutex<Instant>,
     probing: Mutex<Weak<Probing>>,
+}
+
+/// All connections to the watched peer.
+#[derive(Debug, Clone)]
+struct PeerChannels {
+    probed: DirectChannel,
+    bulk: Vec<DirectChannel>,
+}
+
+impl PeerChannels {
+    fn last_moved(&self) -> Option<Instant> {
+        self.bulk.iter().chain([&self.probed]).filter_map(DirectChannel::last_moved).max()
+    }
 }
 
 /// Goes on while anybody waits.
@@ -55,10 +68,24 @@ struct Probing {
 }
 
 impl Vigil {
-    /// Probes go over `peer`, which had better not carry bulk. A peer that answers them hangs when it has finished nothing for
-    /// `hangs_after`.
+    /// Probes go over `peer`, which should not carry bulk. A peer that answers them hangs when it has neither finished a
+    /// request nor moved payload for `hangs_after`.
     pub fn over(peer: DirectChannel, hangs_after: Duration) -> Self {
+        let peer = PeerChannels { probed: peer, bulk: Vec::new() };
         Self { peer, hangs_after, finished: Mutex::new(Instant::now()), probing: Mutex::default() }
+    }
+
+    /// Also counts the bytes on these connections to the same peer as its progress.
+    #[must_use]
+    pub fn with_bulk(mut self, bulk: impl IntoIterator<Item = DirectChannel>) -> Self {
+        self.peer.bulk.extend(bulk);
+        self
+    }
+
+    /// Returns when the peer last finished a request or moved payload.
+    pub fn last_progress(&self) -> Instant {
+        let finished = *self.finished.lock();
+        self.peer.last_moved().map_or(finished, |moved| moved.max(finished))
     }
 
     /// Waits for `work` that the peer does, unless that is gone. `others`: whom to compare it with; the first few count.
@@ -77,7 +104,9 @@ impl Vigil {
                 biased;
                 done = work => done,
                 () = probing.silent.cancelled() => return Err(Gone::Silent),
-                () = self.hangs(begun) => return Err(Gone::Hangs(self.hangs_after)),
+                () = stalled(self.hangs_after, || Some(begun.max(self.last_progress()))) => {
+                    return Err(Gone::Hangs(self.hangs_after));
+                }
             }
         };
         *self.finished.lock() = Instant::now();
@@ -93,23 +122,12 @@ impl Vigil {
         let (peer, mut others, told) = (self.peer.clone(), others(), silent.clone());
         others.truncate(COMPANY);
         let task = tokio::spawn(async move {
-            silence_among(&peer, &others).await;
+            silence_among(&peer.probed, &others, || peer.last_moved()).await;
             told.cancel();
         });
         let probing = Arc::new(Probing { silent, _task: AbortOnDropHandle::new(task) });
         *current = Arc::downgrade(&probing);
         probing
-    }
-
-    /// Returns when nothing was finished for too long, by anybody who waits since `begun` or later.
-    async fn hangs(&self, begun: Instant) {
-        loop {
-            let limit = begun.max(*self.finished.lock()) + self.hangs_after;
-            if Instant::now() >= limit {
-                return;
-            }
-            sleep_until(limit).await;
-        }
     }
 }
 
@@ -125,15 +143,21 @@ impl Probed for DirectChannel {
     }
 }
 
-/// Returns once `peer` has left a probe unanswered while more than half of `others` answered [`BEATS`], one after the other.
-/// Alone it is never found silent: its connection tells.
-async fn silence_among<P: Probed>(peer: &P, others: &[P]) {
+/// Returns once `peer` has left a probe unanswered while more than half of `others` answered [`BEATS`] in a row, and has
+/// moved no payload for as long as that took. Without others it never returns: the connection's own timeout applies.
+async fn silence_among<P: Probed>(peer: &P, others: &[P], last_moved: impl Fn() -> Option<Instant>) {
     loop {
+        let overdue = async {
+            let probed = Instant::now();
+            most_beat(others).await;
+            // On a slow link the probe queues behind payload.
+            stalled(probed.elapsed(), &last_moved).await;
+        };
         tokio::select! {
             // An answer that came late, with all the others, is one.
             biased;
             () = answer(peer) => {}
-            () = most_beat(others) => return,
+            () = overdue => return,
         }
         sleep(PAUSE).await;
     }

@@ -61,6 +61,7 @@ mod secured;
 mod securing;
 mod shell;
 mod short_absences;
+mod slow_connections;
 mod soak;
 mod space;
 mod stable_listing;

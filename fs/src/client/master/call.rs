@@ -66,6 +66,8 @@ pub(crate) enum AttemptFailure {
     NotReady,
     /// Request or answer got lost on the way; most likely the master is well.
     Lost,
+    /// The connection is still being opened. Another attempt at this master costs no further wait.
+    Connecting,
     /// The master took no connection, or its time.
     Unresponsive,
 }

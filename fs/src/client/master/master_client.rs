@@ -1,13 +1,15 @@
 use std::collections::HashMap;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::transport::{AnyMessage, Calls, Connector, DirectChannel, Liveness, Method, WireMessage};
 use cairn_proto::{Refusal, WireRefusal};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Response, Status};
 
 use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
@@ -17,7 +19,8 @@ use crate::client::backoff::Backoff;
 use crate::client::error::ClientError;
 use crate::client::transport;
 
-/// How long one master may take over one request before another is asked: what a stopped master costs.
+/// How long a request may wait without any payload moving before another master is tried: the cost of a stopped master.
+/// Waiting for the connection has the same limit.
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// The same, where it looks at every file. A master gives no request more time.
 const SCAN_ATTEMPT: Duration = Duration::from_secs(20);
@@ -108,7 +111,9 @@ impl MasterClient {
         loop {
             let Some(address) = self.target() else { return Err(self.gave_up(call, history)) };
             let channel = self.channel(&address).map_err(CallError::GaveUp)?;
-            match attempt(request(channel), call).await {
+            let others = || self.channels_to(self.ring.lock().addresses().iter().filter(|other| **other != address));
+            let outcome = attempt(&channel, others, pin!(request(channel.clone())), call).await;
+            match outcome {
                 Attempt::Done(answer) => {
                     self.ring.lock().answered(&address);
                     return Ok(answer);
@@ -171,9 +176,10 @@ impl MasterClient {
     {
         let request: AnyMessage = Arc::new(request);
         let mut history = CallHistory::default();
-        for address in addresses {
-            let answering = send(self.channel(address)?, method.path(), Arc::clone(&request));
-            match attempt(answering, call).await {
+        for (index, address) in addresses.iter().enumerate() {
+            let channel = self.channel(address)?;
+            let answering = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
+            match attempt(&channel, || self.channels_to(&addresses[index + 1..]), answering, call).await {
                 Attempt::Done(answer) => return read(answer),
                 Attempt::Refused(refusal) => return Err(ClientError::from_refusal(call.what, refusal)),
                 Attempt::NotElected(elected) => history.not_elected(address, &elected),
@@ -190,7 +196,9 @@ impl MasterClient {
             return true;
         }
         match failure {
-            AttemptFailure::Lost | AttemptFailure::NotReady => self.ring.lock().unanswered(address, Instant::now()),
+            AttemptFailure::Lost | AttemptFailure::NotReady | AttemptFailure::Connecting => {
+                self.ring.lock().unanswered(address, Instant::now());
+            }
             AttemptFailure::Unresponsive => self.ring.lock().failed(address, Instant::now()),
         }
         false
@@ -228,6 +236,11 @@ impl MasterClient {
         Ok(made)
     }
 
+    /// Leaves out invalid addresses, which are reported when their turn comes.
+    fn channels_to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> Vec<DirectChannel> {
+        addresses.into_iter().filter_map(|address| self.channel(address).ok()).collect()
+    }
+
     fn gave_up(&self, call: Call, history: CallHistory) -> CallError {
         CallError::GaveUp(history.into_error(call, &self.configured))
     }
@@ -241,9 +254,30 @@ fn read<A: WireMessage>(answer: Bytes) -> Result<A, ClientError> {
     A::read_from(answer).map_err(|status| ClientError::protocol("master", status.message()))
 }
 
-async fn attempt<T>(request: impl Future<Output = Result<Response<T>, Status>>, call: Call) -> Attempt<T> {
+/// Connects and sends one request. `others` are the masters to turn to if this one is slow to connect.
+async fn attempt<T>(
+    channel: &DirectChannel,
+    others: impl FnOnce() -> Vec<DirectChannel>,
+    request: impl Future<Output = Result<Response<T>, Status>>,
+    call: Call,
+) -> Attempt<T> {
+    let connecting = channel.connect_unless_overtaken(others);
+    let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT), connecting).await {
+        Ok(Ok(())) => return exchange(channel, request, call).await,
+        Ok(Err(error)) => transport::describe(&Status::from_error(error.into())),
+        Err(_) => "no connection in time".to_owned(),
+    };
+    let failure = if channel.is_connecting() { AttemptFailure::Connecting } else { AttemptFailure::Unresponsive };
+    Attempt::NoAnswer { why, maybe_ran: false, failure }
+}
+
+async fn exchange<T>(
+    channel: &DirectChannel,
+    request: impl Future<Output = Result<Response<T>, Status>>,
+    call: Call,
+) -> Attempt<T> {
     let limit = if call.kind == CallKind::Scan { SCAN_ATTEMPT } else { ATTEMPT };
-    let Ok(result) = timeout_at(call.deadline.min(Instant::now() + limit), request).await else {
+    let Ok(Some(result)) = timeout_at(call.deadline, channel.unless_stalled(limit, request)).await else {
         let why = "no answer in time".to_owned();
         return Attempt::NoAnswer { why, maybe_ran: true, failure: AttemptFailure::Unresponsive };
     };
@@ -271,8 +305,9 @@ async fn attempt<T>(request: impl Future<Output = Result<Response<T>, Status>>, 
 /// All addresses that the configured names stand for; a name that does not resolve now stands for itself.
 async fn resolve(configured: &[String]) -> Vec<String> {
     let mut addresses = Vec::new();
-    for name in configured {
-        match tokio::time::timeout(RESOLVE, tokio::net::lookup_host(name)).await {
+    let lookups = configured.iter().map(|name| timeout(RESOLVE, tokio::net::lookup_host(name)));
+    for (name, found) in configured.iter().zip(join_all(lookups).await) {
+        match found {
             Ok(Ok(found)) => addresses.extend(found.map(|address| address.to_string())),
             _ => addresses.push(name.clone()),
         }

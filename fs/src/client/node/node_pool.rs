@@ -17,8 +17,8 @@ use crate::client::error::ClientError;
 
 /// How long a failed node is avoided where others will do.
 const AVOID_NODE: Duration = Duration::from_secs(10);
-/// A node that answers probes but finishes no request for this long counts as lost. Shorter than a mount's request
-/// deadline, so that a write can still go on.
+/// A node that answers probes but neither finishes a request nor moves payload for this long counts as lost. Shorter
+/// than a mount's request deadline, so that a write can still go on.
 const HANGS_AFTER: Duration = Duration::from_secs(20);
 /// How long a node that was slow to answer a read is avoided by readers.
 const AVOID_SLOW_NODE: Duration = Duration::from_secs(5);
@@ -82,18 +82,23 @@ impl NodePool {
             return Ok(Arc::clone(found));
         }
         let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::WATCHED);
-        let small = connect()?;
+        let (small, bulk_reads, bulk_writes) = (connect()?, connect()?, connect()?);
         let made = Arc::new(NodeConnections {
-            vigil: Vigil::over(small.clone(), HANGS_AFTER),
+            vigil: Vigil::over(small.clone(), HANGS_AFTER).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
             small,
-            bulk_reads: connect()?,
-            bulk_writes: connect()?,
+            bulk_reads,
+            bulk_writes,
             write_streams: Arc::new(Semaphore::new(WRITE_STREAMS_PER_NODE)),
             latency: Arc::clone(&self.latency),
             known: Arc::downgrade(&self.connections),
         });
         connections.put(address.to_owned(), Arc::clone(&made));
         Ok(made)
+    }
+
+    /// Returns when any node last finished a request or moved payload.
+    pub(crate) fn last_progress(&self) -> Option<Instant> {
+        self.connections.lock().iter().map(|(_, node)| node.vigil.last_progress()).max()
     }
 
     /// Nodes that the masters are asked not to place new segments on.

@@ -71,10 +71,10 @@ impl BlobReader {
         let size = found.blob().size_bytes;
         let range = offset..offset.saturating_add(length as u64).min(size);
         let Some(layout) = found.layout().copied().filter(|_| range.start < range.end) else { return Ok(Bytes::new()) };
-        let deadline = self.connection.deadline();
         let plan = self.ahead.lock().on_read(&range);
         let bytes = usize::try_from(range.end - range.start).unwrap_or(length);
         let _memory = self.connection.read_budget.take(bytes).await;
+        let deadline = self.connection.deadline();
         let pieces: Vec<Piece> = layout.pieces(size, range).collect();
         let purpose = Purpose::Waiting { sequential: plan.sequential, deadline };
         let (sources, fetch) = self.claim(&found, &layout, pieces.iter().map(cell_of), purpose);

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
 use cairn_proto::ids::SegmentId;
+use cairn_proto::transport::stalled;
 use cairn_proto::{Refusal, wire};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
 use super::blob_view::BlobView;
 use super::cell_request::{CellEvent, CellRequest};
@@ -118,15 +119,27 @@ impl CellFetch {
                 continue;
             }
             // A row that waits has a request under way.
-            let next = match self.deadline {
-                Some(deadline) => timeout_at(deadline, self.requests.next()).await.ok().flatten(),
-                None => self.requests.next().await,
-            };
-            let Some((request, event)) = next else { return self.give_up() };
+            let Some((request, event)) = self.next_event().await else { return self.give_up() };
             if let Some(event) = event {
                 self.requests.push(pending(request));
                 self.handle(event).await;
             }
+        }
+    }
+
+    /// Waits for the next event of a request. After the deadline it waits only while nodes make progress: on a slow link
+    /// the cells queue behind other transfers. The failure detector ends requests to a node that makes none.
+    async fn next_event(&mut self) -> Option<(CellRequest, Option<CellEvent>)> {
+        let Some(deadline) = self.deadline else { return self.requests.next().await };
+        let connection = &self.connection;
+        let overdue = async {
+            sleep_until(deadline).await;
+            stalled(connection.options.deadline, || connection.nodes.last_progress()).await;
+        };
+        tokio::select! {
+            biased;
+            next = self.requests.next() => next,
+            () = overdue => None,
         }
     }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{ClusterId, MasterId};
-use cairn_proto::transport::{Connector, InvalidAddress, Liveness, channel};
+use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness, channel};
 use cairn_proto::wire::raft_client::RaftClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use parking_lot::Mutex;
@@ -16,6 +16,8 @@ use super::super::introduction::{Introduced, Introduction, InvalidIntroduction};
 
 /// How long a master may take to say who it is.
 const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
+/// How long name resolution, TCP and TLS may take before an introduction.
+const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
 /// What a connection is for. Each has its own, so that no snapshot stands in the way of a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -52,6 +54,8 @@ pub(crate) struct Peers {
 struct Cached {
     address: String,
     channel: Channel,
+    /// The address tried before, and its channel. Addresses alternate after each timeout, and connecting may take longer.
+    previous: Option<(String, Channel)>,
 }
 
 /// Why a master did not say who it is.
@@ -182,7 +186,11 @@ impl Peers {
 
     /// Asks who is at `address`.
     pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<Introduced, IntroduceError> {
-        let mut client = RaftClient::new(channel(&*self.connector, address, Liveness::MASTERS)?);
+        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MASTERS)?;
+        let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.connect_unless_overtaken(Vec::new));
+        let connected = connected.await.map_err(|_| Status::deadline_exceeded("no connection in time"))?;
+        connected.map_err(|error| Status::from_error(error.into()))?;
+        let mut client = RaftClient::new(channel);
         let request = wire::IntroduceRequest { introduction: Some(own.to_wire()) };
         let answer = tokio::time::timeout(INTRODUCE_DEADLINE, client.introduce(request)).await;
         let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time")).flatten()?;
@@ -208,15 +216,18 @@ impl Peers {
     pub(super) fn client(&self, target: u64, logged: &str, lane: Lane) -> Result<RaftClient, InvalidAddress> {
         let address = self.address(target, logged);
         let mut channels = self.channels.lock();
-        let channel = match channels.get(&(target, lane)) {
-            Some(cached) if cached.address == address => cached.channel.clone(),
-            _ => {
-                let channel = channel(&*self.connector, &address, Liveness::MASTERS)?;
-                let cached = Cached { address, channel: channel.clone() };
-                channels.insert((target, lane), cached);
-                channel
+        let cached = match channels.remove(&(target, lane)) {
+            Some(cached) if cached.address == address => cached,
+            other => {
+                let (previous, before) = other.map(|old| ((old.address, old.channel), old.previous)).unzip();
+                let channel = match before.flatten() {
+                    Some((tried, channel)) if tried == address => channel,
+                    _ => channel(&*self.connector, &address, Liveness::MASTERS)?,
+                };
+                Cached { address, channel, previous }
             }
         };
+        let channel = channels.entry((target, lane)).or_insert(cached).channel.clone();
         Ok(RaftClient::new(channel).message_limit(BULK_MESSAGE_LIMIT_BYTES))
     }
 }

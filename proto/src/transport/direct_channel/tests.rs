@@ -296,3 +296,45 @@ async fn a_peer_that_says_nothing_is_given_up_after_a_probe() {
     let limit = Liveness::USUAL.interval() + Liveness::USUAL.deadline();
     assert!((limit..limit + Duration::from_secs(1)).contains(&started.elapsed()), "{:?}", started.elapsed());
 }
+
+/// Connects to a server after a delay.
+#[derive(Debug)]
+struct Delayed(Pipes, Duration);
+
+impl Connector for Delayed {
+    fn connect(&self, _: &Endpoint) -> Channel {
+        unreachable!("a direct channel dials")
+    }
+
+    fn dial(&self, address: &str) -> Dialling {
+        let (dialling, delay) = (self.0.dial(address), self.1);
+        Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            dialling.await
+        })
+    }
+}
+
+fn connecting_in(pipes: &Pipes, delay: Duration) -> DirectChannel {
+    DirectChannel::new(Arc::new(Delayed(pipes.clone(), delay)), "peer:1", Liveness::USUAL).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_connection_is_waited_for_if_the_alternatives_are_as_slow() {
+    let (pipes, delay, started) = (Pipes::served(), Duration::from_millis(1200), Instant::now());
+    connecting_in(&pipes, delay).connect_unless_overtaken(|| vec![connecting_in(&pipes, delay)]).await.unwrap();
+    assert_eq!(started.elapsed(), delay);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overtaken_connection_costs_half_a_second_once_and_is_completed() {
+    let (pipes, delay, started) = (Pipes::served(), Duration::from_secs(3), Instant::now());
+    let (distant, near) = (connecting_in(&pipes, delay), connecting_in(&pipes, Duration::ZERO));
+    for _ in 0..3 {
+        distant.connect_unless_overtaken(|| vec![near.clone()]).await.unwrap_err();
+    }
+    assert_eq!(started.elapsed(), Duration::from_millis(500));
+    tokio::time::sleep(delay).await;
+    distant.connect_unless_overtaken(|| vec![near.clone()]).await.unwrap();
+    assert_eq!(pipes.dialled(), 2);
+}

@@ -24,7 +24,7 @@ const STOPPED: Peer = Peer(None);
 /// After how long a peer is found silent in an hour.
 async fn found_silent(peer: Peer, others: &[Peer]) -> Option<Duration> {
     let start = Instant::now();
-    timeout(Duration::from_hours(1), silence_among(&peer, others)).await.ok().map(|()| start.elapsed())
+    timeout(Duration::from_hours(1), silence_among(&peer, others, || None)).await.ok().map(|()| start.elapsed())
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,4 +49,12 @@ async fn where_most_are_silent_or_nobody_else_is_there_nobody_is_gone() {
     assert_eq!(found_silent(STOPPED, &[QUICK, STOPPED, STOPPED]).await, None);
     assert_eq!(found_silent(STOPPED, &[QUICK, STOPPED]).await, None);
     assert_eq!(found_silent(STOPPED, &[]).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_is_not_silent_while_its_payload_moves() {
+    let transfer_end = Instant::now() + Duration::from_mins(1);
+    silence_among(&STOPPED, &[QUICK, QUICK, QUICK], || Some(Instant::now().min(transfer_end))).await;
+    let after = transfer_end.elapsed();
+    assert!((BEATS * PAUSE..Duration::from_secs(3)).contains(&after), "{after:?}");
 }
