@@ -29,6 +29,7 @@ mod listing;
 mod long_readers;
 mod options;
 mod page_ahead;
+mod progress;
 mod recent_look_ups;
 mod row_budget;
 mod row_map;
@@ -50,3 +51,7 @@ pub use inode::Inode;
 pub use kernel_cache::{Forgotten, NameCache};
 pub use listing::DirectoryEntry;
 pub use options::{FileSystemOptions, KilledWriter};
+pub use progress::StoreActivity;
+#[cfg(test)]
+pub(crate) use progress::Transfer;
+pub(crate) use progress::Transfers;

@@ -2,6 +2,7 @@
 //! system, each with one answer, and mounts and unmounts.
 
 mod adapter;
+mod deadline;
 mod error;
 mod file_users;
 mod fusermount;
@@ -29,6 +30,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::filesystem::{BlobStore, DeferredNames, Drained, FileSystem, LostFile, NameStore};
 use adapter::Adapter;
+use deadline::Deadline;
 use kernel_names::KernelNames;
 use mount_point::MountPoint;
 use request_runner::RequestRunner;
@@ -70,12 +72,13 @@ impl<S: NameStore> Mount<S> {
     /// Mounts `store` at `path`, over what a mount of ours left there when it died. When it returns, the directory
     /// is ready.
     pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        let deadline = Deadline::new(options.deadline, store.activity());
         let files = Arc::new(FileSystem::new(DeferredNames::new(store), options.files.clone()));
         files.recall_directory().await.map_err(|source| MountError::Store { path: path.to_path_buf(), source })?;
         let (ended_sender, ended) = watch::channel(false);
         let adapter = Adapter {
             files: files.clone(),
-            runner: RequestRunner::new(Handle::current(), options.deadline),
+            runner: RequestRunner::new(Handle::current(), deadline),
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,

@@ -26,6 +26,11 @@ impl RateLimit {
             sleep_until(until).await;
         }
     }
+
+    /// Returns when the last caller of [`Self::spend`] may continue, or could.
+    pub fn busy_until(&self) -> Instant {
+        self.0.lock().paid_by()
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! State that all clones of a client share.
 
+mod activity;
 mod cell_slot;
 mod client;
 mod connection;

@@ -1,6 +1,7 @@
 //! What the file system needs of the store below it.
 
 use std::future::{Future, ready};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Extent, Key, KeyEntry, Segment, StampedEntry};
 use cairn_proto::security::Right;
 
-use super::DirectoryAttributes;
+use super::{DirectoryAttributes, StoreActivity};
 use crate::client::{
     BlobCommit, ClientError, FileChange, ListPage, NameChange, Precondition, StampedChange, StampedPage, WatchEvent,
 };
@@ -113,6 +114,10 @@ pub trait BlobStore: Send + Sync + 'static {
     fn watch(&self) -> Self::Watch;
     /// Whether the command at `index` is known to be a change that was made through this store.
     fn made_change(&self, index: u64) -> bool;
+    /// Returns a view of the store's progress. Without one, a mount's deadline limits the total time of a request.
+    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
+        None
+    }
 
     /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the default
     /// is the time of the last commit.

@@ -8,9 +8,11 @@ use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{Attributes, Chunk, Extent, Key, KeyChange, KeyEntry, Segment, StampedEntry};
 use cairn_proto::security::Right;
+use tokio::time::Instant;
 
 use super::DirectoryAttributes;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob, OpenSegment, Placement, REPLACE_RIGHTS, StoreWatch};
+use super::progress::{StoreActivity, Transfer};
 use crate::client::{
     BlobCommit, BlobReader, Client, ClientError, FileChange, FoundBlob, KeyWatch, ListPage, NameChange, Precondition,
     SegmentWriter, StampedChange, StampedPage, WatchEvent,
@@ -196,6 +198,10 @@ impl BlobStore for ClientStore {
         self.client.made_change(index)
     }
 
+    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
+        Some(Arc::new(self.clone()))
+    }
+
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
         self.client.known_stamped_entry(&self.full(key).ok()?)
     }
@@ -211,6 +217,16 @@ impl BlobStore for ClientStore {
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
         self.client.set_attributes_stamped(&self.full(key)?, current.entry.blob, attributes).await
+    }
+}
+
+impl StoreActivity for ClientStore {
+    fn last_transfer(&self) -> Option<Instant> {
+        self.client.last_transfer()
+    }
+
+    fn outage_since(&self) -> Option<Instant> {
+        self.client.outage_since()
     }
 }
 
@@ -283,15 +299,18 @@ impl OpenSegment for ClientSegment {
     }
 
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
         self.writer.write_row(row, data).await
     }
 
     async fn read_row(&mut self, row: u64, length: usize) -> Result<Bytes, ClientError> {
+        let _transfer = Transfer::begin();
         self.writer.read_row(row, length).await
     }
 
     async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
         let commit = self.store.full_commit(commit)?;
+        let _transfer = Transfer::begin();
         self.writer.seal_for(&commit).await
     }
 
@@ -331,6 +350,7 @@ impl OpenBlob for ClientBlob {
     }
 
     async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
+        let _transfer = Transfer::begin();
         self.reader.read(offset, length).await
     }
 }

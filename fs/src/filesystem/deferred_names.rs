@@ -23,6 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::DirectoryAttributes;
 use super::attributes::next_change_time;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
+use super::progress::StoreActivity;
 use crate::client::{BlobCommit, ClientError, FileChange, ListPage, Precondition, StampedPage};
 use change::DeferredChange;
 use queue::{PATIENCE, Queue, Shown};
@@ -340,5 +341,9 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
 
     fn made_change(&self, index: u64) -> bool {
         self.store.made_change(index)
+    }
+
+    fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
+        self.store.activity()
     }
 }

@@ -34,7 +34,7 @@ pub struct MountOptions {
     pub allow_other: bool,
     /// Extended attributes tell what a file is in the store. The kernel then asks for attributes at every write, too.
     pub shows_extended_attributes: bool,
-    /// How long a program waits for one request.
+    /// How long a request may wait without progress.
     pub deadline: Duration,
     /// Changes are refused with EROFS.
     pub read_only: bool,

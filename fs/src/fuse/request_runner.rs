@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -11,21 +10,28 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::deadline::Deadline;
 use super::measures::measure;
-use crate::filesystem::{FsError, run_for_caller};
+use crate::filesystem::{FsError, Transfers, run_for_caller};
 
 /// An operation that ends in a result, a panic included, and is told when it is answered without it.
 struct Guarded<T> {
     operation: BoxFuture<'static, std::thread::Result<Result<T, FsError>>>,
     answered: CancellationToken,
+    transfers: Transfers,
     begun: Instant,
 }
 
 impl<T: Send + 'static> Guarded<T> {
     fn new(operation: impl Future<Output = Result<T, FsError>> + Send + 'static) -> Self {
-        let answered = CancellationToken::new();
-        let operation = run_for_caller(answered.clone(), operation);
-        Self { operation: Box::pin(AssertUnwindSafe(operation).catch_unwind()), answered, begun: Instant::now() }
+        let (answered, transfers) = (CancellationToken::new(), Transfers::default());
+        let operation = transfers.track(run_for_caller(answered.clone(), operation));
+        Self {
+            operation: Box::pin(AssertUnwindSafe(operation).catch_unwind()),
+            answered,
+            transfers,
+            begun: Instant::now(),
+        }
     }
 }
 
@@ -37,16 +43,16 @@ pub(super) struct Subject {
 }
 
 /// Runs each request to its one answer: on the calling thread if it need not wait, else in a task; with
-/// [`FsError::DeadlinePassed`] after the deadline, while the operation itself goes on to its end, or to the next step
+/// an error after its [`Deadline`], while the operation itself goes on to its end, or to the next step
 /// that nobody should take any more. A panic ends the operation and no thread.
 #[derive(Debug, Clone)]
 pub(super) struct RequestRunner {
     runtime: Handle,
-    deadline: Duration,
+    deadline: Deadline,
 }
 
 impl RequestRunner {
-    pub(super) const fn new(runtime: Handle, deadline: Duration) -> Self {
+    pub(super) const fn new(runtime: Handle, deadline: Deadline) -> Self {
         Self { runtime, deadline }
     }
 
@@ -80,18 +86,18 @@ impl RequestRunner {
     fn spawn<T: Send + 'static>(
         &self,
         subject: Subject,
-        Guarded { mut operation, answered, begun }: Guarded<T>,
+        Guarded { mut operation, answered, transfers, begun }: Guarded<T>,
         answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        let deadline = self.deadline;
+        let deadline = self.deadline.clone();
         self.runtime.spawn(async move {
-            if let Ok(result) = tokio::time::timeout(deadline, operation.as_mut()).await {
-                answer(noted(&subject, begun, outcome(result)));
-                return;
-            }
+            let overdue = tokio::select! {
+                biased;
+                result = operation.as_mut() => return answer(noted(&subject, begun, outcome(result))),
+                overdue = deadline.passed(subject.operation, begun, &transfers) => overdue,
+            };
             answered.cancel();
-            let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-            answer(noted(&subject, begun, Err(FsError::DeadlinePassed { deadline_ms })));
+            answer(noted(&subject, begun, Err(overdue)));
             // Breaking it off could leave a file half changed, and a commit is never broken off.
             if outcome(operation.await).is_ok() {
                 let Subject { operation, on } = subject;
@@ -128,7 +134,7 @@ mod tests {
     use tokio::runtime::Handle;
     use tokio::sync::oneshot;
 
-    use super::{FsError, RequestRunner, Subject};
+    use super::{Deadline, FsError, RequestRunner, Subject};
 
     fn subject() -> Subject {
         Subject { operation: "test", on: "nothing".to_owned() }
@@ -136,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_that_do_not_wait_are_answered_on_the_calling_thread() {
-        let runner = RequestRunner::new(Handle::current(), Duration::from_secs(1));
+        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let here = std::thread::current().id();
         let (sender, mut receiver) = oneshot::channel();
         runner.run(subject(), async { Ok(7) }, move |result| {
@@ -147,7 +153,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn s42_a_request_is_answered_at_its_deadline_and_goes_on() {
-        let runner = RequestRunner::new(Handle::current(), Duration::from_secs(30));
+        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(30), None));
         let (answered, answer) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let operation = async move {
@@ -162,7 +168,7 @@ mod tests {
 
     #[tokio::test]
     async fn panic_is_answered_with_an_error() {
-        let runner = RequestRunner::new(Handle::current(), Duration::from_secs(1));
+        let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let (sender, mut receiver) = oneshot::channel();
         let operation = async { if std::hint::black_box(true) { panic!("broken") } else { Ok(()) } };
         runner.run(subject(), operation, |result| sender.send(result).unwrap());

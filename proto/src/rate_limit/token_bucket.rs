@@ -26,6 +26,10 @@ impl TokenBucket {
         self.paid_by
     }
 
+    pub(super) fn paid_by(&self) -> Instant {
+        self.paid_by
+    }
+
     fn time_for(&self, bytes: u64) -> Duration {
         let microseconds = u128::from(bytes) * 1_000_000 / u128::from(self.bytes_per_second);
         Duration::from_micros(u64::try_from(microseconds).unwrap_or(u64::MAX))

@@ -15,6 +15,7 @@ use tonic::{Response, Status};
 use super::call::{AttemptFailure, Call, CallError, CallKind, UnansweredLimits};
 use super::call_history::CallHistory;
 use super::master_ring::MasterRing;
+use super::outage::Outage;
 use crate::client::backoff::Backoff;
 use crate::client::error::ClientError;
 use crate::client::transport;
@@ -48,6 +49,7 @@ pub(crate) struct MasterClient {
     connector: Arc<dyn Connector>,
     unanswered_limits: UnansweredLimits,
     ring: Mutex<MasterRing>,
+    outage: Mutex<Outage>,
     channels: Mutex<HashMap<String, DirectChannel>>,
     /// Where masters are besides those that it was configured with, as they said last.
     learned: Mutex<Vec<String>>,
@@ -66,7 +68,7 @@ impl MasterClient {
         let addresses = resolve(&configured).await;
         let ring = Mutex::new(MasterRing::new(addresses));
         let (channels, learned) = (Mutex::default(), Mutex::default());
-        Ok(Self { configured, connector, unanswered_limits, ring, channels, learned })
+        Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), channels, learned })
     }
 
     /// Takes over where all masters are now, for when none of the configured ones answers: they may be replaced one after
@@ -75,6 +77,11 @@ impl MasterClient {
         if !masters.is_empty() {
             *self.learned.lock() = masters;
         }
+    }
+
+    /// Returns since when no elected master has been reachable; `None` if one is.
+    pub(crate) fn outage_since(&self) -> Option<Instant> {
+        self.outage.lock().since(Instant::now())
     }
 
     /// Sends a request to the elected master, wherever it is; also follows a master that names the one that leads Raft.
@@ -112,7 +119,9 @@ impl MasterClient {
             let Some(address) = self.target() else { return Err(self.gave_up(call, history)) };
             let channel = self.channel(&address).map_err(CallError::GaveUp)?;
             let others = || self.channels_to(self.ring.lock().addresses().iter().filter(|other| **other != address));
+            let started = Instant::now();
             let outcome = attempt(&channel, others, pin!(request(channel.clone())), call).await;
+            self.record(&outcome, started);
             match outcome {
                 Attempt::Done(answer) => {
                     self.ring.lock().answered(&address);
@@ -139,6 +148,14 @@ impl MasterClient {
             if Instant::now() >= end || !self.pace(&mut backoff, end).await {
                 return Err(self.gave_up(call, history));
             }
+        }
+    }
+
+    fn record<T>(&self, attempt: &Attempt<T>, started: Instant) {
+        let mut outage = self.outage.lock();
+        match attempt {
+            Attempt::Done(_) | Attempt::Refused(_) => outage.record_success(),
+            Attempt::NotElected(_) | Attempt::NoAnswer { .. } => outage.record_failure(started, Instant::now()),
         }
     }
 

@@ -1,0 +1,55 @@
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Failures that are further apart than this do not belong to one outage: the client did not try in between.
+const GAP: Duration = Duration::from_secs(10);
+
+/// Tracks for how long the attempts of all callers have failed to reach an elected master.
+#[derive(Debug, Default)]
+pub(crate) struct Outage {
+    /// The start of the first failed attempt, and the end of the last one.
+    failures: Option<(Instant, Instant)>,
+}
+
+impl Outage {
+    pub(crate) fn record_failure(&mut self, started: Instant, now: Instant) {
+        self.failures = Some((self.since(now).unwrap_or(started), now));
+    }
+
+    pub(crate) fn record_success(&mut self) {
+        self.failures = None;
+    }
+
+    /// Returns the start of the current outage; `None` if the last attempt succeeded or is too old to tell.
+    pub(crate) fn since(&self, now: Instant) -> Option<Instant> {
+        self.failures.filter(|(_, last)| now.duration_since(*last) < GAP).map(|(first, _)| first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::{GAP, Outage};
+
+    #[test]
+    fn outage_lasts_from_the_first_failed_attempt_to_the_next_success() {
+        let (mut outage, start) = (Outage::default(), Instant::now());
+        outage.record_failure(start, start + GAP / 2);
+        outage.record_failure(start + GAP / 2, start + GAP);
+        assert_eq!(outage.since(start + GAP), Some(start));
+        outage.record_success();
+        assert_eq!(outage.since(start + GAP), None);
+    }
+
+    #[test]
+    fn old_failure_is_no_outage() {
+        let (mut outage, start) = (Outage::default(), Instant::now());
+        outage.record_failure(start, start);
+        let later = start + GAP;
+        assert_eq!(outage.since(later), None);
+        outage.record_failure(later, later);
+        assert_eq!(outage.since(later), Some(later));
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides when a request has waited too long. The deadline measures the time without progress.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use crate::client::ClientError;
+use crate::filesystem::{FsError, StoreActivity, Transfers};
+
+/// In a long outage, requests wait together for this fraction of the deadline: 5 s of 30 s.
+const RETRY_FRACTION: u32 = 6;
+/// After each shared wait, requests fail immediately for this fraction of the deadline: 1 s of 30 s. A waiting request
+/// checks for an outage at the same interval.
+const FAIL_FRACTION: u32 = 30;
+/// Even an immediate failure takes this long, which limits the requests of a program that retries in a loop.
+const LEAST_WAIT: Duration = Duration::from_millis(2);
+
+/// The deadline of a mount's requests.
+#[derive(Debug, Clone)]
+pub(super) struct Deadline {
+    limit: Duration,
+    /// `None`: the store reports nothing, and the limit is the total time.
+    activity: Option<Arc<dyn StoreActivity>>,
+}
+
+/// How a request ends when no master is reachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum InOutage {
+    /// It has its full time: its failure loses data, or it holds up no other request.
+    Waits,
+    /// The kernel queues other callers behind it. It has no effect if it fails.
+    FailsUnreachable,
+    /// The kernel queues other callers behind it. A master may have received it.
+    TimesOut,
+}
+
+impl InOutage {
+    fn of(operation: &str) -> Self {
+        match operation {
+            "lookup" | "open" | "create" | "readdir" | "readdirplus" => Self::FailsUnreachable,
+            "mknod" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::TimesOut,
+            _ => Self::Waits,
+        }
+    }
+}
+
+impl Deadline {
+    pub(super) fn new(limit: Duration, activity: Option<Arc<dyn StoreActivity>>) -> Self {
+        Self { limit, activity }
+    }
+
+    /// Waits until a request that started at `begun` is overdue, and returns the error for its caller.
+    pub(super) async fn passed(&self, operation: &str, begun: Instant, transfers: &Transfers) -> FsError {
+        let timed_out = FsError::DeadlinePassed { deadline_ms: self.limit.as_millis().try_into().unwrap_or(u64::MAX) };
+        let mut end = begun + self.limit;
+        let Some(activity) = &self.activity else {
+            sleep_until(end).await;
+            return timed_out;
+        };
+        let in_outage = InOutage::of(operation);
+        let mut waiting_since = begun;
+        loop {
+            let (now, outage, is_transferring) = (Instant::now(), activity.outage_since(), transfers.is_waiting());
+            if is_transferring {
+                waiting_since = now;
+            }
+            let shared = outage.filter(|_| in_outage != InOutage::Waits && !is_transferring);
+            let shared_end = shared.map(|since| shared_end(self.limit, since, waiting_since).max(begun + LEAST_WAIT));
+            if shared_end.is_some_and(|end| end <= now) {
+                return if in_outage == InOutage::TimesOut { timed_out } else { unreachable() };
+            }
+            if end <= now {
+                match last_progress(activity.last_transfer(), outage, is_transferring) {
+                    Some(progress) if now < progress + self.limit => end = progress + self.limit,
+                    _ => return timed_out,
+                }
+            }
+            let next_check = end.min(now + self.limit / FAIL_FRACTION);
+            sleep_until(shared_end.map_or(next_check, |end| end.min(next_check))).await;
+        }
+    }
+}
+
+fn unreachable() -> FsError {
+    ClientError::Unavailable { what: "serve the request", why: "no elected master is reachable".to_owned() }.into()
+}
+
+/// Returns the last progress of a request. Every transfer of the mount counts, since a request may wait for memory,
+/// bandwidth or a lock that the transfer holds. From the start of an outage on, transfers count only for a request that
+/// is itself transferring: any other may be waiting for a master.
+fn last_progress(last_transfer: Option<Instant>, outage: Option<Instant>, is_transferring: bool) -> Option<Instant> {
+    match outage {
+        Some(since) if !is_transferring => last_transfer.min(Some(since)),
+        _ => last_transfer,
+    }
+}
+
+/// Returns when a request that started at `begun` fails, in an outage that started at `since`.
+///
+/// The kernel sends lookups of one name, and all changes of the directory, one at a time, and a mount cannot see how long
+/// a caller was queued. So all requests fail at the same moments, each followed by a period in which the queued ones fail
+/// immediately.
+fn shared_end(limit: Duration, since: Instant, begun: Instant) -> Instant {
+    let first = since + limit;
+    let Some(after_first) = begun.checked_duration_since(first) else { return first };
+    let failing = limit / FAIL_FRACTION;
+    let period = failing + limit / RETRY_FRACTION;
+    let phase = after_first.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    let phase = Duration::from_nanos(phase.try_into().unwrap_or(u64::MAX));
+    if phase < failing { begun } else { begun + period.saturating_sub(phase) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::time::Instant;
+
+    use super::{Deadline, shared_end};
+    use crate::filesystem::{StoreActivity, Transfer, Transfers};
+
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    /// Transfers data until a fixed time.
+    #[derive(Debug)]
+    struct Activity {
+        transfers_until: Instant,
+        outage_since: Option<Instant>,
+    }
+
+    impl StoreActivity for Activity {
+        fn last_transfer(&self) -> Option<Instant> {
+            Some(self.transfers_until.min(Instant::now()))
+        }
+
+        fn outage_since(&self) -> Option<Instant> {
+            self.outage_since.filter(|since| *since <= Instant::now())
+        }
+    }
+
+    /// Data moves for 100 s. An outage starts after `outage_seconds`.
+    fn deadline(outage_seconds: Option<u64>) -> Deadline {
+        let after = |seconds| Instant::now() + Duration::from_secs(seconds);
+        let activity = Activity { transfers_until: after(100), outage_since: outage_seconds.map(after) };
+        Deadline::new(LIMIT, Some(Arc::new(activity)))
+    }
+
+    /// Returns the seconds until a request that never ends is overdue.
+    async fn overdue_after(deadline: &Deadline, operation: &str, is_transferring: bool) -> u64 {
+        let (begun, transfers) = (Instant::now(), Transfers::default());
+        let request = transfers.track(async {
+            let _transfer = is_transferring.then(Transfer::begin);
+            pending::<()>().await;
+        });
+        tokio::select! {
+            biased;
+            () = request => unreachable!("it never ends"),
+            _ = deadline.passed(operation, begun, &transfers) => begun.elapsed().as_secs(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn s42_deadline_counts_from_the_last_transfer() {
+        assert_eq!(overdue_after(&deadline(None), "write", true).await, 130);
+        assert_eq!(overdue_after(&deadline(None), "write", false).await, 130, "it waits for memory or a lock");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn s42_without_masters_only_a_transferring_request_outlasts_the_deadline() {
+        assert_eq!(overdue_after(&deadline(Some(0)), "flush", false).await, 30);
+        assert_eq!(overdue_after(&deadline(Some(50)), "flush", false).await, 80);
+        assert_eq!(overdue_after(&deadline(Some(0)), "read", true).await, 130);
+        assert_eq!(overdue_after(&deadline(Some(0)), "setattr", true).await, 130);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn s42_requests_that_the_kernel_sends_in_turn_share_one_deadline() {
+        let (deadline, start) = (deadline(Some(0)), Instant::now());
+        for operation in ["lookup", "create", "rename"].repeat(50) {
+            overdue_after(&deadline, operation, false).await;
+        }
+        assert_eq!(start.elapsed().as_secs(), 30);
+        assert_eq!(overdue_after(&deadline, "flush", false).await, 30, "a commit has its full time");
+    }
+
+    #[test]
+    fn long_outage_alternates_between_failing_and_waiting() {
+        let since = Instant::now();
+        let end = |begun_ms| (shared_end(LIMIT, since, since + Duration::from_millis(begun_ms)) - since).as_millis();
+        let ends = [0, 29_000, 30_500, 31_000, 35_000, 36_500, 37_000].map(end);
+        assert_eq!(ends, [30_000, 30_000, 30_500, 36_000, 36_000, 36_500, 42_000]);
+    }
+}

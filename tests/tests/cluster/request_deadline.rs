@@ -1,0 +1,78 @@
+//! Goal: a request on a mount waits as long as it makes progress, and no longer than the deadline if it makes none.
+
+use std::fs::File;
+use std::io::Read;
+use std::thread;
+use std::time::Duration;
+
+use cairn_tests::tools::{BULK_DEADLINE, assert_got, shell};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, wait, workload};
+
+/// The deadline is 30 s. The rest allows for a busy machine.
+const REQUEST_LIMIT: Duration = Duration::from_secs(45);
+/// The largest request of the kernel.
+const FILE_BYTES: u64 = 1 << 20;
+/// One request of [`FILE_BYTES`] takes 34 s.
+const SLOW: [&str; 2] = ["-o", "bandwidth=30K"];
+
+#[test]
+fn s42_waiting_for_the_bandwidth_limit_is_progress() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let source = file.path.to_str().unwrap();
+    cluster.run(&["put", source, "stored"]).expect_success();
+    let write = format!("dd if='{source}' bs=1M status=none");
+    let loads = [
+        (cluster.mount_with("writer", &SLOW), format!("{write} of=file")),
+        (cluster.mount_with("reader", &SLOW), format!("dd if=stored iflag=direct bs=1M | cmp - '{source}'")),
+        (
+            cluster.mount_with("writers", &["-o", "bandwidth=1M,write_memory=1M"]),
+            format!("seq 36 | xargs -P 36 -I N {write} of=copy-N"),
+        ),
+    ];
+    thread::scope(|scope| {
+        for (mount, script) in &loads {
+            scope.spawn(|| shell(script, mount.path(), BULK_DEADLINE).expect_success());
+        }
+    });
+    assert_got(&cluster, &file);
+    let compare = format!("for n in $(seq 36); do cmp copy-$n '{source}' || exit; done");
+    shell(&compare, cluster.mount("fast").path(), BULK_DEADLINE).expect_success();
+}
+
+#[test]
+fn s42_without_masters_queued_callers_fail_at_the_deadline_while_a_transfer_continues() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
+    let mount = cluster.mount_with("slow", &SLOW);
+    let mut reader = File::open(mount.path().join("file")).unwrap();
+    cluster.freeze("master-1");
+    // The kernel sends lookups of one name in turn, and holds back all of them during a create.
+    let scripts = [["stat missing"; 8], ["touch new-$$"; 8]].concat();
+    thread::scope(|scope| {
+        for script in scripts {
+            let path = mount.path();
+            scope.spawn(move || {
+                let failed = shell(&format!("export LC_ALL=C; {script}"), path, BULK_DEADLINE).expect_failure();
+                assert!(["timed out", "No route to host"].iter().any(|why| failed.stderr.contains(why)), "{failed}");
+                assert!(failed.took < REQUEST_LIMIT, "took {:?}: {failed}", failed.took);
+            });
+        }
+        let mut bytes = vec![0; usize::try_from(FILE_BYTES).unwrap()];
+        reader.read_exact(&mut bytes).unwrap();
+        assert!(workload::sum_of_bytes(&bytes) == file.sum, "the bytes differ");
+    });
+    cluster.thaw("master-1");
+    let works = || shell("touch new", mount.path(), COMMAND_DEADLINE).succeeded();
+    wait::until_true("the mount works again", COMMAND_DEADLINE, works);
+    assert_eq!(cluster.run(&["ls"]).expect_success().text(), "file\nnew\n");
+}
