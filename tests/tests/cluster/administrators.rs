@@ -77,7 +77,7 @@ fn a_place_can_be_mounted_again_right_after_a_copy_and_an_unmount() {
 }
 
 #[test]
-fn files_in_a_setgid_directory_get_its_group() {
+fn s56_files_in_a_setgid_directory_get_its_group() {
     let Some((_machine, cluster)) = cluster() else { return };
     if !is_root() {
         return;
@@ -89,7 +89,7 @@ fn files_in_a_setgid_directory_get_its_group() {
 }
 
 #[test]
-fn reserving_room_for_a_file_does_what_a_local_disk_does() {
+fn s55_reserving_room_for_a_file_does_what_a_local_disk_does() {
     let Some((_machine, cluster)) = cluster() else { return };
     tools::assert_installed("fallocate");
     let (mount, local) = (cluster.mount_path(), cluster.folder("local"));
@@ -103,4 +103,25 @@ fn reserving_room_for_a_file_does_what_a_local_disk_does() {
         let refused = tools::shell(&format!("export LC_ALL=C; fallocate {refused} g"), &mount, COMMAND_DEADLINE);
         assert!(refused.stderr.contains(why), "{refused}");
     }
+}
+
+#[test]
+fn s57_shown_owner_and_mode_decide_access_and_are_not_stored() {
+    if !fuse::is_usable() || !is_root() {
+        return;
+    }
+    let Some((_machine, cluster)) = cluster() else { return };
+    let stored = "stat -c '%u %g %a' f";
+    succeeds("echo text > f; chmod 604 f; cp $(command -v id) id; chmod 4755 id", &cluster.mount_path());
+    let before = succeeds(stored, &cluster.mount_path());
+    let shown = cluster.mount_with("shown", &["-o", "allow_other,uid=12,gid=34,umask=027"]);
+    let script = r#"stat -c '%u %g %a' f .
+        as() { setpriv --reuid $1 --regid $2 --clear-groups sh -c "$3" 2>&1 | sed 's/.*: //' || true; }
+        as 12 1 'echo more >> f'; as 1 34 'cat f'; as 1 34 'echo no >> f'; as 1 1 'cat f'"#;
+    let expected = "12 34 750\n12 34 750\ntext\nmore\nPermission denied\nPermission denied\n";
+    assert_eq!(succeeds(script, shown.path()), expected);
+    let permissive = cluster.mount_with("permissive", &["-o", "allow_other,suid,dev"]);
+    assert_eq!(succeeds(stored, permissive.path()), before);
+    let script = "stat -c %a id; setpriv --reuid 12 ./id -u; findmnt -no VFS-OPTIONS -T . | grep -o nodev";
+    assert_eq!(succeeds(script, permissive.path()), "4755\n12\nnodev\n");
 }

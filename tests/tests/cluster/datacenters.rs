@@ -10,7 +10,7 @@ use cairn_tests::binary::cairn_program;
 use cairn_tests::datacenters::{Datacenters, Traffic};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
 use cairn_tests::workload::{SourceFile, random_file, sum_of_bytes, tree};
-use cairn_tests::{COMMAND_DEADLINE, Finished, ForegroundDaemon, Machine, tools, wait};
+use cairn_tests::{COMMAND_DEADLINE, Finished, ForegroundDaemon, Machine, fuse, tools, wait};
 use tempfile::TempDir;
 
 const DATACENTERS: usize = 3;
@@ -86,6 +86,18 @@ impl Spread {
         self.run(number, &["put", file.path.to_str().unwrap(), &file.name]).expect_success();
     }
 
+    /// Mounts the cluster in a datacenter, copies a file into the mount, and unmounts.
+    #[track_caller]
+    fn copy_into_mount(&self, number: usize, file: &SourceFile) {
+        let script = r#""$1" mount mount --daemon --log-file "$PWD/mount.log" || exit
+            cp "$2" mount; copied=$?; "$1" umount mount && exit $copied"#;
+        self.folder("mount");
+        let mut command = self.datacenters.command(number, Path::new("bash"));
+        command.args(["-c", script, "bash"]).arg(cairn_program()).arg(&file.path).current_dir(self.root.path());
+        command.env("CAIRN_MASTERS", self.addresses().join(",")).env("CAIRN_LOCALITY", format!("dc={number}"));
+        Finished::of(&mut command, COMMAND_DEADLINE).expect_success();
+    }
+
     #[track_caller]
     fn assert_reads(&self, number: usize, file: &SourceFile) {
         let got = self.run(number, &["get", &file.name, "-"]).expect_success();
@@ -159,19 +171,21 @@ fn copies_cross_once_when_written_and_never_when_read_next_to_one() {
 }
 
 #[test]
-fn two_copies_in_a_remote_datacenter_cross_into_it_once() {
-    if !Datacenters::are_possible() {
+fn s54_two_copies_in_a_remote_datacenter_cross_into_it_once() {
+    if !Datacenters::are_possible() || !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     tools::assert_installed("ip");
     let spread = Spread::start("1+5", 2);
     let file = one_file(&spread.folder("source"));
-    let written = spread.traffic_of(|| spread.put(1, &file));
     let one_copy = FILE_BYTES..FILE_BYTES + CONTROL_BYTES;
-    for remote in &written[1..] {
-        assert!(one_copy.contains(&remote.received_bytes), "{written:?}");
-        assert!(remote.sent_bytes < CONTROL_BYTES, "{written:?}");
+    for written in [spread.traffic_of(|| spread.put(1, &file)), spread.traffic_of(|| spread.copy_into_mount(1, &file))]
+    {
+        for remote in &written[1..] {
+            assert!(one_copy.contains(&remote.received_bytes), "{written:?}");
+            assert!(remote.sent_bytes < CONTROL_BYTES, "{written:?}");
+        }
     }
     let stat = spread.run(1, &["stat", "--json", &file.name]).expect_success().text();
     assert_eq!(stat.matches("\"ok\"").count(), 6, "{stat}");

@@ -34,7 +34,7 @@ fn cluster() -> Option<(Machine, DevCluster)> {
 }
 
 #[test]
-fn a_line_of_fstab_mounts_with_the_options_that_people_write_there() {
+fn s58_a_line_of_fstab_mounts_with_the_options_that_people_write_there() {
     let Some((_machine, cluster)) = cluster() else { return };
     let text = tools::shell_apart(LINES, &cluster.folder("work"), &cluster).expect_success().text();
     let refusals = "Read-only file system\n".repeat(7) + "Permission denied\n";

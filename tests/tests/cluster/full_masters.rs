@@ -144,6 +144,30 @@ fn masters_full_of_values_refuse_more_and_take_it_again_once_there_is_room() {
 }
 
 #[test]
+fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
+    if !fuse::is_usable() || !SmallDisk::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let scene = Scene::new();
+    let (folder, log) = (scene.cluster.root().join("mount"), scene.cluster.root().join("mount.log"));
+    let mount = Mount::start(&folder, &scene.cluster.addresses().join(","), &[], &log);
+    let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), mount.path(), DEADLINE);
+    run("for name in kept deleted renamed; do echo $name > $name; done").expect_success();
+    for disk in &scene.disks {
+        disk.fill_up_to(30 << 20);
+    }
+    let is_refused = || scene.cairn(&["kv", "put", "key", "value"]).stderr.contains("no space left");
+    wait::until_true("the masters are full", DEADLINE, is_refused);
+    for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer; sync ."] {
+        let refused = run(growth);
+        assert!(refused.stderr.contains("No space left on device"), "{refused}");
+    }
+    assert_eq!(run("rm deleted && mv renamed moved && sync . && cat kept").expect_success().text(), "kept\n");
+    assert_eq!(scene.cairn(&["ls"]).expect_success().text(), "kept\nmoved\n");
+}
+
+#[test]
 fn one_full_master_holds_nobody_up_and_two_do_until_they_have_room() {
     if !SmallDisk::is_usable() {
         return;

@@ -58,7 +58,7 @@ fn a_file_that_had_to_be_new_is_written_over_while_it_is_open() {
 }
 
 #[test]
-fn a_program_of_another_user_writes_to_the_file_that_was_opened_for_it() {
+fn s62_a_program_of_another_user_uses_the_file_that_was_opened_for_it() {
     if !fuse::is_usable() {
         return;
     }
@@ -69,6 +69,8 @@ fn a_program_of_another_user_writes_to_the_file_that_was_opened_for_it() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     let script = "setpriv --reuid 65534 --clear-groups dd if=/etc/hostname status=none > f && cmp /etc/hostname f";
+    run(script, &cluster).expect_success();
+    let script = "setpriv --reuid 65534 --clear-groups dd status=none < f | cmp /etc/hostname";
     run(script, &cluster).expect_success();
     let refused = run("setpriv --reuid 65534 --clear-groups cat f", &cluster).expect_failure();
     assert!(refused.stderr.contains("Permission denied"), "others are not let in by that: {refused}");

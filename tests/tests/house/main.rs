@@ -7,6 +7,7 @@ mod dependencies;
 mod imports;
 mod leftovers;
 mod names;
+mod promises;
 mod sizes;
 mod source_tree;
 mod top_level;

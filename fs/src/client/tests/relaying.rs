@@ -67,7 +67,7 @@ async fn rows_written_again_reach_the_relayed_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copy_that_received_nothing_becomes_a_hole() {
+async fn s54_copy_that_received_nothing_becomes_a_hole() {
     let cluster = start(0).await;
     cluster.nodes[2].fail(NodeFault::PassesNothingOn);
     let client = cluster.client().await;

@@ -1,0 +1,57 @@
+//! Every numbered promise of a mount has a test with that number in its name.
+
+use std::collections::BTreeSet;
+
+use crate::SourceTree;
+
+const SEMANTICS: &str = "fs/SEMANTICS.md";
+
+/// Returns the numbers at the start of a test's name: 7 and 12 for `s07_s12_appends`.
+fn numbers_in(name: &str) -> impl Iterator<Item = u32> {
+    name.split('_').map_while(|word| word.strip_prefix('s')?.parse().ok())
+}
+
+/// Returns the numbers of the tests that `make test` runs.
+fn tested_numbers(tree: &SourceTree) -> BTreeSet<u32> {
+    let mut numbers = BTreeSet::new();
+    for file in tree.rust_files() {
+        let (mut is_test, mut is_ignored) = (false, false);
+        for (_, line) in file.code_lines() {
+            is_test |= line.starts_with("#[test") || line.starts_with("#[tokio::test");
+            is_ignored |= line.starts_with("#[ignore");
+            if let Some(name) = line.trim_start_matches("async ").strip_prefix("fn ") {
+                numbers.extend(numbers_in(name).filter(|_| is_test && !is_ignored));
+                (is_test, is_ignored) = (false, false);
+            }
+        }
+    }
+    numbers
+}
+
+fn untested(tree: &SourceTree) -> Vec<String> {
+    let semantics = tree.files().find(|file| file.path == SEMANTICS).expect("the promises are documented");
+    let number = |rest: &str| rest.split_once("**")?.0.parse().ok();
+    let promised: BTreeSet<u32> = semantics.text.split("**S").skip(1).filter_map(number).collect();
+    assert!(!promised.is_empty(), "{SEMANTICS} has no numbered promise");
+    let tested = tested_numbers(tree);
+    promised.difference(&tested).map(|number| format!("{SEMANTICS}: no test is named s{number:02}_...")).collect()
+}
+
+#[test]
+fn every_promise_has_a_test() {
+    crate::assert_kept(untested);
+}
+
+#[test]
+fn promise_without_a_running_test_is_found() {
+    let promises = "- **S7** One.\n- **S12** Two, unlike S13.";
+    let missing = |code: &str| untested(&SourceTree::planted(&[(SEMANTICS, promises), ("fs/src/tests.rs", code)]));
+    assert_eq!(missing("#[tokio::test]\nasync fn s07_s12_appends() {}"), Vec::<String>::new());
+    for code in [
+        "#[test]\nfn s07_joins_unlike_s12_() {}",
+        "#[test]\nfn s07_joins() {}\nfn s12_helper() {}",
+        "#[test]\nfn s07_joins() {}\n#[test]\n#[ignore = \"full size\"]\nfn s12_appends() {}",
+    ] {
+        assert_eq!(missing(code), [format!("{SEMANTICS}: no test is named s12_...")], "{code}");
+    }
+}
