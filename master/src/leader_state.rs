@@ -32,12 +32,15 @@ use crate::state::State;
 use crate::status::CensusTaker;
 use crate::store::{Epoch, Store};
 use crate::transactions::{
-    AbortRequest, Aborter, NamedTransaction, Namer, OpenRequest, Opener, ReplaceRequest, TransactionTable,
+    AbortRequest, Aborter, NamedTransaction, Namer, OpenRequest, Opener, RedundancyCheck, ReplaceRequest,
+    TransactionTable,
 };
 use crate::watching::Watchers;
 
 /// How often silent sessions are looked for.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Heartbeat intervals after an election in which a live client finds the new master and reports its open writes.
+const HEARTBEATS_TO_REPORT: u32 = 5;
 
 /// What the managers are set up with.
 #[derive(Debug, Clone)]
@@ -351,6 +354,7 @@ impl LeaderState {
             write_once: Some(cluster.overwrite == Overwrite::Worm),
             masters: Vec::new(),
             rights: None,
+            degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
         })
     }
 
@@ -444,6 +448,10 @@ impl LeaderState {
         let layout = &cluster.layout;
         let (free, limits) = self.nodes.rooms();
         let (writable, unwritable) = self.nodes.candidates();
+        let (sessions, now) = (self.sessions.table(), self.clock.now());
+        // Counted first: a session that reports in between is then in one of the counts.
+        let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * HEARTBEATS_TO_REPORT);
+        let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             masters: Vec::new(),
@@ -478,6 +486,9 @@ impl LeaderState {
             shortage: self.ledger.shortage().unwrap_or_default(),
             writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
             unwritable_nodes: unwritable,
+            restoring_writes: writes.restoring,
+            degraded_writes: writes.stuck,
+            unreported_sessions: unreported as u64,
         })
     }
 }

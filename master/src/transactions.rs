@@ -4,6 +4,7 @@
 mod aborting;
 mod naming;
 mod opening;
+mod redundancy;
 mod replacing;
 mod reservation;
 mod table;
@@ -14,6 +15,7 @@ mod transaction;
 pub use aborting::{AbortRequest, Aborter};
 pub use naming::{NamedTransaction, Namer};
 pub use opening::{OpenRequest, Opener};
+pub use redundancy::{DegradedWrites, RedundancyCheck, SegmentNodes};
 pub use replacing::ReplaceRequest;
 pub use reservation::reserved_bytes;
 pub use table::{Begun, NameClaim, TransactionTable};

@@ -125,7 +125,12 @@ impl Rebuild {
     }
 
     fn target(&self) -> Target {
-        Target { segment: self.segment, transaction: rebuilder(self.ordered_at), chunk_index: self.chunk_index }
+        Target {
+            segment: self.segment,
+            transaction: rebuilder(self.ordered_at),
+            chunk_index: self.chunk_index,
+            attempt: 0,
+        }
     }
 
     fn expected(&self) -> Tally {

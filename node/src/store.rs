@@ -100,6 +100,8 @@ pub struct Target {
     pub transaction: TransactionId,
     /// Its place in every row.
     pub chunk_index: u8,
+    /// Raised by the writer after a stream broke. Cells of lower attempts are refused from then on.
+    pub attempt: u32,
 }
 
 /// The chunks of one device. Dropping it waits for its threads; nothing acknowledged depends on that.
@@ -166,6 +168,7 @@ impl Store {
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
+        segment.accept_attempt(&mut progress, target.attempt)?;
         let changes = self.absorb(&segment, &mut progress, frames).await?;
         self.write_buffered(&segment, &mut progress, changes).await
     }
@@ -184,12 +187,18 @@ impl Store {
 
     /// The cells that a transaction has sent and not sealed yet, as they are now.
     pub async fn unsealed_cells(&self, target: &Target) -> Result<Cells, StoreError> {
+        self.unsealed_cells_through(target, u32::MAX).await
+    }
+
+    /// As [`Self::unsealed_cells`], for a reader of the stripes up to `last_stripe`. The table of a later stripe stays open,
+    /// so reading old rows while the writer appends does not create many small tables.
+    pub async fn unsealed_cells_through(&self, target: &Target, last_stripe: u32) -> Result<Cells, StoreError> {
         let missing = StoreError::NotFound { segment: target.segment };
         let found = self.segments.find(target.segment, target.transaction, target.chunk_index)?;
         let segment = found.ok_or(missing)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
-        if let Err(error) = progress.close_tables(&self.context).await {
+        if let Err(error) = progress.close_tables_through(last_stripe, &self.context).await {
             progress.break_off(&error);
             return Err(error);
         }

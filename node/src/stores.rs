@@ -84,11 +84,11 @@ impl Stores {
         store.sealed_cells(segment, chunk_index, digest)
     }
 
-    /// As [`Store::unsealed_cells`].
-    pub async fn unsealed_cells(&self, target: &Target) -> Result<Cells, StoreError> {
+    /// As [`Store::unsealed_cells_through`].
+    pub async fn unsealed_cells_through(&self, target: &Target, last_stripe: u32) -> Result<Cells, StoreError> {
         let segment = target.segment;
         let store = self.holder(segment)?.ok_or(StoreError::NotFound { segment })?;
-        store.unsealed_cells(target).await
+        store.unsealed_cells_through(target, last_stripe).await
     }
 
     /// The store in which a segment is open or sealed, if one is.

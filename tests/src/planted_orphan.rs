@@ -41,6 +41,7 @@ pub async fn plant_orphan(client: &Client, node: &str, payload: &[u8]) -> Option
         chunk_index: 0,
         incarnation: node.incarnation,
         boot: admitted.boot,
+        attempt: 0,
     };
     let request = wire::SealBlobRequest {
         target: Some(target),

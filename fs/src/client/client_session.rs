@@ -2,12 +2,14 @@
 
 mod aborts;
 mod open_segments;
+mod open_transaction;
 mod prepared_writes;
 mod request_slots;
 mod session;
 mod session_keeper;
 
 pub(crate) use open_segments::OpenSegments;
+pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub(crate) use prepared_writes::PreparedWrite;
-pub(crate) use session::{ClientSession, OpenTransaction};
+pub(crate) use session::ClientSession;
 pub(crate) use session_keeper::SessionKeeper;

@@ -4,6 +4,7 @@ mod lost_targets;
 mod metadata;
 mod reading;
 mod relaying;
+mod restoring;
 mod watching;
 mod writing;
 

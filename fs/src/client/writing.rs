@@ -5,6 +5,7 @@ mod blob_writer;
 mod chunk_account;
 mod lost_targets;
 mod outgoing;
+mod restorer;
 mod segment_writer;
 mod sent_rows;
 mod target_sender;
@@ -13,6 +14,7 @@ mod target_stream;
 mod transactions;
 mod unsealed_row;
 mod unsealed_segment;
+mod used_nodes;
 
 pub use blob_commit::{BlobCommit, FileChange};
 pub use blob_writer::BlobWriter;

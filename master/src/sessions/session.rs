@@ -23,6 +23,8 @@ pub struct Session {
     /// A command that ends it is under way; nothing revives it any more.
     ending: bool,
     report: Report,
+    /// An earlier master opened it, and it has not sent a heartbeat to this one yet.
+    is_unreported: bool,
 }
 
 impl Session {
@@ -30,7 +32,17 @@ impl Session {
     /// registered, so it counts as having reported, with nothing open, up to its own index.
     pub fn new(id: SessionId, timeout: Duration, now: Instant) -> Self {
         let report = Report { as_of_index: id.0, open_segments: HashSet::new() };
-        Self { timeout, last_heard: now, ending: false, report }
+        Self { timeout, last_heard: now, ending: false, report, is_unreported: false }
+    }
+
+    /// A session that an election found at `now`.
+    pub fn found(id: SessionId, timeout: Duration, now: Instant) -> Self {
+        Self { is_unreported: true, ..Self::new(id, timeout, now) }
+    }
+
+    /// Returns whether the first heartbeat since the election is still expected, which it is for `period`.
+    pub fn is_awaited(&self, now: Instant, period: Duration) -> bool {
+        self.is_unreported && now.saturating_duration_since(self.last_heard) < period
     }
 
     /// Takes a heartbeat. `false`: it is too late. Reports that were overtaken by a newer one are not taken back.
@@ -39,6 +51,7 @@ impl Session {
             return false;
         }
         self.last_heard = now;
+        self.is_unreported = false;
         if report.as_of_index >= self.report.as_of_index {
             self.report = report;
         }

@@ -15,7 +15,7 @@ pub struct SessionTable(Mutex<BTreeMap<SessionId, Session>>);
 impl SessionTable {
     /// The sessions found at an election and their timeouts, each with a full one from now.
     pub fn new(sessions: impl IntoIterator<Item = (SessionId, Duration)>, now: Instant) -> Self {
-        let begun = sessions.into_iter().map(|(id, timeout)| (id, Session::new(id, timeout, now)));
+        let begun = sessions.into_iter().map(|(id, timeout)| (id, Session::found(id, timeout, now)));
         Self(Mutex::new(begun.collect()))
     }
 
@@ -72,6 +72,16 @@ impl SessionTable {
     /// Whether a blob deleted at `index` may lose these segments as far as every live client is concerned.
     pub fn all_past(&self, index: u64, segments: &[SegmentId]) -> bool {
         self.0.lock().values().all(|session| session.is_past(index, segments))
+    }
+
+    /// Returns whether a session has been silent for its timeout, or has ended.
+    pub fn is_silent(&self, id: SessionId, now: Instant) -> bool {
+        self.0.lock().get(&id).is_none_or(|session| session.is_overdue(now))
+    }
+
+    /// Counts the sessions whose first heartbeat is still expected, which it is for `period` after the election.
+    pub fn count_awaited(&self, now: Instant, period: Duration) -> usize {
+        self.0.lock().values().filter(|session| session.is_awaited(now, period)).count()
     }
 
     /// Sessions in the table.

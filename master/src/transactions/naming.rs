@@ -5,7 +5,7 @@ use cairn_proto::ids::{NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, wire};
 
-use super::{OpenTransaction, TransactionTable};
+use super::{OpenTransaction, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::keys;
@@ -25,6 +25,7 @@ pub struct NamedTransaction {
     pub(super) id: TransactionId,
     pub(super) segment: SegmentId,
     pub(super) nodes: Vec<NodeId>,
+    pub(super) roles: Option<Arc<SegmentNodes>>,
     sent_bytes: u64,
     key: Key,
     exclusive: bool,
@@ -54,6 +55,7 @@ impl TryFrom<wire::OpenTransactionState> for NamedTransaction {
             id: named.transaction.ok_or_else(missing)?.into(),
             segment: SegmentId::from_wire(&named.segment)?,
             nodes: nodes.collect::<Result<_, _>>()?,
+            roles: SegmentNodes::from_report(&named)?.map(Arc::new),
             sent_bytes: named.sent_bytes_per_node,
             key: named.key.try_into()?,
             exclusive: named.exclusive,
@@ -88,7 +90,9 @@ impl Namer {
     /// Takes what a live session says of one of its open transactions.
     pub fn note(&self, named: &NamedTransaction) -> Result<(), Failure> {
         let now = self.clock.now();
-        if !self.table.named(named.id, named.segment, named.sent_bytes, now) && self.is_open(named)? {
+        if self.table.named(named.id, named.segment, named.sent_bytes, now) {
+            self.table.set_nodes(named.id, named.roles.clone());
+        } else if self.is_open(named)? {
             self.table.insert(named.id, self.restored(named)?);
         }
         Ok(())
@@ -112,6 +116,7 @@ impl Namer {
             key: named.key.clone(),
             exclusive: named.exclusive,
             places: members.map(|member| member.place()).collect(),
+            nodes: named.roles.clone(),
             sent_bytes: named.sent_bytes,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             answer: None,

@@ -8,7 +8,7 @@ use cairn_proto::records::{ChunkPlace, Key, Precondition, checked_layout, wire_l
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
-use super::{Begun, OpenTransaction, TransactionTable};
+use super::{Begun, OpenTransaction, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster_settings::ClusterSettings;
 use crate::failure::Failure;
@@ -259,6 +259,7 @@ impl Opener {
             key: key.clone(),
             exclusive: false,
             places: at,
+            nodes: Some(Arc::new(SegmentNodes::placed(&placed.targets)?)),
             sent_bytes: 0,
             cell_size_bytes: layout.cell_size_bytes() as u64,
             answer: None,

@@ -54,6 +54,11 @@ impl ReplaceRequest {
     fn may_have_cells(&self, node: NodeId, boot: Option<BootId>) -> bool {
         self.kept.contains(&node) || self.boots.is_empty() || boot.is_none_or(|boot| self.boots.contains(&boot))
     }
+
+    /// Returns whether the client can send a lost chunk to this node again, although the node has not restarted.
+    fn is_reusable(&self, node: NodeId) -> bool {
+        !self.kept.contains(&node) && self.open.roles.as_ref().is_some_and(|roles| roles.is_reusable(node))
+    }
 }
 
 impl Opener {
@@ -64,9 +69,11 @@ impl Opener {
         self.nodes.first_round().await;
         let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
         let used = request.open.nodes.iter().copied();
-        let mut failed: HashSet<NodeId> = used.filter(|node| request.may_have_cells(*node, boot_of(*node))).collect();
+        let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
+            .filter(|node| request.may_have_cells(*node, boot_of(*node)))
+            .partition(|node| request.is_reusable(*node));
         for _ in 0..PLACEMENT_TRIES {
-            let node = self.place_beside(request, &failed)?;
+            let node = self.place_beside(request, &failed, &reusable)?;
             let Ok(boot) = self.nodes.admit(transaction.session, node).await else {
                 failed.insert(node);
                 continue;
@@ -81,15 +88,24 @@ impl Opener {
         Err(Refusal::NotReady { why: "nodes keep failing while a lost one is replaced".to_owned() }.into())
     }
 
-    fn place_beside(&self, request: &ReplaceRequest, failed: &HashSet<NodeId>) -> Result<NodeId, Refusal> {
+    /// Chooses a node that has not failed the client; if there is none, one to avoid; a reusable one last.
+    fn place_beside(
+        &self,
+        request: &ReplaceRequest,
+        failed: &HashSet<NodeId>,
+        reusable: &HashSet<NodeId>,
+    ) -> Result<NodeId, Refusal> {
         let (mut candidates, missing) = self.nodes.candidates();
         candidates.retain(|candidate| !failed.contains(&candidate.node));
+        let empty: Vec<Candidate> =
+            candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
         let wanted: Vec<Candidate> =
-            candidates.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+            empty.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
         let kept = self.nodes.keepers(request.kept.iter().copied());
         let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
         let random = &mut rand::rng();
         place_beside(&kept, &wanted, &missing, room, self.score, random)
+            .or_else(|_| place_beside(&kept, &empty, &missing, room, self.score, random))
             .or_else(|_| place_beside(&kept, &candidates, &missing, room, self.score, random))
             .map_err(Refusal::from)
     }

@@ -1,5 +1,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Refusal;
@@ -8,6 +9,7 @@ use cairn_proto::records::{ChunkPlace, Key};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::SegmentNodes;
 use super::transaction::OpenTransaction;
 
 /// Transactions that one session may have open.
@@ -169,6 +171,20 @@ impl TransactionTable {
         true
     }
 
+    /// Replaces the reported nodes of a transaction, if it is in the table.
+    pub fn set_nodes(&self, id: TransactionId, nodes: Option<Arc<SegmentNodes>>) {
+        if let Some(open) = self.0.lock().open.get_mut(&id) {
+            open.nodes = nodes;
+        }
+    }
+
+    /// Lists the transactions of one session, or of all, with their nodes and the space reserved on each.
+    pub fn segment_nodes(&self, session: Option<SessionId>) -> Vec<(TransactionId, Arc<SegmentNodes>, u64)> {
+        let tables = self.0.lock();
+        let open = session.map_or_else(|| tables.open.range(..), |session| tables.open.range(of(session)));
+        open.filter_map(|(id, open)| Some((*id, open.nodes.clone()?, open.reserved_bytes()))).collect()
+    }
+
     /// Notes one more place that cells of a transaction go to, with room reserved there. `false`: it is not in the table.
     pub fn add_place(&self, id: TransactionId, segment: SegmentId, place: ChunkPlace) -> bool {
         let mut tables = self.0.lock();
@@ -244,6 +260,7 @@ mod tests {
                 .iter()
                 .map(|&node| ChunkPlace { node, incarnation: IncarnationId::from_bytes([1; 16]) })
                 .collect(),
+            nodes: None,
             sent_bytes: 0,
             cell_size_bytes: 100,
             answer: None,

@@ -1,5 +1,6 @@
 //! Opening transactions: who gets which nodes, what is refused, and what an election forgets.
 
+mod redundancy;
 mod replacing;
 
 use std::collections::HashSet;
@@ -205,6 +206,7 @@ fn named(
         sent_bytes_per_node: 100_000,
         key: "a".into(),
         exclusive,
+        ..wire::OpenTransactionState::default()
     }
 }
 

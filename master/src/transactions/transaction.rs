@@ -1,8 +1,11 @@
+use std::sync::Arc;
+
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Key};
 use cairn_proto::wire;
 use tokio::time::Instant;
 
+use super::SegmentNodes;
 use super::reservation::reserved_bytes;
 
 /// An open write.
@@ -16,6 +19,8 @@ pub struct OpenTransaction {
     pub exclusive: bool,
     /// Where its chunks go.
     pub places: Vec<ChunkPlace>,
+    /// The boot and role of each node. `None` if the client does not restore lost chunks of the segment.
+    pub nodes: Option<Arc<SegmentNodes>>,
     /// Bytes sent to each of them.
     pub sent_bytes: u64,
     /// Smallest reservation on each of them.

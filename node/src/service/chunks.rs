@@ -37,8 +37,7 @@ impl Chunks for ChunkService {
         request: Request<MessageStream<wire::PutChunkRequest>>,
     ) -> Result<Response<wire::PutChunkResponse>, Status> {
         let node = Arc::clone(&self.node);
-        let stored_cells = detached(take_in(node, request.into_inner())).await?;
-        Ok(Response::new(wire::PutChunkResponse { stored_cells }))
+        Ok(Response::new(detached(take_in(node, request.into_inner())).await?))
     }
 
     async fn seal_blob(
@@ -72,7 +71,10 @@ impl Chunks for ChunkService {
 }
 
 /// Takes in a stream of cells until its end, or the end of its session.
-async fn take_in(node: Arc<Node>, mut stream: MessageStream<wire::PutChunkRequest>) -> Result<u64, Status> {
+async fn take_in(
+    node: Arc<Node>,
+    mut stream: MessageStream<wire::PutChunkRequest>,
+) -> Result<wire::PutChunkResponse, Status> {
     let Some(first) = stream.message().await? else { return Err(invalid("an empty stream").into()) };
     let target = WriteTarget::try_from(first.target)?;
     let session = require_writer(&node, &target)?;
@@ -98,7 +100,7 @@ async fn take_in(node: Arc<Node>, mut stream: MessageStream<wire::PutChunkReques
         };
         let Some(next) = next else {
             relaying.finish().await;
-            return Ok(stored);
+            return Ok(wire::PutChunkResponse { stored_cells: stored, attempt: target.attempt });
         };
         if next.target.is_some() || !next.relays.is_empty() {
             return Err(invalid("a target after the first message of a stream").into());
@@ -199,7 +201,8 @@ async fn readable(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkR
             }
             require_writer(node, &target)?;
             let node = Arc::clone(node);
-            let cells = async move { node.stores.unsealed_cells(&target.target).await };
+            let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
+            let cells = async move { node.stores.unsealed_cells_through(&target.target, last_stripe).await };
             detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
         }
         None => Err(invalid("version is missing").into()),

@@ -11,7 +11,7 @@ impl From<StoreError> for Refusal {
                 Self::ChunkNotFound { segment: segment.to_string() }
             }
             StoreError::AlreadySealed { segment } => Self::AlreadySealed { segment: segment.to_string() },
-            StoreError::AnotherChunk { .. } => Self::InvalidRequest { why },
+            StoreError::AnotherChunk { .. } | StoreError::OldAttempt { .. } => Self::InvalidRequest { why },
             StoreError::SealMismatch { .. } => Self::SealMismatch { why },
             StoreError::Stale { segment } => Self::ChunkStale { segment: segment.to_string() },
             StoreError::CellCorrupt { .. } => Self::CellCorrupt { cell: why },

@@ -50,6 +50,7 @@ mod tests {
 
     fn relay(target: &Target, chunk_index: u8) -> wire::RelayTarget {
         let chunk = wire::ChunkTarget {
+            attempt: 0,
             transaction: Some(target.transaction.into()),
             segment: target.segment.to_wire(),
             chunk_index: u32::from(chunk_index),
@@ -61,7 +62,7 @@ mod tests {
 
     fn target() -> Target {
         let transaction = TransactionId { session: SessionId(1), sequence: 1 };
-        Target { segment: SegmentId::generate(), transaction, chunk_index: 0 }
+        Target { segment: SegmentId::generate(), transaction, chunk_index: 0, attempt: 0 }
     }
 
     #[test]

@@ -45,6 +45,7 @@ impl TryFrom<Option<wire::ChunkTarget>> for WriteTarget {
                 segment: SegmentId::from_wire(&target.segment)?,
                 transaction: transaction.into(),
                 chunk_index: chunk_index(target.chunk_index)?,
+                attempt: target.attempt,
             },
             incarnation: IncarnationId::from_wire(&target.incarnation)?,
             boot: BootId::from_wire(&target.boot)?,
@@ -184,7 +185,7 @@ mod tests {
     fn a_cell_of_another_chunk_or_segment_is_refused() {
         let segment = SegmentId::generate();
         let transaction = TransactionId { session: SessionId(1), sequence: 1 };
-        let target = Target { segment, transaction, chunk_index: 2 };
+        let target = Target { segment, transaction, chunk_index: 2, attempt: 0 };
         let cell = |segment: SegmentId, chunk| {
             let id = CellId { segment: *segment.as_bytes(), stripe: 0, row: 0, chunk };
             Frame::from_payload(&id, b"payload").into_bytes()

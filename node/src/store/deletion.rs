@@ -186,7 +186,7 @@ mod tests {
         let store = open(dir.path());
         let mut chunk = Chunk::new(1);
         write(&store, &mut chunk).await.unwrap();
-        let Target { segment, transaction, chunk_index } = chunk.target;
+        let Target { segment, transaction, chunk_index, .. } = chunk.target;
         let written = store.segments.find(segment, transaction, chunk_index).unwrap().unwrap();
         // As a write has it that the disk holds up.
         let stalled = written.progress().await;

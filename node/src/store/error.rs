@@ -66,6 +66,12 @@ pub enum StoreError {
         /// The segment.
         segment: SegmentId,
     },
+    /// The cells belong to a stream that the writer has replaced.
+    #[error("cannot store cells of segment {segment}: the writer has started a later attempt")]
+    OldAttempt {
+        /// The segment.
+        segment: SegmentId,
+    },
     /// An earlier write of this segment failed half way, so what it holds is not known.
     #[error("an earlier write of segment {segment} failed: {why}")]
     Broken {

@@ -54,6 +54,8 @@ pub(crate) struct SegmentProgress {
     /// The table before `staging`, on its way into the database. There is at most one.
     closing: Option<JoinHandle<Result<(), StoreError>>>,
     noted: bool,
+    /// The highest attempt that the writer has used.
+    attempt: u32,
 }
 
 enum Phase {
@@ -80,6 +82,7 @@ impl OpenSegment {
             staging: None,
             closing: None,
             noted: false,
+            attempt: 0,
         };
         Self { id, transaction, chunk_index, generation, reservation, progress: Mutex::new(progress) }
     }
@@ -215,6 +218,15 @@ impl OpenSegment {
         changes
     }
 
+    /// Refuses an attempt that the writer has replaced with a higher one.
+    pub(crate) fn accept_attempt(&self, progress: &mut SegmentProgress, attempt: u32) -> Result<(), StoreError> {
+        if attempt < progress.attempt {
+            return Err(StoreError::OldAttempt { segment: self.id });
+        }
+        progress.attempt = attempt;
+        Ok(())
+    }
+
     /// Refuses unless the segment takes cells.
     pub(crate) fn require_writing(&self, progress: &SegmentProgress) -> Result<(), StoreError> {
         let segment = self.id;
@@ -299,6 +311,18 @@ impl SegmentProgress {
     /// Returns when every row so far is in the database; those in tables are durable too.
     pub(crate) async fn close_tables(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.close_table(context).await?;
+        self.await_closing().await
+    }
+
+    /// Returns when every row of the stripes up to `last_stripe` is in the database.
+    pub(crate) async fn close_tables_through(
+        &mut self,
+        last_stripe: u32,
+        context: &Arc<StoreContext>,
+    ) -> Result<(), StoreError> {
+        if self.staging.as_ref().is_some_and(|table| table.stripe() <= last_stripe) {
+            self.close_table(context).await?;
+        }
         self.await_closing().await
     }
 

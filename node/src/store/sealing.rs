@@ -40,6 +40,7 @@ impl Store {
             return sealed_again(target, record, expected);
         }
         segment.require_writing(&progress)?;
+        segment.accept_attempt(&mut progress, target.attempt)?;
         let changes = self.absorb(&segment, &mut progress, frames).await?;
         if progress.tally() != *expected {
             let error = mismatch(&progress.tally(), expected);

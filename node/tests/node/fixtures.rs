@@ -73,7 +73,10 @@ impl Chunk {
 
     pub(crate) fn of_session(session: SessionId, sequence: u64) -> Self {
         let transaction = TransactionId { session, sequence };
-        Self { target: Target { segment: SegmentId::generate(), transaction, chunk_index: 1 }, cells: BTreeMap::new() }
+        Self {
+            target: Target { segment: SegmentId::generate(), transaction, chunk_index: 1, attempt: 0 },
+            cells: BTreeMap::new(),
+        }
     }
 
     /// A cell of the chunk, remembered as the latest one of its place.

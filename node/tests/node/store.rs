@@ -63,6 +63,35 @@ async fn rows_written_again_win_wherever_the_first_ones_lie() {
 }
 
 #[tokio::test]
+async fn a_late_cell_of_an_earlier_attempt_does_not_replace_a_newer_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut chunk = Chunk::new(1);
+    let (broken, late) = (chunk.target, chunk.cell(at(0, 0), b"old"));
+    chunk.target.attempt = 1;
+    let newer = chunk.cell(at(0, 0), b"new");
+    chunk.put(&store, vec![newer]).await.unwrap();
+    let refused = store.put(&broken, vec![late], || Ok(())).await;
+    assert!(matches!(refused, Err(StoreError::OldAttempt { .. })), "{refused:?}");
+    chunk.seal(&store).await.unwrap();
+    chunk.assert_reads(&chunk.sealed(&store).unwrap());
+}
+
+#[tokio::test]
+async fn reading_earlier_stripes_leaves_the_current_table_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut chunk = Chunk::new(1);
+    chunk.put_rows(&store, 0, 0, logged_rows() + 20, CELL).await;
+    let first_stripe = Chunk { target: chunk.target, cells: chunk.cells.clone() };
+    chunk.put_rows(&store, 1, 0, 3, CELL).await;
+    let cells = store.unsealed_cells_through(&chunk.target, 0).await.unwrap();
+    first_stripe.assert_reads(&cells);
+    assert!(cells.read(at(1, 0)).unwrap().is_none(), "the table of stripe 1 was closed");
+    chunk.assert_reads(&store.unsealed_cells_through(&chunk.target, 1).await.unwrap());
+}
+
+#[tokio::test]
 async fn a_row_written_twice_in_one_message_counts_once() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -105,7 +105,7 @@ pub fn measure_tables(options: TablesOptions) -> Result<TablesFigures, TablesErr
 
 async fn seal_one(store: &Store, number: u32) -> Result<Duration, StoreError> {
     let transaction = TransactionId { session: SessionId(1), sequence: u64::from(number) };
-    let target = Target { segment: SegmentId::generate(), transaction, chunk_index: 0 };
+    let target = Target { segment: SegmentId::generate(), transaction, chunk_index: 0, attempt: 0 };
     let payload = crate::workload::random_bytes(u64::from(number), CELL_BYTES);
     let position = Position { stripe: 0, row: 0 };
     let id = CellId { segment: *target.segment.as_bytes(), stripe: position.stripe, row: position.row, chunk: 0 };

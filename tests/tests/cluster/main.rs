@@ -36,6 +36,7 @@ mod key_values;
 mod killed_comparison;
 mod killed_mount;
 mod late_answers;
+mod long_writers;
 mod lost_majority;
 mod lost_targets;
 mod many_readers;

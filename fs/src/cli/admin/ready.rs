@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// `cairn ready`: says whether the cluster takes writes.
 #[derive(Debug, Args)]
 pub(crate) struct ReadyArguments {
-    /// Wait until it does
+    /// Wait until it does, and until open files have restored the chunks that restarted nodes lost
     #[arg(long)]
     wait: bool,
 
@@ -84,10 +84,12 @@ impl ReadyArguments {
         let status = client.status().await;
         client.close().await;
         let status = status?;
-        match what_is_missing(&status) {
-            Some(why) => Err(Failure::NotReady(why)),
-            None => Ok(what_is_short(&status).into_iter().chain(warnings(&status.masters)).collect()),
+        let awaited = || restoring(&status).or_else(|| unreported(&status)).filter(|_| self.wait);
+        if let Some(why) = what_is_missing(&status).or_else(awaited) {
+            return Err(Failure::NotReady(why));
         }
+        let short = [what_is_short(&status), restoring(&status), degraded(&status)];
+        Ok(short.into_iter().flatten().chain(warnings(&status.masters)).collect())
     }
 }
 
@@ -121,6 +123,26 @@ fn what_is_short(status: &GetStatusResponse) -> Option<String> {
             idle(status)
         )
     })
+}
+
+/// Reports open files that would lose another chunk if a node were restarted now.
+fn restoring(status: &GetStatusResponse) -> Option<String> {
+    let count = status.restoring_writes;
+    (count > 0)
+        .then(|| format!("open files that are restoring a lost chunk: {count}; wait before you stop another node"))
+}
+
+/// Reports open files that waiting does not help.
+fn degraded(status: &GetStatusResponse) -> Option<String> {
+    let count = status.degraded_writes;
+    let why = "no node is free, or the writer is not responding";
+    (count > 0).then(|| format!("open files that cannot restore a lost chunk: {count} ({why})"))
+}
+
+/// Reports clients whose open files a newly elected master does not know yet.
+fn unreported(status: &GetStatusResponse) -> Option<String> {
+    let count = status.unreported_sessions;
+    (count > 0).then(|| format!("clients that have not reported their open files since the election: {count}"))
 }
 
 /// Nodes that new segments find, and how many they look for.

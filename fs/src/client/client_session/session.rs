@@ -1,12 +1,11 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_codec::Layout;
-use cairn_proto::ids::{NodeId, SegmentId, SessionId, TransactionId};
+use cairn_proto::ids::{SessionId, TransactionId};
 use cairn_proto::records::Key;
 use cairn_proto::security::{Right, is_granted};
 use cairn_proto::wire;
@@ -14,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::aborts::Aborts;
+use super::open_transaction::OpenTransaction;
 use super::prepared_writes::PreparedWrites;
 use super::request_slots::RequestSlots;
 use crate::client::coding::wire_layout;
@@ -39,23 +39,6 @@ pub(crate) struct ClientSession {
     prepared_writes: Mutex<PreparedWrites>,
     aborts: Aborts,
     expired: CancellationToken,
-}
-
-/// A write under way, as far as a newly elected master needs to know of it.
-#[derive(Debug)]
-pub(crate) struct OpenTransaction {
-    pub(crate) id: TransactionId,
-    pub(crate) segment: SegmentId,
-    /// Nodes that cells are or were sent to.
-    pub(crate) nodes: Mutex<Vec<NodeId>>,
-    /// The boots that these nodes had then.
-    pub(crate) boots: Mutex<Vec<Bytes>>,
-    pub(crate) key: Key,
-    /// File number to use if the key is new; 0 if the masters gave none.
-    pub(crate) file: u64,
-    pub(crate) exclusive: bool,
-    /// Bytes sent so far to the node that received most.
-    pub(crate) sent_bytes_per_node: AtomicU64,
 }
 
 impl ClientSession {
@@ -162,17 +145,12 @@ impl ClientSession {
     pub(crate) fn transactions(&self) -> Vec<wire::OpenTransactionState> {
         self.transactions.lock().values().map(|transaction| transaction.to_wire()).collect()
     }
-}
 
-impl OpenTransaction {
-    pub(crate) fn to_wire(&self) -> wire::OpenTransactionState {
-        wire::OpenTransactionState {
-            transaction: Some(self.id.into()),
-            segment: self.segment.to_wire(),
-            nodes: self.nodes.lock().iter().map(|node| node.to_wire()).collect(),
-            sent_bytes_per_node: self.sent_bytes_per_node.load(Ordering::Relaxed),
-            key: self.key.as_str().to_owned(),
-            exclusive: self.exclusive,
+    /// Passes the degraded segments of a heartbeat's response to their writers, and wakes the other writers too.
+    pub(crate) fn notify_writers(&self, degraded: Vec<wire::DegradedSegment>) {
+        let mut degraded: HashMap<u64, _> = degraded.into_iter().map(|segment| (segment.sequence, segment)).collect();
+        for (sequence, transaction) in self.transactions.lock().iter() {
+            transaction.degraded.send_replace(degraded.remove(sequence).unwrap_or_default());
         }
     }
 }

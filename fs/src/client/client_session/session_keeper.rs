@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use cairn_proto::ids::TransactionId;
 use cairn_proto::wire::metadata_client::MetadataClient;
-use cairn_proto::{Refusal, wire};
+use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
+use prost::Message;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -141,12 +142,13 @@ impl KeeperState {
 
     async fn beat(&self, session: &ClientSession) {
         let (segments, as_of_index) = self.open_segments.report();
-        let request = wire::HeartbeatRequest {
+        let mut request = wire::HeartbeatRequest {
             session: session.id().0,
             transactions: session.transactions(),
             open_segments: segments.into_iter().map(cairn_proto::ids::SegmentId::to_wire).collect(),
             as_of_index,
         };
+        fit_into_message(&mut request);
         let deadline = Instant::now() + HEARTBEAT_DEADLINE;
         let call = Call { what: "keep the session alive", deadline, kind: CallKind::Idempotent };
         let answer = self.masters.call(call, MetadataClient::HEARTBEAT, request);
@@ -154,6 +156,7 @@ impl KeeperState {
             Ok(mut answer) => {
                 self.open_segments.observe_index(answer.applied_index);
                 self.masters.learn(std::mem::take(&mut answer.masters));
+                session.notify_writers(std::mem::take(&mut answer.degraded));
                 if let Err(error) = session.follow(&answer) {
                     tracing::warn!(session = %session.id(), %error, "the settings of the cluster are not understood");
                 }
@@ -166,5 +169,19 @@ impl KeeperState {
             }
             Err(error) => tracing::warn!(session = %session.id(), ?error, "a heartbeat failed; trying again"),
         }
+    }
+}
+
+/// Drops the node roles of the newest transactions while the heartbeat is too long: the masters would refuse it, and all
+/// open files would be lost with the session. Those transactions are not restored in the background meanwhile.
+fn fit_into_message(request: &mut wire::HeartbeatRequest) {
+    let mut length = request.encoded_len();
+    for transaction in request.transactions.iter_mut().rev() {
+        if length <= MESSAGE_LIMIT_BYTES {
+            return;
+        }
+        let before = transaction.encoded_len();
+        (transaction.chunks, transaction.boots, transaction.roles) = (0, Vec::new(), Vec::new());
+        length -= before - transaction.encoded_len();
     }
 }

@@ -43,6 +43,7 @@ impl WriteTarget {
                 chunk_index: u32::try_from(chunk).expect("a layout has at most 255 chunks"),
                 incarnation: node.incarnation.to_wire(),
                 boot: node.boot.to_wire(),
+                attempt: 0,
             },
             connections: nodes.at(&node.address)?,
             name: node.name,
@@ -104,6 +105,10 @@ pub(crate) enum TargetFailure {
     RelayLost(String),
     #[error("no node was free for this chunk")]
     NotPlaced,
+    #[error("restarted, which drops unsealed cells")]
+    Restarted,
+    #[error("the masters report it dead")]
+    Dead,
 }
 
 impl TargetFailure {
@@ -114,8 +119,8 @@ impl TargetFailure {
     /// Whether the node, rather than this write on it, is to be passed over.
     pub(crate) fn is_of_node(&self) -> bool {
         match self {
-            Self::Transport(_) | Self::Gone(_) | Self::Refused(Refusal::NotReady { .. }) => true,
-            Self::Refused(_) | Self::RelayLost(_) | Self::WrongAnswer(_) | Self::NotPlaced => false,
+            Self::Transport(_) | Self::Gone(_) | Self::Dead | Self::Refused(Refusal::NotReady { .. }) => true,
+            Self::Refused(_) | Self::RelayLost(_) | Self::WrongAnswer(_) | Self::NotPlaced | Self::Restarted => false,
         }
     }
 }

@@ -22,6 +22,8 @@ use crate::client::options::ClientOptions;
 
 /// Values in flight to the masters: enough to keep a connection busy. Further ones wait in the memory of their callers.
 const VALUES_UNDER_WAY_BYTES: usize = 4 << 20;
+/// Rows being read back to restore chunks of open segments in the background.
+const RESTORE_BYTES: usize = 8 << 20;
 /// Layouts whose coding tables are kept.
 const KEPT_CODERS: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
 
@@ -36,6 +38,8 @@ pub(crate) struct Connection {
     pub(crate) sessions: SessionKeeper,
     pub(crate) nodes: Arc<NodePool>,
     pub(crate) write_budget: MemoryBudget,
+    /// Of rows that are read back in the background.
+    pub(crate) restore_budget: MemoryBudget,
     /// Of reads that somebody waits for.
     pub(crate) read_budget: MemoryBudget,
     /// Of cells read ahead.
@@ -65,6 +69,7 @@ impl Connection {
             sessions,
             nodes: Arc::new(NodePool::new(connector(Peer::Node))),
             write_budget: MemoryBudget::new(options.write_memory_bytes),
+            restore_budget: MemoryBudget::new(RESTORE_BYTES),
             read_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             read_ahead_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             values_budget: MemoryBudget::new(VALUES_UNDER_WAY_BYTES),

@@ -49,6 +49,9 @@ pub(crate) struct FakeMasterState {
     pub(crate) commits_received: usize,
     pub(crate) aborted: Vec<wire::TransactionId>,
     pub(crate) heartbeats: Vec<wire::HeartbeatRequest>,
+    /// Whether heartbeats report degraded segments and lost nodes are reused, which masters of earlier versions do not do.
+    pub(crate) reports_degraded: bool,
+    pub(crate) dead_boots: Vec<Bytes>,
     pub(crate) write_once: bool,
     /// What it tells readers to show to nodes.
     pub(crate) token: Bytes,
@@ -113,6 +116,8 @@ impl FakeMaster {
             commits_received: 0,
             aborted: Vec::new(),
             heartbeats: Vec::new(),
+            reports_degraded: false,
+            dead_boots: Vec::new(),
             write_once: false,
             token: Bytes::new(),
             denied: None,
@@ -164,6 +169,16 @@ impl Service {
 }
 
 impl FakeMasterState {
+    fn degraded(&self, open: &wire::OpenTransactionState) -> Option<wire::DegradedSegment> {
+        let is_current = |boot: &Bytes| self.nodes.iter().any(|node| node.boot == *boot);
+        self.reports_degraded.then(|| wire::DegradedSegment {
+            sequence: open.transaction.unwrap().sequence,
+            ended_boots: open.boots.iter().filter(|boot| !is_current(boot)).cloned().collect(),
+            dead_boots: self.dead_boots.clone(),
+            has_free_node: true,
+        })
+    }
+
     fn commit(&mut self, request: &wire::CommitBlobRequest) -> wire::CommitBlobResponse {
         self.index += 1;
         if let Some(sealed) = request.sealed.clone() {
@@ -248,6 +263,7 @@ impl Metadata for Service {
         self.admit().await?;
         self.check_session(request.get_ref().session)?;
         let mut state = self.state.lock();
+        let degraded = request.get_ref().transactions.iter().filter_map(|open| state.degraded(open)).collect();
         state.heartbeats.push(request.into_inner());
         Ok(Response::new(wire::HeartbeatResponse {
             applied_index: state.index,
@@ -255,6 +271,7 @@ impl Metadata for Service {
             write_once: Some(state.write_once),
             masters: Vec::new(),
             rights: None,
+            degraded,
         }))
     }
 
@@ -320,7 +337,12 @@ impl Metadata for Service {
             (!open.nodes.contains(&node.id) || was_started_again(node)) && !request.avoid_nodes.contains(&node.id)
         };
         let state = self.state.lock();
-        let target = state.nodes.iter().find(is_free).cloned().ok_or_else(|| Refusal::TooFewNodes {
+        let is_reusable = |node: &&wire::NodeInfo| {
+            let mut roles = open.nodes.iter().zip(open.roles());
+            state.reports_degraded && roles.any(|(id, role)| *id == node.id && role == wire::NodeRole::Reusable)
+        };
+        let target = state.nodes.iter().find(is_free).or_else(|| state.nodes.iter().find(is_reusable));
+        let target = target.cloned().ok_or_else(|| Refusal::TooFewNodes {
             needed: "1".to_owned(),
             serving: "0".to_owned(),
             missing: "no others are registered".to_owned(),

@@ -245,7 +245,7 @@ impl Chunks for Service {
             self.pass_on(&relays, &message.cells);
             stored_cells += Self::store(&self.stored, target.as_ref().unwrap(), message.cells)?;
         }
-        Ok(Response::new(wire::PutChunkResponse { stored_cells }))
+        Ok(Response::new(wire::PutChunkResponse { stored_cells, attempt: target.map_or(0, |target| target.attempt) }))
     }
 
     async fn seal_blob(

@@ -157,12 +157,7 @@ impl Connection {
     /// Gives a transaction up. One of a session that has expired is over.
     pub(crate) async fn abort_transaction(&self, session: &ClientSession, id: TransactionId) {
         let Some(open) = session.remove(id).filter(|_| !session.is_expired()) else { return };
-        let request = wire::AbortTransactionRequest {
-            transaction: Some(id.into()),
-            segment: open.segment.to_wire(),
-            nodes: open.nodes.lock().iter().map(|node| node.to_wire()).collect(),
-        };
-        session.aborts().send(&self.masters, request, Instant::now() + ABORT_DEADLINE).await;
+        session.aborts().send(&self.masters, open.abort_request(), Instant::now() + ABORT_DEADLINE).await;
     }
 
     /// Ends the transaction of a sealed segment that nobody commits.

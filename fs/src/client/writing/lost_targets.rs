@@ -1,5 +1,6 @@
-//! Replacement of nodes that are lost in mid-write. A segment keeps as many holes as its layout allows; further chunks
-//! go to other nodes, or to lost ones that were started again, and their cells are rebuilt from the remaining chunks.
+//! Replacement of nodes that are lost in mid-write. The client rebuilds a lost chunk from the remaining ones, on a free
+//! node or on a lost node that is available again. The writer waits for this only while the segment has more holes than its
+//! layout allows; otherwise `restorer` does it in the background.
 
 use std::sync::Arc;
 
@@ -7,64 +8,181 @@ use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
 
 use super::outgoing::QueuedCell;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::unsealed_row;
 use super::unsealed_segment::UnsealedSegment;
-use crate::client::client_session::OpenTransaction;
-use crate::client::coding::{EncodedCell, encode_row};
+use crate::client::backoff::Backoff;
+use crate::client::client_session::NodeReport;
+use crate::client::coding::{ChunkHealth, EncodedCell, encode_row};
 use crate::client::error::ClientError;
-use crate::client::master::{Call, CallKind};
-use crate::client::node::WriteTarget;
-use crate::client::shared::Connection;
+use crate::client::master::{Call, CallError, CallKind};
+use crate::client::node::{TargetFailure, WriteTarget};
 
+/// Replacements that one write or seal may start. A client that loses more nodes is probably cut off itself.
+pub(super) const REPLACEMENTS_LIMIT: usize = 16;
 /// Rows read back at a time to fill a replacement.
-const ROWS_READ_BACK: usize = 4;
+pub(super) const ROWS_READ_BACK: usize = 4;
+/// Rows rebuilt in one step. A writer adds one row between two steps, so the rebuild always catches up.
+const ROWS_PER_STEP: usize = 16;
+const WHAT: &str = "replace a lost node";
+
+/// A lost chunk that is being rebuilt. The lost target stays in place until the new one has all cells, so nothing is read
+/// back from a node that is still being filled.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(super) chunk: usize,
+    pub(super) target: WriteTarget,
+    pub(super) stream: TargetStream,
+    /// The cells of all earlier rows are queued. The writer sends its changes of those rows to this target too.
+    pub(super) next_row: u64,
+}
 
 impl UnsealedSegment {
     /// Replaces lost nodes until no more chunks are missing than the layout allows. On failure, the error names the
     /// lost nodes and the reason why there is no replacement.
-    pub(crate) async fn replace_lost_targets(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn replace_lost_targets(&mut self, replacements_left: &mut usize) -> Result<(), ClientError> {
         self.cut_off();
         while let Err(lost) = self.check_losses() {
-            let Some(loss) = self.losses().into_iter().next().filter(|_| self.replacements_left > 0) else {
-                return Err(lost);
-            };
-            self.replacements_left -= 1;
-            let replaced = self.replace(loss.chunk).await;
-            replaced.map_err(|error| lost.without_replacement(&error))?;
-            tracing::info!(segment = %self.transaction.segment, lost = loss.name, "put another node in its place");
+            if self.replacement.is_none() {
+                let Some(left) = replacements_left.checked_sub(1) else { return Err(lost) };
+                *replacements_left = left;
+                let started = self.start_urgent_replacement().await;
+                started.map_err(|error| lost.clone().without_replacement(&error))?;
+            }
+            self.fill_replacement().await.map_err(|error| lost.without_replacement(&error))?;
         }
         Ok(())
     }
 
-    /// Moves a chunk to another node. The lost target stays in place until the new one has all cells: a cancelled call
-    /// leaves nothing half done, and nothing is read back from a node that is still being filled.
-    async fn replace(&mut self, chunk: usize) -> Result<(), ClientError> {
-        let kept = |state: &TargetState| state.target().filter(|_| state.failure().is_none()).map(|target| target.node);
-        let kept: Vec<NodeId> = self.targets.iter().filter_map(kept).collect();
-        let target = self.connection.replacement(&self.transaction, chunk, &kept).await?;
-        let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(&self.connection.nodes));
-        self.fill(chunk, &stream).await?;
-        self.targets[chunk] = TargetState::Started(target, stream);
+    /// Starts a replacement. If no node is free and some are only late, waits until the masters know their state.
+    async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
+        let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
+        loop {
+            let answer = self.request_node(None, deadline).await;
+            if let Err(CallError::Refused { refusal, .. }) = &answer
+                && refusal.waits_for_late_nodes()
+                && backoff.wait(deadline).await
+            {
+                continue;
+            }
+            return self.start_replacement(&answer.map_err(|error| error.into_client_error(WHAT))?);
+        }
+    }
+
+    /// Starts a replacement for a missing chunk, or for the chunk `dead`. That chunk is given up only once another node
+    /// is found, since a dead node may return with its cells.
+    pub(super) async fn start_early_replacement(
+        &mut self,
+        dead: Option<usize>,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        let node = self.request_node(dead, deadline).await.map_err(|error| error.into_client_error(WHAT))?;
+        if let Some(chunk) = dead {
+            self.mark_lost(chunk, TargetFailure::Dead);
+        }
+        self.start_replacement(&node)
+    }
+
+    pub(super) fn mark_lost(&mut self, chunk: usize, failure: TargetFailure) {
+        if let Some(target) = self.targets[chunk].live_target().cloned() {
+            tracing::warn!(segment = %self.transaction.segment, node = target.name, %failure, "lost an unsealed chunk");
+            self.targets[chunk] = TargetState::Lost { target, failure };
+            self.cut_off();
+        }
+    }
+
+    /// Requests a node from the masters, spread beside the live chunks other than `replaced`.
+    async fn request_node(&self, replaced: Option<usize>, deadline: Instant) -> Result<wire::NodeInfo, CallError> {
+        self.update_report();
+        let others = self.targets.iter().enumerate().filter(|(chunk, _)| Some(*chunk) != replaced);
+        let request = wire::ReplaceTargetRequest {
+            open: Some(self.transaction.to_wire()),
+            kept_nodes: others.filter_map(|(_, state)| Some(state.live_target()?.node.to_wire())).collect(),
+            avoid_nodes: self.connection.nodes.avoided_for_writing().into_iter().map(NodeId::to_wire).collect(),
+            boots: self.used_nodes.boots(),
+        };
+        let call = Call { what: WHAT, deadline, kind: CallKind::Idempotent };
+        let answer = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
+        Ok(answer.target.unwrap_or_default())
+    }
+
+    /// Assigns a missing chunk to the node that the masters chose.
+    fn start_replacement(&mut self, node: &wire::NodeInfo) -> Result<(), ClientError> {
+        let unusable = || ClientError::protocol("master", "a replacement node that cannot store a missing chunk");
+        let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
+        let (chunk, attempt) = self.choose_chunk(id, &node.boot).ok_or_else(unusable)?;
+        // If the chunk relayed cells, its copies must be marked before the new target hides the loss.
+        self.cut_off();
+        let nodes = &self.connection.nodes;
+        let target = WriteTarget::from_wire(nodes, node, chunk, self.transaction.segment, self.transaction.id)?;
+        let mut target = target.ok_or_else(unusable)?;
+        target.chunk.attempt = attempt;
+        self.used_nodes.add(&target);
+        let stream = TargetStream::start(target.clone(), Vec::new(), Arc::clone(nodes));
+        self.replacement = Some(Replacement { chunk, target, stream, next_row: 0 });
+        self.update_report();
         Ok(())
     }
 
-    /// Rebuilds the chunk's cell of every row and sends it. Ends early if this target is lost, too.
-    async fn fill(&self, chunk: usize, target: &TargetStream) -> Result<(), ClientError> {
-        let layout = self.coder.layout();
-        let rows = self.rows.all().filter(|(_, length)| layout.cell_length(*length, chunk) > 0);
+    /// Returns the missing chunk for a node, and the attempt to send it under. `None` if the node can store none.
+    fn choose_chunk(&self, node: NodeId, boot: &[u8]) -> Option<(usize, u32)> {
+        if self.targets.iter().filter_map(TargetState::live_target).any(|target| target.node == node) {
+            return None;
+        }
+        let used = self.used_nodes.get(node);
+        let is_missing = |chunk: &usize| self.targets[*chunk].failure().is_some();
+        let has_cells = |chunk: usize| self.accounts[chunk].cells > 0;
+        if let Some(used) = used.filter(|used| used.boot == boot) {
+            // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
+            return is_missing(&used.chunk).then(|| (used.chunk, used.attempt + u32::from(has_cells(used.chunk))));
+        }
+        // A restarted node gets its own chunk back, which leaves the other lost nodes reusable for theirs.
+        let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));
+        (0..self.targets.len()).filter(is_missing).min_by_key(priority).map(|chunk| (chunk, 0))
+    }
+
+    /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the
+    /// other chunks cannot be read. A call that fails or is cancelled can be repeated.
+    pub(super) async fn fill_replacement(&mut self) -> Result<(), ClientError> {
+        let Some(Replacement { chunk, next_row, stream, .. }) = &self.replacement else { return Ok(()) };
+        let first = self.rows.first_from(*next_row);
+        let rows = std::iter::successors(first, |(row, _)| self.rows.first_from(row + 1));
+        let rows: Vec<(u64, usize)> = rows.take(ROWS_PER_STEP).collect();
+        let Some(&(last_row, _)) = rows.last().filter(|_| stream.failure().is_none()) else {
+            let is_stored = stream.flush().await;
+            self.end_replacement(is_stored);
+            return Ok(());
+        };
+        // A repeated step sends cells again. They are current, and the node stores the latest cell of each row.
+        let is_queued = self.send_rebuilt_cells(*chunk, rows, stream).await?;
+        match &mut self.replacement {
+            Some(replacement) if is_queued => replacement.next_row = last_row + 1,
+            _ => self.end_replacement(false),
+        }
+        Ok(())
+    }
+
+    /// Returns false if the target is lost.
+    async fn send_rebuilt_cells(
+        &self,
+        chunk: usize,
+        mut rows: Vec<(u64, usize)>,
+        target: &TargetStream,
+    ) -> Result<bool, ClientError> {
+        rows.retain(|(_, length)| self.coder.layout().cell_length(*length, chunk) > 0);
         let mut cells = stream::iter(rows).map(|(row, length)| self.cell(row, length, chunk)).buffered(ROWS_READ_BACK);
         while let Some(cell) = cells.next().await {
             let EncodedCell { mark, frame } = cell?;
             let length = mark.length as usize;
-            let Some(room) = target.room(length).await else { return Ok(()) };
+            let Some(room) = target.room(length).await else { return Ok(false) };
             let budget = self.connection.write_budget.take(length).await;
             target.send(QueuedCell { frame, room, budget: Some(budget) });
         }
-        Ok(())
+        Ok(true)
     }
 
     async fn cell(&self, row: u64, length: usize, chunk: usize) -> Result<EncodedCell, ClientError> {
@@ -73,37 +191,33 @@ impl UnsealedSegment {
         let cell = cells.into_iter().find(|cell| cell.chunk() == chunk);
         Ok(cell.expect("the row's length says that the chunk has a cell of it"))
     }
-}
 
-impl Connection {
-    /// Asks the masters for a replacement. `kept` are the nodes of the other chunks.
-    async fn replacement(
-        &self,
-        transaction: &OpenTransaction,
-        chunk: usize,
-        kept: &[NodeId],
-    ) -> Result<WriteTarget, ClientError> {
-        const WHAT: &str = "replace a lost node";
-        let to_wire = |nodes: &[NodeId]| nodes.iter().map(|node| node.to_wire()).collect::<Vec<_>>();
-        let request = wire::ReplaceTargetRequest {
-            open: Some(transaction.to_wire()),
-            kept_nodes: to_wire(kept),
-            avoid_nodes: to_wire(&self.nodes.avoided_for_writing()),
-            boots: transaction.boots.lock().clone(),
-        };
-        let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Idempotent };
-        let answer = self.masters.call(call, MetadataClient::REPLACE_TARGET, request);
-        let answer = answer.await.map_err(|error| error.into_client_error(WHAT))?;
-        let node = answer.target.unwrap_or_default();
-        let target = WriteTarget::from_wire(&self.nodes, &node, chunk, transaction.segment, transaction.id)?;
-        let target = target.filter(|target| !kept.contains(&target.node));
-        let target = target.ok_or_else(|| ClientError::protocol("master", "a replacement that is none"))?;
-        transaction.boots.lock().push(target.chunk.boot.clone());
-        let mut nodes = transaction.nodes.lock();
-        // A lost node that was started again is among them.
-        if !nodes.contains(&target.node) {
-            nodes.push(target.node);
+    /// Makes the replacement the chunk's target if it stored all cells, and drops it otherwise.
+    pub(super) fn end_replacement(&mut self, is_stored: bool) {
+        let Some(Replacement { chunk, target, stream, .. }) = self.replacement.take() else { return };
+        if is_stored {
+            tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
+            let has_cells = self.accounts[chunk].cells > 0;
+            self.targets[chunk] =
+                if has_cells { TargetState::Started(target, stream) } else { TargetState::Quiet(target) };
+        } else if target.chunk.attempt > 0 {
+            self.used_nodes.mark_failed(target.node, Instant::now());
         }
-        Ok(target)
+        self.update_report();
+    }
+
+    /// Returns whether enough chunks are left to rebuild the others.
+    pub(super) fn is_restorable(&self) -> bool {
+        let is_gone = |chunk: &usize| self.accounts[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
+        let layout = self.coder.layout();
+        (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
+    }
+
+    /// Updates the nodes that heartbeats report.
+    pub(super) fn update_report(&self) {
+        let filling = self.replacement.as_ref().map(|replacement| replacement.target.node);
+        let nodes = self.used_nodes.roles(&self.targets, filling, Instant::now());
+        let chunks = if self.is_restorable() { self.targets.len() } else { 0 };
+        *self.transaction.report.lock() = NodeReport { nodes, chunks };
     }
 }

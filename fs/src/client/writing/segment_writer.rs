@@ -6,10 +6,13 @@ use cairn_codec::{Coder, Layout};
 use cairn_proto::ids::{SegmentId, TransactionId};
 use cairn_proto::records::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents, Segment};
 use futures_util::future::join_all;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Mutex, OwnedSemaphorePermit};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::blob_commit::BlobCommit;
+use super::lost_targets::REPLACEMENTS_LIMIT;
 use super::outgoing::QueuedCell;
+use super::restorer;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::unsealed_row;
@@ -26,9 +29,19 @@ use crate::client::shared::Connection;
 /// seal, rows 0 to some n must all have been written, all but the last of them full. A row written
 /// again with fewer bytes keeps its old length in the segment, filled up with zeros: shorten the
 /// extent, not the row. A segment of one short row is kept by the masters, and nothing of it is sent to a node.
+///
+/// Until the seal, a background task rebuilds the chunks that nodes lose, also while nothing is written.
 #[derive(Debug)]
 pub struct SegmentWriter {
-    unsealed: Option<UnsealedSegment>,
+    /// Shared with the restorer.
+    unsealed: Arc<Mutex<UnsealedSegment>>,
+    restorer: AbortOnDropHandle<()>,
+    connection: Arc<Connection>,
+    session: Arc<ClientSession>,
+    transaction: Arc<OpenTransaction>,
+    layout: Layout,
+    /// The segment was sealed or aborted, so dropping the writer does not abort it.
+    has_ended: bool,
     failed: Option<ClientError>,
 }
 
@@ -40,29 +53,39 @@ impl SegmentWriter {
         coder: Coder,
         targets: Vec<Option<PlannedTarget>>,
     ) -> Self {
-        let unsealed = UnsealedSegment::new(connection, session, transaction, coder, targets);
-        Self { unsealed: Some(unsealed), failed: None }
+        let layout = *coder.layout();
+        let unsealed = UnsealedSegment::new(
+            Arc::clone(&connection),
+            Arc::clone(&session),
+            Arc::clone(&transaction),
+            coder,
+            targets,
+        );
+        let unsealed = Arc::new(Mutex::new(unsealed));
+        let restorer = tokio::spawn(restorer::run(Arc::clone(&unsealed), transaction.degraded.subscribe()));
+        let restorer = AbortOnDropHandle::new(restorer);
+        Self { unsealed, restorer, connection, session, transaction, layout, has_ended: false, failed: None }
     }
 
     /// How the segment is cut and coded.
     pub fn layout(&self) -> &Layout {
-        self.unsealed().coder.layout()
+        &self.layout
     }
 
     /// Its id.
     pub fn segment(&self) -> SegmentId {
-        self.unsealed().transaction.segment
+        self.transaction.segment
     }
 
     /// A number for the file that is written, should the key not be there yet: for
     /// [`crate::client::FileChange::number`]. 0 if the masters give none.
     pub fn new_file(&self) -> u64 {
-        self.unsealed().transaction.file
+        self.transaction.file
     }
 
     /// Its transaction.
     pub fn transaction(&self) -> TransactionId {
-        self.unsealed().transaction.id
+        self.transaction.id
     }
 
     /// Sends one row: full, or the part-filled last one. Returns when its cells are queued; waits while
@@ -70,23 +93,24 @@ impl SegmentWriter {
     pub async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         self.check()?;
         let bytes = data.len();
-        let result = self.unsealed_mut().write_row(row, data).await;
-        self.unsealed().connection.spend(bytes).await;
-        self.keep(result)
+        let result = self.unsealed.lock().await.write_row(row, data).await;
+        self.connection.spend(bytes).await;
+        self.keep(result).await
     }
 
     /// Reads back the first `row_length` bytes of a row written before.
     pub async fn read_row(&mut self, row: u64, row_length: usize) -> Result<Bytes, ClientError> {
         self.check()?;
-        let unsealed = self.unsealed_mut();
+        let unsealed = self.unsealed.lock().await;
         let missing =
             || ClientError::InvalidRequest { why: format!("row {row} has no {row_length} bytes to read back") };
         if let Some(bytes) = unsealed.unsent.as_ref().filter(|bytes| row == 0 && row_length <= bytes.len()) {
             return Ok(bytes.slice(..row_length));
         }
         let length = unsealed.rows.length(row).filter(|length| row_length <= *length).ok_or_else(missing)?;
-        let bytes = unsealed_row::read(unsealed, row, length).await;
-        self.keep(bytes).map(|bytes| bytes.slice(..row_length))
+        let bytes = unsealed_row::read(&unsealed, row, length).await;
+        drop(unsealed);
+        self.keep(bytes).await.map(|bytes| bytes.slice(..row_length))
     }
 
     /// Makes the rows durable on their nodes. The transaction goes on until [`crate::client::Client::commit`]
@@ -103,43 +127,51 @@ impl SegmentWriter {
 
     async fn seal_and_note(mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
         self.check()?;
-        let result = self.unsealed_mut().seal(commit).await;
-        let segment = self.keep(result)?;
-        // What was sealed is not to be aborted by the drop.
-        self.unsealed = None;
+        self.restorer.abort();
+        let result = self.unsealed.lock().await.seal(commit).await;
+        let segment = self.keep(result).await?;
+        self.stop_restoring().await;
+        self.has_ended = true;
         Ok(segment)
     }
 
     /// Gives the segment up. So does dropping it, in the background.
     pub async fn abort(mut self) {
-        if let Some(unsealed) = self.unsealed.take() {
-            unsealed.abort().await;
-        }
+        self.restorer.abort();
+        let mut unsealed = self.unsealed.lock().await;
+        self.has_ended = true;
+        unsealed.abort().await;
     }
 
     fn check(&self) -> Result<(), ClientError> {
         self.failed.clone().map_or(Ok(()), Err)?;
-        self.unsealed().session.check_alive()
+        self.session.check_alive()
     }
 
-    fn keep<T>(&mut self, result: Result<T, ClientError>) -> Result<T, ClientError> {
-        result.inspect_err(|error| self.failed = Some(error.clone()))
+    async fn keep<T>(&mut self, result: Result<T, ClientError>) -> Result<T, ClientError> {
+        if let Err(error) = &result {
+            self.failed = Some(error.clone());
+            self.stop_restoring().await;
+        }
+        result
     }
 
-    fn unsealed(&self) -> &UnsealedSegment {
-        self.unsealed.as_ref().expect("taken only where the writer is consumed")
-    }
-
-    fn unsealed_mut(&mut self) -> &mut UnsealedSegment {
-        self.unsealed.as_mut().expect("taken only where the writer is consumed")
+    /// Stops the restorer, and reports to the masters that `cairn ready` need not wait for this segment.
+    async fn stop_restoring(&self) {
+        self.restorer.abort();
+        // With the lock, the restorer cannot update the report once more.
+        let _unsealed = self.unsealed.lock().await;
+        self.transaction.report.lock().chunks = 0;
     }
 }
 
 impl Drop for SegmentWriter {
     fn drop(&mut self) {
         // Without a runtime the process is ending, and so is the session.
-        if let (Some(unsealed), Ok(runtime)) = (self.unsealed.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(unsealed.abort());
+        if let (false, Ok(runtime)) = (self.has_ended, tokio::runtime::Handle::try_current()) {
+            self.restorer.abort();
+            let unsealed = Arc::clone(&self.unsealed);
+            runtime.spawn(async move { unsealed.lock().await.abort().await });
         }
     }
 }
@@ -174,7 +206,7 @@ impl UnsealedSegment {
             None => Vec::new(),
         };
         let data = fill_up(data, old_length.unwrap_or(0));
-        let (rooms, budget) = self.reserve(data.len()).await;
+        let (rooms, budget) = self.reserve(row, data.len()).await;
         // Nothing waits from here on, so a caller that goes away leaves the accounts and the queues in step.
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
         for mark in &replaced {
@@ -184,11 +216,13 @@ impl UnsealedSegment {
             self.accounts[cell.chunk()].add(&cell.mark);
         }
         self.rows.insert(row, data.len());
+        self.has_rewritten_rows |= old_length.is_some();
         self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
-        self.send(cells, rooms, budget);
+        self.send(row, cells, rooms, budget);
         let sent = self.accounts.iter().map(|account| account.length_bytes).max().unwrap_or(0);
         self.transaction.sent_bytes_per_node.store(sent, Ordering::Relaxed);
-        self.replace_lost_targets().await
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        self.replace_lost_targets(&mut replacements_left).await
     }
 
     /// What a row written before counts for in the accounts. A code is a function of the data, so a row that is read
@@ -202,43 +236,52 @@ impl UnsealedSegment {
     }
 
     /// Waits for room in the queue of every live target, then in the write budget.
-    async fn reserve(&mut self, row_length: usize) -> (Vec<Option<OwnedSemaphorePermit>>, OwnedSemaphorePermit) {
+    async fn reserve(
+        &mut self,
+        row: u64,
+        row_length: usize,
+    ) -> (Vec<Option<OwnedSemaphorePermit>>, OwnedSemaphorePermit) {
         let layout = *self.coder.layout();
         let (mut rooms, mut total) = (Vec::new(), 0);
         for chunk in 0..layout.chunks() {
             let length = layout.cell_length(row_length, chunk);
-            let room = if length > 0 { self.room(chunk, length).await } else { None };
+            let room = if length > 0 { self.room(row, chunk, length).await } else { None };
             total += if room.is_some() { length } else { 0 };
             rooms.push(room);
         }
         (rooms, self.connection.write_budget.take(total).await)
     }
 
-    async fn room(&mut self, chunk: usize, length: usize) -> Option<OwnedSemaphorePermit> {
+    async fn room(&mut self, row: u64, chunk: usize, length: usize) -> Option<OwnedSemaphorePermit> {
         if let TargetState::Quiet(target) = &self.targets[chunk] {
             let nodes = Arc::clone(&self.connection.nodes);
             let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
             self.targets[chunk] = TargetState::Started(target.clone(), stream);
         }
-        match &self.targets[chunk] {
-            TargetState::Started(_, stream) => stream.room(length).await,
-            TargetState::Hole
-            | TargetState::Quiet(_)
-            | TargetState::Relayed { .. }
-            | TargetState::CutOff { .. }
-            | TargetState::Sealed { .. } => None,
+        self.stream(row, chunk)?.room(length).await
+    }
+
+    /// Returns the stream for a cell. A replacement gets only the rows that its rebuild has passed.
+    fn stream(&self, row: u64, chunk: usize) -> Option<&TargetStream> {
+        match (&self.replacement, &self.targets[chunk]) {
+            (Some(replacement), _) if replacement.chunk == chunk => {
+                (row < replacement.next_row).then_some(&replacement.stream)
+            }
+            (_, TargetState::Started(_, stream)) => Some(stream),
+            _ => None,
         }
     }
 
     fn send(
         &self,
+        row: u64,
         cells: Vec<EncodedCell>,
         mut rooms: Vec<Option<OwnedSemaphorePermit>>,
         mut budget: OwnedSemaphorePermit,
     ) {
         for cell in cells {
             let room = rooms[cell.chunk()].take();
-            if let (Some(room), TargetState::Started(_, stream)) = (room, &self.targets[cell.chunk()]) {
+            if let (Some(room), Some(stream)) = (room, self.stream(row, cell.chunk())) {
                 let share = budget.split(budget.num_permits().min(cell.mark.length as usize));
                 stream.send(QueuedCell { frame: cell.frame, room, budget: share });
             }
@@ -260,15 +303,16 @@ impl UnsealedSegment {
             |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
         let unplaced = self.accounts.iter().map(|account| account.record(None)).collect();
         let noted = commit.map(|commit| commit.encode_with(segment(unplaced))).unwrap_or_default();
+        let mut replacements_left = REPLACEMENTS_LIMIT;
         loop {
             self.seal_targets(&noted).await;
             if self.check_losses().is_ok() {
                 break;
             }
-            self.replace_lost_targets().await?;
+            self.replace_lost_targets(&mut replacements_left).await?;
         }
         let chunks = self.targets.iter().zip(&self.accounts).map(|(state, account)| {
-            let place = state.target().filter(|_| state.failure().is_none()).map(WriteTarget::place);
+            let place = state.live_target().map(WriteTarget::place);
             account.record(place)
         });
         Ok(segment(chunks.collect()))

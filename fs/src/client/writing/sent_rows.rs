@@ -30,11 +30,12 @@ impl SentRows {
         (row < *end).then(|| self.layout.row_size_bytes())
     }
 
-    /// Every row and its length, rising but for those that are not full, which come last.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (u64, usize)> {
-        let full = self.full.iter().flat_map(|(first, end)| *first..*end);
-        full.map(|row| (row, self.layout.row_size_bytes()))
-            .chain(self.short.iter().map(|(row, length)| (*row, *length)))
+    /// Returns the first written row at or after `start`, and its length.
+    pub(crate) fn first_from(&self, start: u64) -> Option<(u64, usize)> {
+        let next_full = self.full.range(start..).next().map(|(first, _)| *first);
+        let next_short = self.short.range(start..).next().map(|(row, _)| *row);
+        let row = self.length(start).map(|_| start).or_else(|| next_full.into_iter().chain(next_short).min())?;
+        Some((row, self.length(row)?))
     }
 
     /// A row was written with `length` bytes, never fewer than before.
@@ -100,8 +101,10 @@ mod tests {
             for row in 0..13 {
                 prop_assert_eq!(rows.length(row), model.get(&row).copied());
             }
-            let all: BTreeMap<u64, usize> = rows.all().collect();
-            prop_assert_eq!((rows.all().count(), &all), (model.len(), &model));
+            for start in 0..13 {
+                let expected = model.range(start..).next().map(|(row, length)| (*row, *length));
+                prop_assert_eq!(rows.first_from(start), expected);
+            }
             let contiguous = model.keys().copied().eq(0..model.len() as u64);
             let even = model.values().rev().skip(1).all(|length| *length == layout.row_size_bytes());
             let total = model.values().map(|length| *length as u64).sum();

@@ -220,6 +220,9 @@ impl TargetSender {
         let OpenStream { messages, answer, sent_cells, _slot } = stream;
         drop(messages);
         match self.target.connections.unless_gone(answer).await? {
+            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => Err(
+                TargetFailure::WrongAnswer("without the attempt; its version cannot accept a chunk twice".to_owned()),
+            ),
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => Ok(()),
             Ok(Ok(response)) => {
                 let stored = response.get_ref().stored_cells;

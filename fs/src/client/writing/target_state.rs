@@ -17,6 +17,8 @@ pub(crate) enum TargetState {
     Relayed { target: WriteTarget, via_chunk: usize },
     /// Its cells were relayed by a node that was lost.
     CutOff { target: WriteTarget, entry: String },
+    /// The masters reported that its node restarted or died.
+    Lost { target: WriteTarget, failure: TargetFailure },
     /// The chunk is durable on its node, exactly as recorded here, and can be read there with a token.
     Sealed { target: WriteTarget, chunk: Chunk, token: Bytes },
 }
@@ -39,8 +41,14 @@ impl TargetState {
             | Self::Started(target, _)
             | Self::Relayed { target, .. }
             | Self::CutOff { target, .. }
+            | Self::Lost { target, .. }
             | Self::Sealed { target, .. } => Some(target),
         }
+    }
+
+    /// Returns the target unless it is lost.
+    pub(crate) fn live_target(&self) -> Option<&WriteTarget> {
+        self.target().filter(|_| self.failure().is_none())
     }
 
     pub(crate) fn failure(&self) -> Option<TargetFailure> {
@@ -49,6 +57,7 @@ impl TargetState {
             Self::Quiet(_) | Self::Relayed { .. } | Self::Sealed { .. } => None,
             Self::Started(_, stream) => stream.failure().cloned(),
             Self::CutOff { entry, .. } => Some(TargetFailure::RelayLost(entry.clone())),
+            Self::Lost { failure, .. } => Some(failure.clone()),
         }
     }
 }

@@ -11,6 +11,7 @@ use cairn_proto::records::{Key, Precondition};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::segment_writer::SegmentWriter;
@@ -51,19 +52,21 @@ impl Connection {
             None => self.open_transaction(key, precondition, layout).await?,
         };
         let PreparedWrite { id, segment, layout, file, targets } = opened;
-        let planned = || targets.iter().flatten().map(|planned| &planned.target);
         let transaction = Arc::new(OpenTransaction {
             id,
             segment,
-            nodes: Mutex::new(planned().map(|target| target.node).collect()),
-            boots: Mutex::new(planned().map(|target| target.chunk.boot.clone()).collect()),
             key: key.clone(),
             file,
             exclusive: precondition == Precondition::Absent,
             sent_bytes_per_node: AtomicU64::new(0),
+            report: Mutex::default(),
+            degraded: watch::Sender::default(),
         });
-        session.add(Arc::clone(&transaction));
-        Ok(SegmentWriter::new(Arc::clone(self), session, transaction, self.coder(layout), targets))
+        let (connection, coder) = (Arc::clone(self), self.coder(layout));
+        let writer = SegmentWriter::new(connection, Arc::clone(&session), Arc::clone(&transaction), coder, targets);
+        // After the writer has filled in the report, so that no heartbeat omits the nodes.
+        session.add(transaction);
+        Ok(writer)
     }
 
     /// A prepared write, if the precondition allows one: it reserves no name and compares no key.

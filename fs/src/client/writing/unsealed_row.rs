@@ -20,7 +20,7 @@ pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) ->
     let mut gather = RowGather::new(layout, length, wanted);
     let mut failures = Vec::new();
     loop {
-        match gather.step(|chunk| health(&unsealed.targets[chunk])) {
+        match gather.step(|chunk| unsealed.health(chunk)) {
             GatherStep::Finish => break,
             GatherStep::Ask(chunks) => {
                 let fetches = chunks.iter().map(|chunk| fetch(unsealed, row, length, *chunk));
@@ -49,29 +49,37 @@ pub(crate) async fn read(unsealed: &UnsealedSegment, row: u64, length: usize) ->
     Ok(bytes.freeze())
 }
 
-fn health(state: &TargetState) -> ChunkHealth {
-    match state {
-        TargetState::Started(_, stream) if stream.failure().is_none() => ChunkHealth::Good { distance: 0 },
-        TargetState::Sealed { .. } => ChunkHealth::Good { distance: 0 },
-        // Relayed cells may not have arrived yet.
-        TargetState::Started(..)
-        | TargetState::Quiet(_)
-        | TargetState::Relayed { .. }
-        | TargetState::CutOff { .. }
-        | TargetState::Hole => ChunkHealth::Gone,
+impl UnsealedSegment {
+    /// Rates a chunk as a source of cells.
+    pub(super) fn health(&self, chunk: usize) -> ChunkHealth {
+        match &self.targets[chunk] {
+            TargetState::Started(_, stream) if stream.failure().is_none() => ChunkHealth::Good { distance: 0 },
+            TargetState::Sealed { .. } => ChunkHealth::Good { distance: 0 },
+            // A relayed cell may not have arrived. One that did is current, unless its row was written again.
+            TargetState::Relayed { .. } | TargetState::CutOff { .. } if !self.has_rewritten_rows => {
+                ChunkHealth::Doubtful
+            }
+            TargetState::Started(..)
+            | TargetState::Quiet(_)
+            | TargetState::Relayed { .. }
+            | TargetState::CutOff { .. }
+            | TargetState::Lost { .. }
+            | TargetState::Hole => ChunkHealth::Gone,
+        }
     }
 }
 
 /// One cell of the row, once the node has stored all that was sent to it.
 async fn fetch(unsealed: &UnsealedSegment, row: u64, length: usize, chunk: usize) -> Result<Bytes, String> {
     let (target, version, token) = match &unsealed.targets[chunk] {
-        TargetState::Hole | TargetState::Quiet(_) | TargetState::Relayed { .. } | TargetState::CutOff { .. } => {
-            return Err("was never sent".to_owned());
-        }
+        TargetState::Hole | TargetState::Quiet(_) => return Err("was never sent".to_owned()),
+        TargetState::Lost { failure, .. } => return Err(failure.to_string()),
         TargetState::Started(_, stream) if !stream.flush().await => {
             return Err(stream.failure().map_or_else(|| "lost".to_owned(), ToString::to_string));
         }
-        TargetState::Started(target, _) => (target, Version::Unsealed(target.chunk.clone()), Bytes::new()),
+        TargetState::Started(target, _) | TargetState::Relayed { target, .. } | TargetState::CutOff { target, .. } => {
+            (target, Version::Unsealed(target.chunk.clone()), Bytes::new())
+        }
         TargetState::Sealed { target, chunk, token } => {
             (target, Version::Digest(Bytes::copy_from_slice(&chunk.digest)), token.clone())
         }

@@ -7,17 +7,17 @@ use cairn_proto::wire;
 use lru::LruCache;
 
 use super::chunk_account::ChunkAccount;
+use super::lost_targets::Replacement;
 use super::sent_rows::SentRows;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
+use super::used_nodes::UsedNodes;
 use crate::client::client_session::{ClientSession, OpenTransaction};
 use crate::client::coding::CellMark;
 use crate::client::error::ClientError;
 use crate::client::node::{PlannedTarget, TargetFailure};
 use crate::client::shared::Connection;
 
-/// Targets that one segment may have replaced: whoever loses more is cut off himself.
-const REPLACEMENTS_LIMIT: usize = 16;
 /// Rows whose checksums are kept, so that writing them again needs no reading back.
 const REMEMBERED_ROWS: NonZeroUsize = NonZeroUsize::new(64).expect("not 0");
 
@@ -30,8 +30,10 @@ pub(crate) struct UnsealedSegment {
     pub(crate) targets: Vec<TargetState>,
     pub(crate) accounts: Vec<ChunkAccount>,
     pub(crate) rows: SentRows,
-    /// Targets that may still be replaced.
-    pub(crate) replacements_left: usize,
+    pub(crate) has_rewritten_rows: bool,
+    pub(crate) used_nodes: UsedNodes,
+    /// The lost chunk that is being rebuilt.
+    pub(crate) replacement: Option<Replacement>,
     pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
     /// Row 0 while it is the only one, and so short that the masters may keep it: it is sent nowhere yet.
     pub(crate) unsent: Option<Bytes>,
@@ -46,7 +48,6 @@ impl std::fmt::Debug for UnsealedSegment {
 /// A chunk that has cells and no node any more.
 #[derive(Debug)]
 pub(crate) struct Loss {
-    pub(crate) chunk: usize,
     pub(crate) name: String,
     pub(crate) failure: TargetFailure,
 }
@@ -60,10 +61,12 @@ impl UnsealedSegment {
         targets: Vec<Option<PlannedTarget>>,
     ) -> Self {
         let layout = *coder.layout();
-        let targets = targets.into_iter().map(|planned| planned.map_or(TargetState::Hole, TargetState::from)).collect();
+        let targets: Vec<_> =
+            targets.into_iter().map(|planned| planned.map_or(TargetState::Hole, TargetState::from)).collect();
         let accounts = vec![ChunkAccount::default(); layout.chunks()];
         let (rows, remembered) = (SentRows::new(layout), LruCache::new(REMEMBERED_ROWS));
-        Self {
+        let used_nodes = UsedNodes::of(&targets);
+        let unsealed = Self {
             connection,
             session,
             transaction,
@@ -71,10 +74,14 @@ impl UnsealedSegment {
             targets,
             accounts,
             rows,
-            replacements_left: REPLACEMENTS_LIMIT,
+            has_rewritten_rows: false,
+            used_nodes,
+            replacement: None,
             remembered,
             unsent: None,
-        }
+        };
+        unsealed.update_report();
+        unsealed
     }
 
     /// Fails if more chunks are missing than the layout allows.
@@ -100,7 +107,7 @@ impl UnsealedSegment {
         let with_cells = chunks.filter(|(_, (_, account))| account.cells > 0);
         let loss = |(chunk, (state, _)): (usize, (&TargetState, _))| {
             let name = state.target().map_or_else(|| format!("chunk {chunk}"), |target| target.name.clone());
-            Some(Loss { chunk, name, failure: state.failure()? })
+            Some(Loss { name, failure: state.failure()? })
         };
         with_cells.filter_map(loss).collect()
     }
@@ -146,8 +153,9 @@ impl UnsealedSegment {
     }
 
     /// Stops sending, then tells the master.
-    pub(crate) async fn abort(mut self) {
+    pub(crate) async fn abort(&mut self) {
         self.targets.clear();
+        self.replacement = None;
         self.connection.abort_transaction(&self.session, self.transaction.id).await;
     }
 }

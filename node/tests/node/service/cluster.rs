@@ -204,6 +204,7 @@ impl TestNode {
             chunk_index: u32::from(chunk.target.chunk_index),
             incarnation: self.info.incarnation.clone(),
             boot: self.info.boot.clone(),
+            attempt: chunk.target.attempt,
         }
     }
 

@@ -148,7 +148,7 @@ impl Cluster {
 fn encoded(segment: SegmentId, layout: Layout, full_rows: u64) -> Vec<Chunk> {
     let coder = Coder::new(layout);
     let transaction = TransactionId { session: SESSION, sequence: 1 };
-    let target = |index: u8| Target { segment, transaction, chunk_index: index };
+    let target = |index: u8| Target { segment, transaction, chunk_index: index, attempt: 0 };
     let mut chunks: Vec<Chunk> = (0..4).map(|index| Chunk { target: target(index), cells: BTreeMap::new() }).collect();
     for row in 0..=full_rows {
         let length = if row < full_rows { layout.row_size_bytes() } else { LAST_ROW_BYTES };

@@ -1,0 +1,60 @@
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
+use cairn_proto::records::Key;
+use cairn_proto::wire::{self, NodeRole};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// An open write: the state that heartbeats report, and the masters' response to it.
+#[derive(Debug)]
+pub(crate) struct OpenTransaction {
+    pub(crate) id: TransactionId,
+    pub(crate) segment: SegmentId,
+    pub(crate) key: Key,
+    /// File number to use if the key is new; 0 if the masters gave none.
+    pub(crate) file: u64,
+    pub(crate) exclusive: bool,
+    /// Bytes sent so far to the node that received most.
+    pub(crate) sent_bytes_per_node: AtomicU64,
+    pub(crate) report: Mutex<NodeReport>,
+    /// Set after every heartbeat; the default value if the masters consider the segment complete.
+    pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
+}
+
+/// The nodes of an open segment.
+#[derive(Debug, Default)]
+pub(crate) struct NodeReport {
+    /// Every node that cells are or were sent to, with its latest boot.
+    pub(crate) nodes: Vec<(NodeId, Bytes, NodeRole)>,
+    /// Chunks of the layout; 0 once lost chunks are no longer restored.
+    pub(crate) chunks: usize,
+}
+
+impl OpenTransaction {
+    pub(crate) fn to_wire(&self) -> wire::OpenTransactionState {
+        let report = self.report.lock();
+        let restored = if report.chunks > 0 { report.nodes.as_slice() } else { &[] };
+        wire::OpenTransactionState {
+            transaction: Some(self.id.into()),
+            segment: self.segment.to_wire(),
+            nodes: report.nodes.iter().map(|(node, ..)| node.to_wire()).collect(),
+            sent_bytes_per_node: self.sent_bytes_per_node.load(Ordering::Relaxed),
+            key: self.key.as_str().to_owned(),
+            exclusive: self.exclusive,
+            chunks: u32::try_from(report.chunks).expect("a layout has at most 255 chunks"),
+            boots: restored.iter().map(|(_, boot, _)| boot.clone()).collect(),
+            roles: restored.iter().map(|(.., role)| (*role).into()).collect(),
+        }
+    }
+
+    /// Builds the request that aborts the transaction and deletes its cells.
+    pub(crate) fn abort_request(&self) -> wire::AbortTransactionRequest {
+        wire::AbortTransactionRequest {
+            transaction: Some(self.id.into()),
+            segment: self.segment.to_wire(),
+            nodes: self.report.lock().nodes.iter().map(|(node, ..)| node.to_wire()).collect(),
+        }
+    }
+}
