@@ -6,7 +6,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::TransactionTable;
 use crate::failure::Failure;
-use crate::garbage::garbage_record;
+use crate::garbage::add_garbage;
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;
@@ -100,9 +100,8 @@ fn plan_abort(session: &mut StoreSession, request: &AbortRequest, places: &[Chun
     session.require(registration, Expected::Present);
     session.put(mark, encode(&GarbageRecord::default()));
     if !places.is_empty() {
-        let garbage = keys::garbage(request.segment);
-        session.require(garbage.clone(), Expected::Absent);
-        session.put(garbage, encode(&garbage_record(places.iter().copied())));
+        // A record may exist: the abort can arrive after the segment was committed, deleted and dropped.
+        add_garbage(session, request.segment, places.iter().copied())?;
     }
     Ok(())
 }

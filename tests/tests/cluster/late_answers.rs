@@ -53,3 +53,25 @@ fn a_log_is_not_emptied_once_the_masters_are_back_when_truncating_it_timed_out()
     cluster.run(&["umount", first.path().to_str().unwrap()]).expect_success();
     assert_eq!(tools::shell(look, second.path(), COMMAND_DEADLINE).expect_success().text(), before, "elsewhere");
 }
+
+#[test]
+fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small().mounted());
+    let mut file = File::create(cluster.mount_path().join("file")).unwrap();
+    file.write_all(&vec![7; 1 << 20]).unwrap();
+    cluster.freeze("master-1");
+    let error = file.sync_all().expect_err("no master responds");
+    assert_eq!(error.raw_os_error(), Some(nix::libc::ETIMEDOUT), "{error}");
+    // Closing waits until the mount has stopped retrying. The requests in the master's sockets are lost with it.
+    drop(file);
+    cluster.kill("master-1");
+    cluster.revive(&["master-1"]);
+
+    cluster.run(&["stat", "file"]).expect_code(3);
+    wait::until_true("the chunks are deleted", COMMAND_DEADLINE, || cluster.stored_chunks() == 0);
+    assert!(!cluster.log("master-1").contains("session timed out"), "void: the chunks went with the session");
+}

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
 
-/// Unanswered aborts that are kept. What is written beyond them stays at its nodes until the session ends.
-const KEPT_LIMIT: usize = 4096;
+/// Unanswered aborts that are kept: as many as a session may have open writes. The chunks of further ones stay on their
+/// nodes until the session ends.
+const KEPT_LIMIT: usize = 16_384;
 
 /// Tells the masters which transactions are given up. What got no answer is kept, the oldest first, and said again: a
 /// session may live on for months, and its nodes keep what was written.
@@ -45,7 +46,8 @@ impl Aborts {
         }
     }
 
-    fn keep(&self, request: wire::AbortTransactionRequest) {
+    /// Queues an abort, which is sent after the next successful heartbeat.
+    pub(crate) fn keep(&self, request: wire::AbortTransactionRequest) {
         let mut unanswered = self.unanswered.lock();
         if unanswered.len() < KEPT_LIMIT {
             unanswered.push_back(request);

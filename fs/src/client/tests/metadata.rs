@@ -65,7 +65,20 @@ async fn commit_without_reply_has_unknown_outcome() {
     cluster.master.fail(MasterFault::LosesReplies(usize::MAX));
     let error = client.commit(commit_of(sealed)).await.unwrap_err();
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
-    assert!(cluster.master.state.lock().aborted.is_empty(), "what may be committed must not be aborted");
+    come_about("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_commit_is_settled_by_an_abort() {
+    let cluster = FakeCluster::start(small_layout()).await;
+    let client = cluster.client().await;
+    let sealed = sealed(&client).await;
+    cluster.master.fail(MasterFault::LosesReplies(usize::MAX));
+    tokio::select! {
+        result = client.commit(commit_of(sealed)) => panic!("no reply arrives: {result:?}"),
+        () = come_about("the commit is sent", || cluster.master.state.lock().commits_received > 0) => {}
+    }
+    come_about("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -121,12 +121,9 @@ impl Connection {
             return answer.await;
         };
         let session = self.sessions.of(transaction).await?;
+        let _unsettled = AbortIfUnsettled { session: &session, transaction };
         match self.commit_in(&session, request).await {
-            Err(error @ ClientError::OutcomeUnknown { .. }) => {
-                // It may still be committed: it must not be aborted, nor named as open for ever.
-                session.remove(transaction);
-                Err(error)
-            }
+            Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
             Err(error) => {
                 self.abort_transaction(&session, transaction).await;
                 Err(error)
@@ -164,6 +161,21 @@ impl Connection {
     async fn discard(&self, transaction: TransactionId) {
         if let Ok(session) = self.sessions.of(transaction).await {
             self.abort_transaction(&session, transaction).await;
+        }
+    }
+}
+
+/// Queues an abort if a commit ends without a known outcome, because it timed out or was cancelled. The masters apply
+/// either the commit or the abort, never both, so this deletes the chunks only if no blob uses them.
+struct AbortIfUnsettled<'a> {
+    session: &'a ClientSession,
+    transaction: TransactionId,
+}
+
+impl Drop for AbortIfUnsettled<'_> {
+    fn drop(&mut self) {
+        if let Some(open) = self.session.remove(self.transaction) {
+            self.session.aborts().keep(open.abort_request());
         }
     }
 }
