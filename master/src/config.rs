@@ -247,6 +247,7 @@ impl Config {
             datacenter_labels: self.datacenter_labels.clone(),
             session_heartbeat: timing.session_heartbeat,
             session_timeout: timing.session_timeout,
+            open_file_timeout: timing.open_file_timeout,
             nodes: NodeTiming {
                 heartbeat: timing.node_heartbeat,
                 suspect: timing.node_suspect,

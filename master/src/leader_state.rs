@@ -56,6 +56,8 @@ pub struct Settings {
     pub session_heartbeat: Duration,
     /// Silence after which a session ends.
     pub session_timeout: Duration,
+    /// Silence after which a session ends that keeps its open files.
+    pub open_file_timeout: Duration,
     /// When a node's silence means what.
     pub nodes: NodeTiming,
     /// How missing chunks are rebuilt.
@@ -316,7 +318,12 @@ impl LeaderState {
         opener: Peer,
     ) -> Result<wire::OpenSessionResponse, Failure> {
         let holder = opener.name().unwrap_or_default();
-        let session = self.sessions.open(request.host, request.purpose, holder).await?;
+        let open_file_timeout = if request.keeps_open_files {
+            self.settings.open_file_timeout.max(self.settings.session_timeout)
+        } else {
+            Duration::ZERO
+        };
+        let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout).await?;
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
@@ -325,6 +332,7 @@ impl LeaderState {
             session: session.0,
             cluster: self.cluster.to_wire(),
             timeout_ms: millis(self.settings.session_timeout),
+            open_file_timeout_ms: millis(open_file_timeout),
             heartbeat_interval_ms: millis(self.settings.session_heartbeat),
             applied_index: session.0,
             default_layout: Some(wire_layout(&cluster.layout)),

@@ -23,6 +23,9 @@ pub struct SessionRecord {
     /// Name in the certificate of who opened it, and alone may use it; empty where nobody was asked.
     #[prost(string, tag = "5")]
     pub holder: String,
+    /// If above `timeout_ms`, the session keeps its open files and ends only after this silence.
+    #[prost(uint64, tag = "6")]
+    pub open_file_timeout_ms: u64,
 }
 
 /// The answer to one mutation, kept until the client has it.

@@ -208,7 +208,8 @@ fn open_device(
 async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop: CancellationToken) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let control = NodeControlServer::new(ControlService::new(node));
-    let services = Services::default().with(chunks).with(control).behind(door);
+    let services =
+        Services::default().with(chunks).with(control).behind(door).with_liveness(transport::Liveness::NODE_CLIENTS);
     transport::serve(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, STOP_LIMIT).await;
 }
 

@@ -225,7 +225,7 @@ impl Shared {
     async fn append(self: Arc<Self>, stop: watch::Receiver<bool>) {
         let connection = self.connection();
         let (mut metadata, mut values) = (MetadataClient::new(connection.clone()), KeyValueClient::new(connection));
-        let request = wire::OpenSessionRequest { host: String::new(), purpose: "test".to_owned() };
+        let request = wire::OpenSessionRequest { purpose: "test".to_owned(), ..wire::OpenSessionRequest::default() };
         let session = metadata.open_session(request).await.expect("the elected master opens a session");
         let client = session.into_inner().session;
         let mut pace = interval(PACE);

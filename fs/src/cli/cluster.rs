@@ -1,3 +1,4 @@
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -76,6 +77,18 @@ impl ClusterArguments {
         let bandwidth = self.bandwidth.map(|limit| Arc::new(RateLimit::new(limit.as_u64())));
         let protection = self.protection(found.access_key.as_deref())?;
         Ok(ClientOptions { protection, locality, bandwidth, ..ClientOptions::new(found.masters, purpose) })
+    }
+
+    /// Returns arguments by which a child process with the same environment reaches the cluster from any directory.
+    pub(crate) fn resolved_arguments(&self) -> Result<Vec<OsString>, Failure> {
+        let found = self.whereabouts()?;
+        let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
+        let configured = found.access_key.filter(|_| std::env::var(ACCESS_KEY_VARIABLE).is_err());
+        if let Some(file) = self.access_key.clone().or(configured) {
+            let failed = |source| Failure::System { action: "resolve the path of the access key", source };
+            arguments.extend(["--access-key".into(), std::path::absolute(file).map_err(failed)?.into()]);
+        }
+        Ok(arguments)
     }
 
     /// The access key: what the command line says, else the environment, else the configuration file.

@@ -96,6 +96,7 @@ impl MountArguments {
         let is_insecure = self.options.contains(&MountOption::Insecure);
         let http = HttpServer::start(self.options.iter().rev().find_map(MountOption::http), is_insecure).await?;
         let (client, options) = self.connect(path).await?;
+        let cluster = self.cluster().resolved_arguments()?;
         let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
         let store = ClientStore::new(client.clone(), prefix.as_str());
         let mounted = Mount::new(store, options, path).await;
@@ -104,25 +105,36 @@ impl MountArguments {
             http.started(MountMonitor::new(client.clone()));
         }
         // From here: the guard lasts as long as this thread.
-        if let Err(error) = mount.abort_switch().and_then(guard::start) {
+        let abort = mount.abort_switch().inspect_err(|error| {
             tracing::warn!(%error, "if this process is killed, programs may wait until the mount is taken away by force");
-        }
+        });
+        let guard = guard::start(abort.ok(), &cluster, client.session_ids()).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the guard; if this process is killed, nothing cleans up after it");
+        });
         console::line(format_args!("{MOUNTED_AT}{}", path.display()))?;
         console::flush()?;
         systemd::tell_serving();
         let outcome = end::serve_to_the_end(mount, control, signals, client).await?;
+        if let Ok(guard) = guard {
+            guard.release();
+        }
         if outcome.failures.is_empty() {
             return Ok(ExitStatus::Done);
         }
         Err(MountFailure::Unfinished(outcome.failures).into())
     }
 
-    async fn connect(&self, path: &Path) -> Result<(Client, MountOptions), Failure> {
+    /// Returns the cluster arguments, with the access key of the mount options if they name one.
+    fn cluster(&self) -> ClusterArguments {
         let mut cluster = self.cluster.clone();
         if let Some(file) = self.options.iter().rev().find_map(MountOption::access_key) {
             cluster.access_key = Some(file.to_owned());
         }
-        let mut client = cluster.client_options(&format!("mount {}", path.display()))?;
+        cluster
+    }
+
+    async fn connect(&self, path: &Path) -> Result<(Client, MountOptions), Failure> {
+        let mut client = self.cluster().client_options(&format!("mount {}", path.display()))?;
         let mut mount = MountOptions { source: self.source.clone(), ..MountOptions::default() };
         for option in &self.options {
             option.apply(&mut client, &mut mount);

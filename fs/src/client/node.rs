@@ -2,11 +2,13 @@
 
 mod chunk_stream;
 mod latency_estimate;
+mod master_contact;
 mod node_pool;
 mod recent_failures;
 mod target;
 
 pub(crate) use chunk_stream::{ChunkFailure, ChunkStream, ExpectedCell, NextCell, ReceivedCell};
 pub(crate) use latency_estimate::LatencyEstimate;
+pub(crate) use master_contact::MasterContact;
 pub(crate) use node_pool::{NodeConnections, NodePool};
 pub(crate) use target::{PlannedTarget, TargetFailure, WriteTarget, with_transfer_plan};

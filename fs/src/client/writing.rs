@@ -5,6 +5,7 @@ mod blob_writer;
 mod chunk_account;
 mod lost_targets;
 mod outgoing;
+mod resending;
 mod restorer;
 mod segment_writer;
 mod sent_rows;

@@ -50,6 +50,7 @@ pub struct ClientWatch {
 impl ClientStore {
     /// The keys of the client's cluster that begin with `prefix`.
     pub fn new(client: Client, prefix: &str) -> Self {
+        client.keep_open_files();
         Self { client, prefix: prefix.into() }
     }
 

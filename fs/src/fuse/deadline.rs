@@ -78,6 +78,11 @@ impl Deadline {
             }
             let next_check = end.min(now + self.limit / FAIL_FRACTION);
             sleep_until(shared_end.map_or(next_check, |end| end.min(next_check))).await;
+            // A check is this late only if the process was paused, which is no lack of progress by the cluster.
+            let late = next_check.elapsed();
+            if late > self.limit / RETRY_FRACTION {
+                end += late + self.limit / FAIL_FRACTION;
+            }
         }
     }
 }

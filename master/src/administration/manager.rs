@@ -153,7 +153,8 @@ impl NodeAdministration {
     /// some client has not told of its writes since.
     pub(super) fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
         let Some((version, _)) = self.nodes.record_of(member.node.id)? else { return Ok(false) };
-        Ok(self.nodes.has_open_writes(member.node.id) || !self.sessions.table().all_past(version, &[]))
+        Ok(self.nodes.has_open_writes(member.node.id)
+            || !self.sessions.table().all_past(version, &[], self.clock.now()))
     }
 }
 

@@ -16,6 +16,7 @@ fn a_short_file_has_the_defaults() {
     let settings = config.settings().unwrap();
     assert_eq!(settings.cluster, wire::ClusterSettings::default(), "what is not named contradicts nothing");
     assert_eq!(settings.session_timeout, Duration::from_secs(30));
+    assert_eq!(settings.open_file_timeout, Duration::from_mins(10));
     assert_eq!(config.own_member().unwrap().address, "127.0.0.1:7001");
     assert!(config.listen_address().unwrap().ip().is_loopback());
 }

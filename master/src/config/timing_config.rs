@@ -23,10 +23,14 @@ pub struct TimingConfig {
     #[serde(with = "humantime_serde")]
     #[schemars(with = "String")]
     pub session_heartbeat: Duration,
-    /// Silence after which a session ends.
+    /// Silence after which a session ends. That of a mount then keeps only its open files, until `open_file_timeout`.
     #[serde(with = "humantime_serde")]
     #[schemars(with = "String")]
     pub session_timeout: Duration,
+    /// Silence after which a paused or disconnected mount loses its open files; `session_timeout` if that is longer.
+    #[serde(with = "humantime_serde")]
+    #[schemars(with = "String")]
+    pub open_file_timeout: Duration,
     /// Time from one heartbeat of a node to the next.
     #[serde(with = "humantime_serde")]
     #[schemars(with = "String")]
@@ -61,6 +65,7 @@ impl Default for TimingConfig {
             lease_buffer: Duration::from_millis(300),
             session_heartbeat: Duration::from_secs(1),
             session_timeout: Duration::from_secs(30),
+            open_file_timeout: Duration::from_mins(10),
             node_heartbeat: Duration::from_millis(500),
             node_suspect: Duration::from_secs(2),
             node_dead: Duration::from_secs(5),

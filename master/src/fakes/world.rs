@@ -42,6 +42,7 @@ pub(crate) fn settings() -> Settings {
         datacenter_labels: vec!["datacenter".to_owned()],
         session_heartbeat: Duration::from_secs(1),
         session_timeout: Duration::from_secs(10),
+        open_file_timeout: Duration::from_mins(10),
         nodes: NodeTiming {
             heartbeat: Duration::from_millis(500),
             suspect: Duration::from_secs(2),

@@ -142,7 +142,9 @@ impl Collection {
         let sessions = self.sessions.table();
         let plan = |session: &mut StoreSession| {
             for deletion in deletions {
-                plan_drop(session, deletion, |segments| !sessions.all_past(deletion.index, segments))?;
+                plan_drop(session, deletion, |segments| {
+                    !sessions.all_past(deletion.index, segments, self.clock.now())
+                })?;
             }
             Ok(())
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
-use super::{Report, SessionTable};
+use super::{Report, Session, SessionTable};
 use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::keys;
@@ -41,7 +41,11 @@ impl Sessions {
             0 => timeout,
             told_ms => Duration::from_millis(told_ms),
         };
-        let table = SessionTable::new(found.into_iter().map(|(id, record)| (id, told(&record))), clock.now());
+        let session = |(id, record): (SessionId, SessionRecord)| {
+            let open_file_timeout = Duration::from_millis(record.open_file_timeout_ms);
+            (id, Session::found(id, told(&record), clock.now()).keeping_open_files(open_file_timeout))
+        };
+        let table = SessionTable::new(found.into_iter().map(session));
         Self { ledger, clock, table, timeout }
     }
 
@@ -56,7 +60,14 @@ impl Sessions {
     }
 
     /// Registers a client. Its number is the index of the command, so no number is ever used twice.
-    pub async fn open(&self, host: String, purpose: String, holder: String) -> Result<SessionId, Failure> {
+    /// If `open_file_timeout` is longer than the session timeout, the session ends only after that silence.
+    pub async fn open(
+        &self,
+        host: String,
+        purpose: String,
+        holder: String,
+        open_file_timeout: Duration,
+    ) -> Result<SessionId, Failure> {
         if host.len() > PURPOSE_LIMIT_BYTES || purpose.len() > PURPOSE_LIMIT_BYTES {
             let why = format!("host and purpose of a session have at most {PURPOSE_LIMIT_BYTES} bytes");
             return Err(Refusal::InvalidRequest { why }.into());
@@ -65,12 +76,20 @@ impl Sessions {
             let why = format!("{SESSIONS_LIMIT} sessions are open, which is the limit");
             return Err(Refusal::NotReady { why }.into());
         }
-        let timeout_ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
-        let record = SessionRecord { host, purpose, opened_at_ms: self.clock.unix_ms(), timeout_ms, holder };
+        let [timeout_ms, open_file_timeout_ms] =
+            [self.timeout, open_file_timeout].map(|timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+        let record = SessionRecord {
+            host,
+            purpose,
+            opened_at_ms: self.clock.unix_ms(),
+            timeout_ms,
+            holder,
+            open_file_timeout_ms,
+        };
         let mut command = Command::new();
         command.put_at_index(keys::SESSIONS, encode(&record));
         let id = SessionId(self.ledger.commit(command).await?);
-        self.table.insert(id, self.timeout, self.clock.now());
+        self.table.insert(id, Session::new(id, self.timeout, self.clock.now()).keeping_open_files(open_file_timeout));
         Ok(id)
     }
 
@@ -91,9 +110,9 @@ impl Sessions {
     /// the next one can be ended does not matter to it.
     pub async fn expire(&self, forget: impl Fn(SessionId)) -> Result<(), Failure> {
         let now = self.clock.now();
-        for id in self.table.overdue(now, EXPIRY_BATCH) {
+        for id in self.table.expired(now, EXPIRY_BATCH) {
             // A heartbeat that came in between wins.
-            if self.table.begin_ending(id, |session| session.is_overdue(now)) {
+            if self.table.begin_ending(id, |session| session.is_expired(now)) {
                 self.end(id, true).await?;
                 tracing::info!(session = %id, "session timed out");
                 forget(id);

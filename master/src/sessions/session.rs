@@ -16,8 +16,10 @@ pub struct Report {
 /// A live session, as the elected master remembers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// The silence after which it ends: what its client was told, whoever is elected since.
+    /// The silence after which it is overdue: what its client was told, whoever is elected since.
     timeout: Duration,
+    /// If longer than `timeout`, an overdue session keeps its open files and ends only after this silence.
+    open_file_timeout: Duration,
     /// When it was last heard, or the election if that was later.
     last_heard: Instant,
     /// A command that ends it is under way; nothing revives it any more.
@@ -32,12 +34,35 @@ impl Session {
     /// registered, so it counts as having reported, with nothing open, up to its own index.
     pub fn new(id: SessionId, timeout: Duration, now: Instant) -> Self {
         let report = Report { as_of_index: id.0, open_segments: HashSet::new() };
-        Self { timeout, last_heard: now, ending: false, report, is_unreported: false }
+        Self {
+            timeout,
+            open_file_timeout: Duration::ZERO,
+            last_heard: now,
+            ending: false,
+            report,
+            is_unreported: false,
+        }
     }
 
     /// A session that an election found at `now`.
     pub fn found(id: SessionId, timeout: Duration, now: Instant) -> Self {
         Self { is_unreported: true, ..Self::new(id, timeout, now) }
+    }
+
+    /// Lets the session keep its open files for a silence of `open_file_timeout`.
+    #[must_use]
+    pub fn keeping_open_files(self, open_file_timeout: Duration) -> Self {
+        Self { open_file_timeout, ..self }
+    }
+
+    /// Returns whether the session is overdue and lasts only to keep its open files.
+    pub fn is_dormant(&self, now: Instant) -> bool {
+        self.open_file_timeout > self.timeout && self.is_overdue(now)
+    }
+
+    /// Returns whether the session has been silent for so long that it must end.
+    pub fn is_expired(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.last_heard) >= self.timeout.max(self.open_file_timeout)
     }
 
     /// Returns whether the first heartbeat since the election is still expected, which it is for `period`.
@@ -75,7 +100,12 @@ impl Session {
 
     /// Whether a blob deleted at `index` may lose these segments as far as this client is concerned.
     pub fn is_past(&self, index: u64, segments: &[SegmentId]) -> bool {
-        self.report.as_of_index >= index && !segments.iter().any(|segment| self.report.open_segments.contains(segment))
+        self.report.as_of_index >= index && !self.reads_any(segments)
+    }
+
+    /// Returns whether the latest report names one of the segments.
+    pub fn reads_any(&self, segments: &[SegmentId]) -> bool {
+        segments.iter().any(|segment| self.report.open_segments.contains(segment))
     }
 }
 

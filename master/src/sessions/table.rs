@@ -13,15 +13,14 @@ use super::session::{Report, Session};
 pub struct SessionTable(Mutex<BTreeMap<SessionId, Session>>);
 
 impl SessionTable {
-    /// The sessions found at an election and their timeouts, each with a full one from now.
-    pub fn new(sessions: impl IntoIterator<Item = (SessionId, Duration)>, now: Instant) -> Self {
-        let begun = sessions.into_iter().map(|(id, timeout)| (id, Session::found(id, timeout, now)));
-        Self(Mutex::new(begun.collect()))
+    /// The sessions found at an election.
+    pub fn new(sessions: impl IntoIterator<Item = (SessionId, Session)>) -> Self {
+        Self(Mutex::new(sessions.into_iter().collect()))
     }
 
     /// Adds a session just registered.
-    pub fn insert(&self, id: SessionId, timeout: Duration, now: Instant) {
-        self.0.lock().insert(id, Session::new(id, timeout, now));
+    pub fn insert(&self, id: SessionId, session: Session) {
+        self.0.lock().insert(id, session);
     }
 
     /// Forgets a session whose record is gone.
@@ -43,11 +42,11 @@ impl SessionTable {
         if heard { Ok(()) } else { Err(expired(id)) }
     }
 
-    /// Sessions that have been silent for their whole timeout and that nothing is ending yet.
-    pub fn overdue(&self, now: Instant, limit: usize) -> Vec<SessionId> {
+    /// Sessions that have been silent for too long and that nothing is ending yet.
+    pub fn expired(&self, now: Instant, limit: usize) -> Vec<SessionId> {
         let table = self.0.lock();
-        let overdue = table.iter().filter(|(_, session)| !session.is_ending() && session.is_overdue(now));
-        overdue.map(|(id, _)| *id).take(limit).collect()
+        let expired = table.iter().filter(|(_, session)| !session.is_ending() && session.is_expired(now));
+        expired.map(|(id, _)| *id).take(limit).collect()
     }
 
     /// Marks that a command which ends the session is under way, if the session is still as `because` wants it.
@@ -70,8 +69,14 @@ impl SessionTable {
     }
 
     /// Whether a blob deleted at `index` may lose these segments as far as every live client is concerned.
-    pub fn all_past(&self, index: u64, segments: &[SegmentId]) -> bool {
-        self.0.lock().values().all(|session| session.is_past(index, segments))
+    ///
+    /// A dormant session protects only the segments that it last reported. Otherwise one silent mount would stop the
+    /// garbage collection of the whole cluster for as long as it keeps its open files.
+    pub fn all_past(&self, index: u64, segments: &[SegmentId], now: Instant) -> bool {
+        let is_past = |session: &Session| {
+            session.is_past(index, segments) || (session.is_dormant(now) && !session.reads_any(segments))
+        };
+        self.0.lock().values().all(is_past)
     }
 
     /// Returns whether a session has been silent for its timeout, or has ended.

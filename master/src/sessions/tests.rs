@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cairn_proto::Refusal;
+use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::security::Peer;
+use cairn_proto::{Refusal, wire};
 
 use crate::fakes::{World, refusal, settings};
 use crate::keys;
@@ -84,4 +86,50 @@ async fn expired_session_frees_its_locks_even_if_the_next_expiry_fails() {
     world.heartbeat(second).unwrap();
     world.hear_nodes().await;
     world.open(second, 1, "held", true).await.unwrap();
+}
+
+async fn mount_session(world: &World) -> SessionId {
+    let request = wire::OpenSessionRequest { keeps_open_files: true, ..wire::OpenSessionRequest::default() };
+    SessionId(world.leader.open_session(request, Peer::Stranger).await.unwrap().session)
+}
+
+async fn stay_silent(world: &World, time: Duration) {
+    tokio::time::advance(time).await;
+    world.leader.expire_sessions().await.unwrap();
+    world.hear_nodes().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_mount_keeps_its_writes_and_names_until_the_open_file_timeout() {
+    let world = World::new(6).await;
+    let mount = mount_session(&world).await;
+    let opened = world.open(mount, 1, "held", true).await.unwrap();
+    stay_silent(&world, Duration::from_secs(599)).await;
+    let refused = refusal(world.open(world.session().await, 1, "held", true).await);
+    assert_eq!(refused, Refusal::KeyExists { key: "held".to_owned() });
+    let world = world.elect_again().await;
+    stay_silent(&world, Duration::from_secs(599)).await;
+    world.leader.blobs().commit(world.written(mount, 1, "held", &opened, 20_000)).await.unwrap();
+    stay_silent(&world, Duration::from_secs(1)).await;
+    assert_eq!(refusal(world.heartbeat(mount)), Refusal::SessionExpired { session: mount.to_string() });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_mount_delays_only_the_collection_of_the_blobs_that_it_reads() {
+    let world = World::new(6).await;
+    let (mount, other) = (mount_session(&world).await, world.session().await);
+    let read = world.put(other, 1, "read").await.sealed.unwrap().id;
+    world.put(other, 2, "unread").await;
+    world.heartbeat_with(mount, &[SegmentId::from_wire(&read).unwrap()]).unwrap();
+    world.delete(other, 3, "read").await.unwrap();
+    world.delete(other, 4, "unread").await.unwrap();
+    let mut collection = world.leader.collection();
+    for _ in 0..3 {
+        collection.round().await.unwrap();
+        stay_silent(&world, Duration::from_secs(11)).await;
+    }
+    assert_eq!(world.count(keys::SEGMENTS), 1);
+    stay_silent(&world, Duration::from_mins(10)).await;
+    collection.round().await.unwrap();
+    assert_eq!(world.count(keys::SEGMENTS), 0);
 }

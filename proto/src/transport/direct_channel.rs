@@ -132,7 +132,7 @@ impl DirectChannel {
 
     /// Whether the peer's process answers a probe that is sent now. As long as the connection stands, that is open until it
     /// does.
-    pub(super) async fn answers_probe(&self) -> bool {
+    pub async fn answers_probe(&self) -> bool {
         let Ok(live) = self.shared.live().await else { return false };
         let (asking, answered) = oneshot::channel();
         live.probes.send(asking).await.is_ok() && answered.await.is_ok()

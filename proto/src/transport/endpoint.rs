@@ -19,6 +19,9 @@ impl Liveness {
     pub const USUAL: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(5) };
     /// For connections under a [`super::Vigil`], which may be busy: what a peer costs that has no other to be compared with.
     pub const WATCHED: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(20) };
+    /// For the clients of a node. A paused mount cannot resend the cells of a large stream, so its connection must last as
+    /// long as its open files do by default.
+    pub const NODE_CLIENTS: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_mins(10) };
     /// For masters among themselves: a connection that a firewall has forgotten must not outlive many elections.
     pub const MASTERS: Self = Self { interval: Duration::from_secs(2), deadline: Duration::from_secs(2) };
 

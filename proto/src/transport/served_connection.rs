@@ -48,6 +48,21 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
     T: AsyncRead + AsyncWrite + Unpin,
 {
+    serve_connection_with(service, stream, streams_limit, Liveness::USUAL, stop).await
+}
+
+/// As [`serve_connection`]; `liveness` decides when a silent peer is disconnected.
+pub(super) async fn serve_connection_with<S, T>(
+    service: S,
+    stream: T,
+    streams_limit: u32,
+    liveness: Liveness,
+    stop: CancellationToken,
+) -> Result<(), h2::Error>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+    T: AsyncRead + AsyncWrite + Unpin,
+{
     let heard = Arc::new(AtomicBool::new(false));
     let noting = Arc::clone(&heard);
     let traffic = Arc::<Traffic>::default();
@@ -64,7 +79,7 @@ where
     let events = FuturesUnordered::new();
     let (_, nobody_asks) = mpsc::channel(1);
     let has_spoken = move || heard.swap(false, Ordering::Relaxed);
-    let silent = async move { silence(probes, nobody_asks, Liveness::USUAL, &traffic, has_spoken).await };
+    let silent = async move { silence(probes, nobody_asks, liveness, &traffic, has_spoken).await };
     events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());
     let has_threads = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;

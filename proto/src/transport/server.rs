@@ -12,7 +12,7 @@ use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use super::served_connection::{GREETING_DEADLINE, serve_connection};
+use super::served_connection::{GREETING_DEADLINE, serve_connection_with};
 use super::tcp::limit_unsent_bytes;
 use super::{ByteStream, Services};
 
@@ -90,15 +90,18 @@ async fn serve_stream(
     streams_limit: u32,
     stop: CancellationToken,
 ) -> Result<(), h2::Error> {
+    let liveness = services.liveness();
     let Some(door) = services.door().cloned() else {
-        return serve_connection(services, stream, streams_limit, stop).await;
+        return serve_connection_with(services, stream, streams_limit, liveness, stop).await;
     };
     let entered = tokio::select! {
         entered = timeout(GREETING_DEADLINE, door.enter(stream)) => entered,
         () = stop.cancelled() => return Ok(()),
     };
     match entered {
-        Ok(Ok((stream, caller))) => serve_connection(services.to(caller), stream, streams_limit, stop).await,
+        Ok(Ok((stream, caller))) => {
+            serve_connection_with(services.to(caller), stream, streams_limit, liveness, stop).await
+        }
         Ok(Err(error)) => {
             door.refused(&error);
             Ok(())

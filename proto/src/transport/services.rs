@@ -8,6 +8,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::server::NamedService;
 
+use super::Liveness;
 use super::serving::{self, ResponseFuture};
 use crate::security::{Caller, Door};
 
@@ -18,6 +19,7 @@ use crate::security::{Caller, Door};
 pub struct Services {
     named: Vec<(&'static str, Arc<dyn Serve>)>,
     door: Option<Door>,
+    liveness: Option<Liveness>,
     /// Whose requests they are, on one connection that came by the door.
     caller: Option<Caller>,
 }
@@ -58,6 +60,16 @@ impl Services {
     #[must_use]
     pub fn behind(self, door: Option<Door>) -> Self {
         Self { door, ..self }
+    }
+
+    /// Sets when the connection of a silent peer is closed. The default is [`Liveness::USUAL`].
+    #[must_use]
+    pub fn with_liveness(self, liveness: Liveness) -> Self {
+        Self { liveness: Some(liveness), ..self }
+    }
+
+    pub(super) fn liveness(&self) -> Liveness {
+        self.liveness.unwrap_or(Liveness::USUAL)
     }
 
     pub(super) fn door(&self) -> Option<&Door> {

@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// A read of at least this size carries payload: pings and window updates are shorter, a TCP segment is longer.
 const PAYLOAD_BYTES: usize = 512;
+/// A timer that fires this late shows that the process was paused.
+const PAUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// Records when a connection last moved payload.
 ///
@@ -33,9 +35,15 @@ impl Traffic {
 }
 
 /// Returns once `limit` has passed since the time that `last_progress` returns; immediately if it returns none.
+/// After a pause of this process the limit starts again, since no progress could be observed meanwhile.
 pub async fn stalled(limit: Duration, last_progress: impl Fn() -> Option<Instant>) {
-    while let Some(end) = last_progress().map(|last| last + limit).filter(|end| Instant::now() < *end) {
+    let mut earliest_end = Instant::now();
+    while let Some(end) = last_progress().map(|last| earliest_end.max(last + limit)).filter(|end| Instant::now() < *end)
+    {
         sleep_until(end).await;
+        if end.elapsed() > PAUSED_AFTER {
+            earliest_end = Instant::now() + limit;
+        }
     }
 }
 

@@ -62,6 +62,7 @@ fn settings() -> Settings {
         datacenter_labels: Vec::new(),
         session_heartbeat: timing.session_heartbeat,
         session_timeout: timing.session_timeout,
+        open_file_timeout: timing.open_file_timeout,
         nodes: NodeTiming { heartbeat: timing.node_heartbeat, suspect: timing.node_suspect, dead: timing.node_dead },
         orphan_sweep_period: timing.orphan_sweep_period,
         nodes_ask_for_tokens: false,

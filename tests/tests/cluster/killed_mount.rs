@@ -7,7 +7,7 @@ use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::{ClusterOptions, DevCluster, Finished, KeyWatcher, Machine, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
-/// `cairn dev`: a session times out after 10 s.
+/// The session timeout of `cairn dev`. The guard of a killed mount closes the session sooner.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// What is left to the cluster after that, when the machine has no other work.
 const SWEEP_LIMIT: Duration = Duration::from_secs(10);

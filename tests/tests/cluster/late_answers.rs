@@ -71,7 +71,7 @@ fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() 
     cluster.kill("master-1");
     cluster.revive(&["master-1"]);
 
-    cluster.run(&["stat", "file"]).expect_code(3);
+    let _ = cluster.run(&["stat", "file"]).expect_code(3);
     wait::until_true("the chunks are deleted", COMMAND_DEADLINE, || cluster.stored_chunks() == 0);
     assert!(!cluster.log("master-1").contains("session timed out"), "void: the chunks went with the session");
 }

@@ -1,14 +1,20 @@
-//! Goal: a file that stays open survives any number of nodes that fail one after the other (S47).
+//! Goal: a file that stays open survives any number of nodes that fail one after the other (S47), and a pause or
+//! disconnection of its mount (S66).
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, wait, workload};
+use cairn_tests::own_network::in_own_network;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 /// One row of the default layout.
 const ROW_BYTES: usize = 256 << 10;
+/// Longer than the session timeout, a mount's request deadline and the timeouts of its connections.
+const OUTAGE: Duration = Duration::from_secs(35);
 
 /// An open file, and the bytes written to it.
 struct Recording {
@@ -35,6 +41,59 @@ impl Recording {
         self.append(ROW_BYTES + 100);
         self.file.sync_all().unwrap_or_else(|error| panic!("cannot commit {}: {error}", self.name));
         assert!(fs::read(other_mount.join(self.name)).unwrap() == self.written, "{} differs", self.name);
+    }
+}
+
+/// Runs each line of its input. `append` and `finish` work as in [`Recording`].
+const INTERPRETER: &str = r#"
+import os, sys, threading
+ROW = 256 << 10
+written = {}
+def append(file, length):
+    written.setdefault(file, []).append(os.urandom(length))
+    assert file.write(written[file][-1]) == length
+def finish(file, other_mount):
+    append(file, ROW + 100)
+    os.fsync(file.fileno())
+    assert open(f"{other_mount}/{file.name}", "rb").read() == b"".join(written[file]), file.name
+def stream(file, until):
+    while not os.path.exists(until) and len(written[file]) < 256:
+        append(file, 4 * ROW)
+for line in sys.stdin:
+    exec(line)
+    print("done", flush=True)
+"#;
+
+/// A process that holds files open on a mount that will be paused. The test cannot hold them itself: every process that
+/// any test starts would close its inherited copies, and wait for the mount.
+struct Program {
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Program {
+    fn start(mount: &Path) -> Self {
+        let mut python = Command::new("python3");
+        python.args(["-I", "-c", INTERPRETER]).current_dir(mount).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = python.spawn().expect("python3 is installed");
+        Self { output: BufReader::new(child.stdout.take().unwrap()), child }
+    }
+
+    #[track_caller]
+    fn run(&mut self, statements: &str) {
+        writeln!(self.child.stdin.as_ref().unwrap(), "{statements}").unwrap();
+        let mut response = String::new();
+        self.output.read_line(&mut response).unwrap();
+        assert_eq!(response, "done\n", "failed: {statements}");
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        // After a panic the mount may still be paused. The program then ends with the mount.
+        if !std::thread::panicking() {
+            assert!(self.child.wait().unwrap().success());
+        }
     }
 }
 
@@ -77,9 +136,9 @@ fn s47_ready_waits_until_open_files_are_restored() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mount = cluster.mount("first");
-    let recording = Recording::start(mount.path(), "log", 4 * ROW_BYTES);
-    // Reading the file back waits until its rows are on the data nodes.
-    assert!(fs::read(mount.path().join("log")).unwrap() == recording.written);
+    let mut program = Program::start(mount.path());
+    // Reading a row back waits until it is on the data nodes.
+    program.run("log = open('log', 'w+b', 0); append(log, 4 * ROW); os.pread(log.fileno(), 4 * ROW, 0)");
 
     mount.process().signal(Signal::SIGSTOP);
     cluster.kill("node-1");
@@ -97,7 +156,8 @@ fn s47_ready_waits_until_open_files_are_restored() {
         cluster.revive(&[node]);
     }
     wait_ready(&cluster);
-    recording.finish(cluster.mount("second").path());
+    let second = cluster.mount("second");
+    program.run(&format!("finish(log, '{}')", second.path().display()));
 }
 
 #[test]
@@ -120,4 +180,87 @@ fn s47_an_open_file_survives_nodes_that_pause_one_after_the_other() {
         wait::until_true("the chunk is restored", COMMAND_DEADLINE, || restored() > before);
     }
     recording.finish(cluster.mount("second").path());
+}
+
+/// The length of an outage is the fault itself, so there is no event to wait for.
+fn let_outage_pass() {
+    let start = Instant::now();
+    wait::until_true_at_leisure("the outage is over", 2 * OUTAGE, || start.elapsed() >= OUTAGE);
+}
+
+#[test]
+fn s66_a_paused_mount_keeps_its_open_files() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let (paused, other) = (cluster.mount("paused"), cluster.mount("other"));
+    let content = workload::random_bytes(1, 4 * ROW_BYTES);
+    fs::write(other.path().join("deleted"), &content).unwrap();
+    let mut program = Program::start(paused.path());
+    program.run("reader = open('deleted', 'rb', 0)");
+    // The deletion is collected only after every session has reported its open files.
+    fs::write(other.path().join("marker"), &content).unwrap();
+    cluster.run(&["rm", "marker"]).expect_success();
+    wait::until_true("the reader is reported", COMMAND_DEADLINE, || cluster.fsck(&[]).deleted_blobs == 0);
+    program.run("exclusive = open('exclusive', 'xb', 0); append(exclusive, 4 * ROW)");
+    let stop = cluster.folder("signals").join("stop");
+    program.run("busy = open('busy', 'wb', 0); append(busy, 32 * ROW)");
+    program
+        .run(&format!("thread = threading.Thread(target=stream, args=(busy, '{}')); thread.start()", stop.display()));
+
+    paused.process().signal(Signal::SIGSTOP);
+    fs::write(&stop, "").unwrap();
+    cluster.run(&["rm", "deleted"]).expect_success();
+    let_outage_pass();
+    let created = File::create_new(other.path().join("exclusive"));
+    paused.process().signal(Signal::SIGCONT);
+    assert_eq!(created.expect_err("the name is reserved").kind(), ErrorKind::AlreadyExists);
+
+    let copy = cluster.folder("copies").join("deleted");
+    program.run(&format!("open('{}', 'wb', 0).write(reader.readall())", copy.display()));
+    assert!(fs::read(copy).unwrap() == content, "the deleted file differs");
+    program.run(&format!("thread.join(); finish(exclusive, '{0}'); finish(busy, '{0}')", other.path().display()));
+}
+
+#[test]
+fn s66_a_disconnected_mount_keeps_its_open_files_and_what_is_written_meanwhile() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    in_own_network(|| {
+        let cluster = DevCluster::start(ClusterOptions::small().mounted());
+        let mut log = Recording::start(&cluster.mount_path(), "log", ROW_BYTES);
+        let idle = Recording::start(&cluster.mount_path(), "idle", ROW_BYTES);
+        let set_link = |state| {
+            Finished::of(Command::new("ip").args(["link", "set", "lo", state]), COMMAND_DEADLINE).expect_success();
+        };
+        set_link("down");
+        log.append(ROW_BYTES);
+        let_outage_pass();
+        log.append(ROW_BYTES);
+        set_link("up");
+        wait_ready(&cluster);
+        let second = cluster.mount("second");
+        log.finish(second.path());
+        idle.finish(second.path());
+    });
+}
+
+#[test]
+fn s66_a_killed_mount_releases_its_reserved_names_without_the_timeout() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small().secure().mounted());
+    let key = cluster.credentials("administrator");
+    let other = cluster.mount_with("other", &["--access-key", key.to_str().unwrap()]);
+    let _reserved = File::create_new(cluster.mount_path().join("lock")).unwrap();
+    let create = || File::create_new(other.path().join("lock"));
+    assert_eq!(create().expect_err("the name is reserved").kind(), ErrorKind::AlreadyExists);
+    cluster.kill("mount");
+    wait::until_true("the name is free", COMMAND_DEADLINE, || create().is_ok());
 }

@@ -1,10 +1,12 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_proto::ids::TransactionId;
+use cairn_proto::ids::{SessionId, TransactionId};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{MESSAGE_LIMIT_BYTES, Refusal, wire};
 use prost::Message;
+use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -12,6 +14,7 @@ use super::open_segments::OpenSegments;
 use super::session::ClientSession;
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
+use crate::client::node::MasterContact;
 
 /// A heartbeat that is not answered for this long is given up; the next one says the same and more.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
@@ -32,17 +35,38 @@ pub(crate) struct SessionKeeper {
 struct KeeperState {
     masters: Arc<MasterClient>,
     open_segments: Arc<OpenSegments>,
+    contact: Arc<MasterContact>,
     purpose: String,
+    keeps_open_files: AtomicBool,
+    latest_id: watch::Sender<Option<SessionId>>,
     current: tokio::sync::Mutex<Option<Arc<ClientSession>>>,
     stop: CancellationToken,
 }
 
 impl SessionKeeper {
-    pub(crate) fn new(masters: Arc<MasterClient>, open_segments: Arc<OpenSegments>, purpose: String) -> Self {
+    pub(crate) fn new(
+        masters: Arc<MasterClient>,
+        open_segments: Arc<OpenSegments>,
+        contact: Arc<MasterContact>,
+        purpose: String,
+    ) -> Self {
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
         let current = tokio::sync::Mutex::default();
-        Self { shared: Arc::new(KeeperState { masters, open_segments, purpose, current, stop }), _stop: guard }
+        let (keeps_open_files, latest_id) = (AtomicBool::new(false), watch::Sender::default());
+        let state =
+            KeeperState { masters, open_segments, contact, purpose, keeps_open_files, latest_id, current, stop };
+        Self { shared: Arc::new(state), _stop: guard }
+    }
+
+    /// Makes later sessions keep their open files while the client is silent.
+    pub(crate) fn keep_open_files(&self) {
+        self.shared.keeps_open_files.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the number of the latest session, and of each later one.
+    pub(crate) fn ids(&self) -> watch::Receiver<Option<SessionId>> {
+        self.shared.latest_id.subscribe()
     }
 
     /// The session, opened if there is none that lives.
@@ -63,12 +87,17 @@ impl SessionKeeper {
         self.shared.stop.cancel();
         let Some(session) = self.shared.current.lock().await.take() else { return };
         session.mark_expired();
+        self.close_by_id(session.id()).await;
+    }
+
+    /// Requests the end of a session, which need not be this client's.
+    pub(crate) async fn close_by_id(&self, session: SessionId) {
         let deadline = Instant::now() + CLOSE_DEADLINE;
         let call = Call { what: "close the session", deadline, kind: CallKind::Mutation };
-        let request = wire::CloseSessionRequest { session: session.id().0 };
+        let request = wire::CloseSessionRequest { session: session.0 };
         let answer = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request);
         if let Err(error) = answer.await {
-            tracing::debug!(session = %session.id(), ?error, "left a session to time out");
+            tracing::debug!(%session, ?error, "left a session to time out");
         }
     }
 }
@@ -89,13 +118,18 @@ impl KeeperState {
         const WHAT: &str = "open a session";
         // Shown to administrators only, so a missing host name does no harm.
         let host = tokio::fs::read_to_string(HOST_NAME_FILE).await.unwrap_or_default().trim().to_owned();
-        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone() };
+        let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
+        let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files };
         // A session that was opened without an answer is never used and times out: asking again is safe.
         let call = Call { what: WHAT, deadline, kind: CallKind::Idempotent };
         let answer = self.masters.call(call, MetadataClient::OPEN_SESSION, request);
         let answer = answer.await.map_err(|error| error.into_client_error(WHAT))?;
         self.open_segments.observe_index(answer.applied_index);
-        ClientSession::from_wire(&answer)
+        let session = ClientSession::from_wire(&answer)?;
+        let open_file_timeout = Duration::from_millis(answer.open_file_timeout_ms);
+        self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
+        self.latest_id.send_replace(Some(session.id()));
+        Ok(session)
     }
 
     async fn keep_alive(self: Arc<Self>, mut session: Arc<ClientSession>) {
@@ -154,6 +188,7 @@ impl KeeperState {
         let answer = self.masters.call(call, MetadataClient::HEARTBEAT, request);
         match answer.await {
             Ok(mut answer) => {
+                self.contact.record_response(Instant::now());
                 self.open_segments.observe_index(answer.applied_index);
                 self.masters.learn(std::mem::take(&mut answer.masters));
                 session.notify_writers(std::mem::take(&mut answer.degraded));

@@ -6,12 +6,15 @@ use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::transport::{Connector, DirectChannel, Gone, Liveness, Vigil};
 use cairn_proto::wire::chunks_client::ChunksClient;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use lru::LruCache;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
 
 use super::latency_estimate::LatencyEstimate;
+use super::master_contact::MasterContact;
 use super::recent_failures::RecentFailures;
 use crate::client::error::ClientError;
 
@@ -29,6 +32,12 @@ const KEPT_NODES: NonZeroUsize = NonZeroUsize::new(1024).expect("not 0");
 /// Streams of cells to one node that are open at a time; further ones wait until one falls idle. Bounds what HTTP/2
 /// buffers for a node that has stopped: about 1 MiB a stream.
 const WRITE_STREAMS_PER_NODE: usize = 32;
+/// Bytes of sent cells that all streams together keep for resending.
+const RESEND_BUDGET_BYTES: usize = 16 << 20;
+/// Nodes that are probed to find out whether the client is connected.
+const PROBED_NODES: usize = 8;
+/// Pause after a probe that failed.
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// By address.
 type KnownNodes = Mutex<LruCache<String, Arc<NodeConnections>>>;
@@ -39,6 +48,8 @@ pub(crate) struct NodePool {
     connector: Arc<dyn Connector>,
     connections: Arc<KnownNodes>,
     latency: Arc<LatencyEstimate>,
+    resend_budget: Arc<Semaphore>,
+    pub(crate) master_contact: Arc<MasterContact>,
     /// Nodes that are gone, or broke a connection.
     pub(crate) unreachable: RecentFailures<NodeId>,
     /// Nodes that were slow to answer a reader.
@@ -68,6 +79,8 @@ impl NodePool {
             connector,
             connections: Arc::new(Mutex::new(LruCache::new(KEPT_NODES))),
             latency: Arc::default(),
+            resend_budget: Arc::new(Semaphore::new(RESEND_BUDGET_BYTES)),
+            master_contact: Arc::default(),
             unreachable: RecentFailures::new(AVOID_NODE),
             slow: RecentFailures::new(AVOID_SLOW_NODE),
             refusing_writes: RecentFailures::new(AVOID_NODE),
@@ -99,6 +112,30 @@ impl NodePool {
     /// Returns when any node last finished a request or moved payload.
     pub(crate) fn last_progress(&self) -> Option<Instant> {
         self.connections.lock().iter().map(|(_, node)| node.vigil.last_progress()).max()
+    }
+
+    /// Reserves memory for keeping a sent cell. Returns `None` rather than waiting.
+    pub(crate) fn try_reserve_for_resending(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.resend_budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+
+    /// Waits until a master or any node responds, which shows that this client is connected.
+    pub(crate) async fn wait_connected(&self) {
+        let probe = async |channel: DirectChannel| {
+            while !channel.answers_probe().await {
+                sleep(PROBE_PAUSE).await;
+            }
+        };
+        let channels: Vec<DirectChannel> =
+            self.connections.lock().iter().take(PROBED_NODES).map(|(_, node)| node.small.clone()).collect();
+        let mut probes = FuturesUnordered::new();
+        for channel in channels {
+            probes.push(probe(channel));
+        }
+        tokio::select! {
+            Some(()) = probes.next() => {}
+            () = self.master_contact.next_response() => {}
+        }
     }
 
     /// Nodes that the masters are asked not to place new segments on.

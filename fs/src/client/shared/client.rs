@@ -1,7 +1,9 @@
 use std::sync::Arc;
 
+use cairn_proto::ids::SessionId;
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
+use tokio::sync::watch;
 
 use super::connection::Connection;
 use crate::client::error::ClientError;
@@ -34,6 +36,24 @@ impl Client {
             Err(error) => return Err(error),
         }
         Ok(client)
+    }
+
+    /// Makes open files survive a pause or disconnection of this client for the masters' `open_file_timeout`, instead of
+    /// their `session_timeout`. If the process dies, its uncommitted chunks stay as long. A mount does this by itself.
+    ///
+    /// Applies to sessions opened later, so call it before the first read or write.
+    pub fn keep_open_files(&self) {
+        self.connection.sessions.keep_open_files();
+    }
+
+    /// Returns the number of the latest session, and of each later one.
+    pub(crate) fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
+        self.connection.sessions.ids()
+    }
+
+    /// Ends the session of a process that has died. If no master responds within seconds, the session is left to time out.
+    pub(crate) async fn close_session_of_dead_process(&self, session: SessionId) {
+        self.connection.sessions.close_by_id(session).await;
     }
 
     /// Ends the session. Segments still being written are aborted.

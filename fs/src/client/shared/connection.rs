@@ -60,14 +60,16 @@ impl Connection {
         };
         let masters = Arc::new(MasterClient::new(options.masters.clone(), connector(Peer::Master), limits).await?);
         let open_segments = Arc::new(OpenSegments::default());
-        let sessions = SessionKeeper::new(Arc::clone(&masters), Arc::clone(&open_segments), options.purpose.clone());
+        let nodes = Arc::new(NodePool::new(connector(Peer::Node)));
+        let (contact, purpose) = (Arc::clone(&nodes.master_contact), options.purpose.clone());
+        let sessions = SessionKeeper::new(Arc::clone(&masters), Arc::clone(&open_segments), contact, purpose);
         Ok(Arc::new(Self {
             masters,
             open_segments,
             own_changes: OwnChanges::default(),
             key_cache: KeyCache::new(),
             sessions,
-            nodes: Arc::new(NodePool::new(connector(Peer::Node))),
+            nodes,
             write_budget: MemoryBudget::new(options.write_memory_bytes),
             restore_budget: MemoryBudget::new(RESTORE_BYTES),
             read_budget: MemoryBudget::new(options.read_memory_bytes / 2),

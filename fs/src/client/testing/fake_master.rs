@@ -247,6 +247,7 @@ impl Metadata for Service {
             session,
             cluster: ClusterId::generate().to_wire(),
             timeout_ms: 1000,
+            open_file_timeout_ms: 0,
             heartbeat_interval_ms: 20,
             applied_index: session,
             default_layout: Some(wire_layout::to_wire(&state.layout)),

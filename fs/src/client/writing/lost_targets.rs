@@ -11,6 +11,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::outgoing::QueuedCell;
+use super::resending::ATTEMPTS_PER_SENDER;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::unsealed_row;
@@ -138,7 +139,8 @@ impl UnsealedSegment {
         let has_cells = |chunk: usize| self.accounts[chunk].cells > 0;
         if let Some(used) = used.filter(|used| used.boot == boot) {
             // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
-            return is_missing(&used.chunk).then(|| (used.chunk, used.attempt + u32::from(has_cells(used.chunk))));
+            let attempt = used.attempt.checked_add(if has_cells(used.chunk) { ATTEMPTS_PER_SENDER } else { 0 })?;
+            return is_missing(&used.chunk).then_some((used.chunk, attempt));
         }
         // A restarted node gets its own chunk back, which leaves the other lost nodes reusable for theirs.
         let priority = |chunk: &usize| (!has_cells(*chunk), used.is_none_or(|used| used.chunk != *chunk));

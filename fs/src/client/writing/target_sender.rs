@@ -12,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
 use super::outgoing::{OutgoingMessage, OutgoingStream, QueuedCell};
+use super::resending::{ATTEMPTS_PER_SENDER, UnacknowledgedCells};
 use crate::client::backoff::Backoff;
 use crate::client::node::{NodePool, TargetFailure, WriteTarget};
 use crate::client::transport;
@@ -61,6 +62,7 @@ pub(crate) struct TargetSender {
     pending: VecDeque<QueuedCell>,
     pending_bytes: usize,
     stream: Option<OpenStream>,
+    unacknowledged: UnacknowledgedCells,
     quiet_since: Instant,
 }
 
@@ -79,12 +81,18 @@ impl TargetSender {
         commands: mpsc::UnboundedReceiver<SenderCommand>,
     ) -> Self {
         let (pending, pending_bytes, stream) = (VecDeque::new(), 0, None);
-        Self { target, relays, nodes, commands, pending, pending_bytes, stream, quiet_since: Instant::now() }
+        let (unacknowledged, quiet_since) = (UnacknowledgedCells::new(), Instant::now());
+        Self { target, relays, nodes, commands, pending, pending_bytes, stream, unacknowledged, quiet_since }
     }
 
     /// Works until the writer is gone, or the target is lost.
     pub(crate) async fn run(mut self) -> Result<(), TargetFailure> {
-        let result = self.serve().await;
+        let result = loop {
+            match self.serve().await {
+                Err(cause) if self.prepare_resend(&cause).await => {}
+                result => break result,
+            }
+        };
         if let Err(cause) = &result {
             let node = self.target.node;
             tracing::warn!(%node, name = self.target.name, %cause, "lost a node in mid-write");
@@ -95,6 +103,23 @@ impl TargetSender {
             }
         }
         result
+    }
+
+    /// Queues the cells of a failed stream again under the next attempt. Returns false if the target is lost.
+    async fn prepare_resend(&mut self, cause: &TargetFailure) -> bool {
+        self.stream = None;
+        let attempt = self.target.chunk.attempt.wrapping_add(1);
+        if attempt.is_multiple_of(ATTEMPTS_PER_SENDER) {
+            return false;
+        }
+        let Some(cells) = self.unacknowledged.take_after(cause, &self.nodes).await else { return false };
+        tracing::debug!(node = self.target.name, %cause, "resending the cells of a broken stream");
+        self.target.chunk.attempt = attempt;
+        for cell in cells.into_iter().rev() {
+            self.pending_bytes += cell.frame.len();
+            self.pending.push_front(cell);
+        }
+        true
     }
 
     async fn serve(&mut self) -> Result<(), TargetFailure> {
@@ -152,6 +177,8 @@ impl TargetSender {
                 if self.stream.is_some() || self.pending_bytes > HELD_BYTES {
                     self.drain().await?;
                 }
+                // A seal has its own retries, and `run` could not repeat this command.
+                self.unacknowledged.discard();
                 let token = self.seal(&expected, commit).await?;
                 // As above.
                 let _ = done.send(token);
@@ -162,6 +189,15 @@ impl TargetSender {
 
     /// Sends all that is pending and waits until the node has stored it.
     async fn drain(&mut self) -> Result<(), TargetFailure> {
+        loop {
+            match self.drain_once().await {
+                Err(cause) if self.prepare_resend(&cause).await => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn drain_once(&mut self) -> Result<(), TargetFailure> {
         while !self.pending.is_empty() {
             if self.stream.is_none() {
                 self.open_stream().await?;
@@ -204,7 +240,8 @@ impl TargetSender {
                 break;
             }
             bytes += cell.frame.len();
-            let Some(cell) = self.pending.pop_front() else { break };
+            let Some(mut cell) = self.pending.pop_front() else { break };
+            self.unacknowledged.add(&mut cell, &self.nodes);
             memory.push((cell.room, cell.budget));
             cells.push(cell.frame);
         }
@@ -223,7 +260,10 @@ impl TargetSender {
             Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => Err(
                 TargetFailure::WrongAnswer("without the attempt; its version cannot accept a chunk twice".to_owned()),
             ),
-            Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => Ok(()),
+            Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
+                self.unacknowledged = UnacknowledgedCells::new();
+                Ok(())
+            }
             Ok(Ok(response)) => {
                 let stored = response.get_ref().stored_cells;
                 Err(TargetFailure::WrongAnswer(format!("that it stored {stored} cells of {sent_cells}")))

@@ -27,7 +27,8 @@ impl CairnClient {
         let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::USUAL)
             .map_err(|error| KvError::Cluster { what: "connect to the elected master", said: error.to_string() })?;
         let mut metadata = MetadataClient::new(connection.clone());
-        let request = wire::OpenSessionRequest { host: String::new(), purpose: "benchmark".to_owned() };
+        let request =
+            wire::OpenSessionRequest { purpose: "benchmark".to_owned(), ..wire::OpenSessionRequest::default() };
         let answer = metadata.open_session(request).await.map_err(KvError::refused("register"))?.into_inner();
         let interval = Duration::from_millis(answer.heartbeat_interval_ms);
         let heartbeats = tokio::spawn(keep_alive(metadata, answer.session, interval)).abort_handle();

@@ -1,0 +1,60 @@
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Heartbeat intervals without a response that count as an interruption.
+const MISSED_HEARTBEATS: u32 = 3;
+
+/// Tracks the responses to heartbeats, so that writers can distinguish a failed node from their own disconnection.
+#[derive(Debug, Default)]
+pub(crate) struct MasterContact(watch::Sender<Option<Contact>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Contact {
+    last_response: Instant,
+    interrupted_until: Option<Instant>,
+    heartbeat_interval: Duration,
+    open_file_timeout: Duration,
+}
+
+impl Contact {
+    fn is_interrupted(&self, now: Instant) -> bool {
+        now.duration_since(self.last_response) > self.heartbeat_interval * MISSED_HEARTBEATS
+    }
+}
+
+impl MasterContact {
+    /// Records a new session. An `open_file_timeout` of zero means that it does not keep its open files.
+    pub(crate) fn start_session(&self, heartbeat_interval: Duration, open_file_timeout: Duration, now: Instant) {
+        let contact = Contact { last_response: now, interrupted_until: None, heartbeat_interval, open_file_timeout };
+        self.0.send_replace(Some(contact).filter(|_| !open_file_timeout.is_zero()));
+    }
+
+    pub(crate) fn record_response(&self, now: Instant) {
+        self.0.send_modify(|contact| {
+            if let Some(contact) = contact {
+                if contact.is_interrupted(now) {
+                    contact.interrupted_until = Some(now);
+                }
+                contact.last_response = now;
+            }
+        });
+    }
+
+    /// Returns how long the masters keep the open files of this client while it is silent, if they do.
+    pub(crate) fn open_file_timeout(&self) -> Option<Duration> {
+        self.0.borrow().map(|contact| contact.open_file_timeout)
+    }
+
+    /// Returns whether heartbeats went unanswered at some time between `start` and `now`.
+    pub(crate) fn was_interrupted(&self, start: Instant, now: Instant) -> bool {
+        let contact = *self.0.borrow();
+        contact.is_some_and(|contact| contact.is_interrupted(now) || contact.interrupted_until > Some(start))
+    }
+
+    /// Waits for the next response.
+    pub(crate) async fn next_response(&self) {
+        self.0.subscribe().changed().await.expect("the sender is borrowed");
+    }
+}
