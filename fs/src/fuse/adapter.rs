@@ -11,11 +11,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
-    OpenAccMode, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll,
     ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
@@ -70,7 +70,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         Ok(())
     }
 
-    fn destroy(&mut self) {
+    fn destroy(&self) {
         self.ended.send_replace(true);
     }
 
@@ -105,13 +105,14 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _chgtime: Option<SystemTime>,
         _bkuptime: Option<SystemTime>,
         _flags: Option<BsdFileFlags>,
+        _drops_privileges: bool,
         reply: ReplyAttr,
     ) {
         if let Some(handle) = handle {
             self.users.wrote(handle.0, request.pid());
         }
         let mtime = mtime.map(|time| match time {
-            TimeOrNow::SpecificTime(time) => asked_time(time),
+            TimeOrNow::SpecificTime(time) => time,
             TimeOrNow::Now => SystemTime::now(),
         });
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size };
@@ -122,23 +123,24 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
 
     fn mknod(
         &self,
-        request: &Request,
+        _request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
         _umask: u32,
         _rdev: u32,
+        owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_of_new(request.uid(), request.gid());
+        let owner = self.files.owner_of_new(owner.uid, owner.gid);
         self.make_file(parent, name, mode, owner, reply);
     }
 
-    fn mkdir(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, _: u32, _: Owner, reply: ReplyEntry) {
         reply.error(errno(&FsError::NotPermitted { what: "a directory" }));
     }
 
-    fn symlink(&self, _: &Request, _: INodeNo, _: &OsStr, _: &Path, reply: ReplyEntry) {
+    fn symlink(&self, _: &Request, _: INodeNo, _: &OsStr, _: &Path, _: Owner, reply: ReplyEntry) {
         reply.error(errno(&FsError::NotPermitted { what: "a symbolic link" }));
     }
 
@@ -166,12 +168,13 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         self.rename_name((parent, name), (new_parent, new_name), flags, reply);
     }
 
-    fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
         let (files, mode, bypasses) =
             (self.files.clone(), open_mode(flags, self.bypasses_pages, request.pid()), self.bypasses_pages);
         let operation = async move { files.open(Inode::from_raw(inode.0), mode).await };
@@ -195,9 +198,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         mode: u32,
         _umask: u32,
         flags: i32,
+        _drops_privileges: bool,
+        owner: Owner,
         reply: ReplyCreate,
     ) {
-        let owner = self.files.owner_of_new(request.uid(), request.gid());
+        let owner = self.files.owner_of_new(owner.uid, owner.gid);
         self.create_file(
             parent,
             name,
@@ -361,7 +366,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         self.users.wrote(handle_out.0, request.pid());
         let range =
             CopyRange { from: handle_in.0, from_offset: offset_in, to: handle_out.0, to_offset: offset_out, length };
-        self.copy_bytes(inode_out, range, request.uid() != 0, reply);
+        self.copy_bytes(inode_out, range, request.uid() != Some(0), reply);
     }
 
     fn ioctl(
@@ -389,14 +394,6 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyPoll,
     ) {
         reply.error(Errno::ENOSYS);
-    }
-}
-
-/// Before 1970 the library counts nanoseconds backwards, like the seconds; the kernel means them forwards.
-fn asked_time(time: SystemTime) -> SystemTime {
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(_) => time,
-        Err(before) => time + 2 * Duration::from_nanos(before.duration().subsec_nanos().into()),
     }
 }
 
