@@ -83,6 +83,7 @@ impl<S: NameStore> Mount<S> {
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
             users: Arc::default(),
+            lock_waits: Arc::default(),
             bypasses_pages: false,
         };
         let place = path.to_path_buf();

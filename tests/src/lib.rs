@@ -47,6 +47,7 @@ mod machine;
 mod mount;
 mod options;
 mod stop_at_drop;
+mod two_mounts;
 mod watchdog;
 
 pub use dev_cluster::{COMMAND_DEADLINE, DevCluster};
@@ -58,3 +59,4 @@ pub use mount::Mount;
 pub use options::ClusterOptions;
 pub use process::Process;
 pub use stop_at_drop::StopAtDrop;
+pub use two_mounts::TwoMounts;

@@ -57,6 +57,8 @@ pub struct AttributeChange {
     pub mtime: Option<SystemTime>,
     /// Length.
     pub size_bytes: Option<u64>,
+    /// The handle that `ftruncate` was called on.
+    pub handle: Option<u64>,
 }
 
 impl AttributeChange {

@@ -116,6 +116,14 @@ impl<S: BlobStore> Contents<S> {
         .with_source(blob)
     }
 
+    /// Returns the contents of `blob`, with the store and the memory budget of these.
+    pub(super) fn with_blob(&self, blob: Arc<S::Blob>) -> Self {
+        let mut contents = Self::of_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
+        // An empty blob has no layout.
+        contents.layout = contents.fixed_layout().unwrap_or(self.layout);
+        contents
+    }
+
     fn with_source(self, blob: Arc<S::Blob>) -> Self {
         Self { source: Some(blob), ..self }
     }

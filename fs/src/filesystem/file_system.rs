@@ -7,36 +7,38 @@ mod copying;
 mod directory;
 mod following;
 mod input_output;
+mod locking;
 mod names;
 mod opening;
+mod reading;
 mod reserving;
+mod versions;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_proto::records::{Attributes, Key, KeyEntry};
 use parking_lot::Mutex;
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::client::ClientError;
 
+use super::FsError;
 use super::blob_store::{BlobStore, Capacity};
 use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
-use super::kernel_pages::VersionSwitch;
-use super::long_readers::LongReaders;
+use super::lock_table::LockTable;
 use super::options::FileSystemOptions;
 use super::recent_look_ups::RecentLookUps;
 use super::row_budget::RowBudget;
 use super::session_table::SessionTable;
-use super::{FsError, Inode};
 
 pub use closing::{Drained, LostFile};
 pub use copying::CopyRange;
 pub use names::OpenedDirectory;
-pub use opening::{Created, OpenMode, Opened, Pages};
+pub use opening::{Created, OpenMode, Opened};
 
 /// How long the cluster's capacity is taken as known.
 const CAPACITY_AGE: Duration = Duration::from_secs(1);
@@ -57,10 +59,11 @@ pub struct FileSystem<S: BlobStore> {
     lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookUps<S::Blob>>,
-    long_readers: Arc<LongReaders<S::Blob>>,
+    locks: Mutex<LockTable>,
+    /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
+    released: Notify,
     _relief: AbortOnDropHandle<()>,
     _letting_go: AbortOnDropHandle<()>,
-    _watching_readers: AbortOnDropHandle<()>,
 }
 
 impl<S: BlobStore> FileSystem<S> {
@@ -70,7 +73,6 @@ impl<S: BlobStore> FileSystem<S> {
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
         let budget = Arc::new(RowBudget::new(options.row_memory_bytes));
         let recent = Arc::new(RecentLookUps::new());
-        let long_readers = Arc::new(LongReaders::new());
         let directory =
             Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
         Self {
@@ -80,9 +82,9 @@ impl<S: BlobStore> FileSystem<S> {
             handles: HandleTable::new(),
             _relief: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
             _letting_go: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
-            _watching_readers: AbortOnDropHandle::new(tokio::spawn(long_readers.clone().watch(kernel.clone()))),
             recent,
-            long_readers,
+            locks: Mutex::default(),
+            released: Notify::new(),
             sessions,
             budget,
             capacity: AsyncMutex::new(None),
@@ -127,35 +129,6 @@ impl<S: BlobStore> FileSystem<S> {
     fn forget_name(&self, key: &Key) {
         if let (Some(cache), Some(name)) = (self.kernel.kernel(), super::file_name::name_of(key)) {
             cache.forget_name(&name);
-        }
-    }
-
-    /// The inode to show `entry` of `key` under, once the kernel has dropped what is not so any more. `overwrites`: its bytes
-    /// are going to be changed.
-    async fn place(&self, key: &Key, entry: &KeyEntry, overwrites: bool) -> Result<Inode, FsError> {
-        let (inode, change) = self.inodes.place(key, entry, overwrites)?;
-        self.drop_pages(inode, change).await;
-        Ok(inode)
-    }
-
-    /// Whether `entry` can be shown under an inode of its file; the kernel has then dropped what is not so any more.
-    async fn can_show(&self, inode: Inode, entry: &KeyEntry) -> bool {
-        let change = self.inodes.change(inode, entry);
-        self.drop_pages(inode, change).await;
-        change != VersionSwitch::Occupied
-    }
-
-    /// Has the kernel ask for the length of a file before it is opened, if another mount changed that and nobody told of it
-    /// yet: it would cut off what is read.
-    async fn correct_length(&self, inode: Inode, entry: &KeyEntry) {
-        if self.inodes.has_other_length(inode, entry) {
-            self.drop_pages(inode, VersionSwitch::Drops { from: 0 }).await;
-        }
-    }
-
-    async fn drop_pages(&self, inode: Inode, change: VersionSwitch) {
-        if let (VersionSwitch::Drops { from }, Some(kernel)) = (change, self.kernel.kernel()) {
-            kernel.drop_pages(inode, from).await;
         }
     }
 

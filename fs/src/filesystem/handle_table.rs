@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 
 use super::blob_store::BlobStore;
 use super::directory_reader::DirectoryReader;
-use super::kernel_pages::Reader;
+use super::kernel_pages::WriterUse;
+use super::reader::Reader;
 use super::session::WriteSession;
 use super::{FsError, Inode};
 
@@ -25,9 +26,17 @@ pub(super) enum Handle<S: BlobStore> {
         session: Option<Arc<WriteSession<S>>>,
     },
     /// It writes.
-    Writer(Arc<WriteSession<S>>),
+    Writer(Writer<S>),
     /// The directory.
     Directory(DirectoryReader<S>),
+}
+
+/// A writable handle.
+pub(super) struct Writer<S: BlobStore> {
+    pub(super) session: Arc<WriteSession<S>>,
+    /// The inode that it was opened by. The session may move to another.
+    pub(super) inode: Inode,
+    pub(super) usage: WriterUse,
 }
 
 /// Handles by number.

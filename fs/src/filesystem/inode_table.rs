@@ -1,22 +1,35 @@
-//! Inodes that the kernel knows.
+//! The inodes that the kernel knows, and the version of a file that each one shows.
+//!
+//! A file normally has one kernel inode, its *home*, whose number is the file's. While a reader is pinned to an overwritten
+//! version there, the new version gets another inode. All inodes of a file form its *family*.
+//!
+//! The table only decides. Each change of the bytes that an inode shows marks its pages as stale, and the file system
+//! drops them before the kernel gets the new length or a new handle.
+
+mod readers;
+mod record;
+mod sessions;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::records::{Key, KeyEntry};
 use parking_lot::Mutex;
+use tokio::sync::Mutex as AsyncMutex;
 
 use super::attributes::FileAttributes;
 use super::blob_store::BlobStore;
-use super::kernel_pages::{KernelPages, Reader, VersionSwitch};
-use super::session::WriteSession;
+use super::kernel_cache::Forgotten;
+use super::kernel_pages::{StalePages, extends};
 use super::{FsError, Inode};
+use record::InodeRecord;
 
-/// Inodes with the number of times that each was handed to the kernel.
+pub(super) use readers::ReadSource;
+pub(super) use record::{InodeFile, VersionSwitch};
+
+/// The inodes of a mount.
 pub(super) struct InodeTable<S: BlobStore> {
     limit: usize,
-    next_own: AtomicU64,
     nodes: Mutex<InodeRecords<S>>,
 }
 
@@ -24,299 +37,160 @@ struct InodeRecords<S: BlobStore> {
     by_inode: HashMap<Inode, InodeRecord<S>>,
     /// The inode last shown under a key.
     by_key: HashMap<Key, Inode>,
+    /// For each home, the other inodes of its family.
+    extra_inodes: HashMap<Inode, Vec<Inode>>,
     /// Inodes in the order in which they became known; some may be forgotten since.
     order: VecDeque<Inode>,
-}
-
-struct InodeRecord<S: BlobStore> {
-    lookups: u64,
-    node: InodeFile<S>,
-    pages: KernelPages<S::Blob>,
-}
-
-/// What an inode stands for.
-pub(super) enum InodeFile<S: BlobStore> {
-    /// A committed file, as the kernel was told of it last.
-    Committed {
-        /// The key.
-        key: Key,
-        /// What the key pointed at.
-        entry: KeyEntry,
-    },
-    /// A file being written, or one that never came to be committed, or lost its name.
-    Session(Arc<WriteSession<S>>),
-}
-
-impl<S: BlobStore> Clone for InodeFile<S> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Committed { key, entry } => Self::Committed { key: key.clone(), entry: *entry },
-            Self::Session(session) => Self::Session(session.clone()),
-        }
-    }
-}
-
-impl<S: BlobStore> InodeFile<S> {
-    /// What `stat` shows of it.
-    pub(super) fn file_attributes(&self) -> Result<FileAttributes, FsError> {
-        match self {
-            Self::Committed { entry, .. } => FileAttributes::of_entry(entry),
-            Self::Session(session) => Ok(session.file_attributes()),
-        }
-    }
-
-    fn key(&self) -> Key {
-        match self {
-            Self::Committed { key, .. } => key.clone(),
-            Self::Session(session) => session.key(),
-        }
-    }
-
-    /// Whether the file whose own inode is `home` can be shown here.
-    fn can_be(&self, home: Inode) -> bool {
-        match self {
-            Self::Committed { entry, .. } => Inode::of_file(entry.file) == Ok(home),
-            // One that is being written has lost its name elsewhere, and does not know yet.
-            Self::Session(session) => session.shown_inode() == home && (session.is_over() || session.has_failed()),
-        }
-    }
-}
-
-impl<S: BlobStore> InodeRecord<S> {
-    fn prepare(&mut self, new: &KeyEntry) -> VersionSwitch {
-        let change = self.pages.change_to(new);
-        if let (VersionSwitch::Drops { .. }, InodeFile::Committed { entry, .. }) = (change, &mut self.node) {
-            *entry = *new;
-        }
-        change
-    }
+    next_own: u64,
 }
 
 impl<S: BlobStore> InodeTable<S> {
     pub(super) fn new(limit: usize) -> Self {
-        let nodes = InodeRecords { by_inode: HashMap::new(), by_key: HashMap::new(), order: VecDeque::new() };
-        Self { limit, next_own: AtomicU64::new(0), nodes: Mutex::new(nodes) }
+        let nodes = InodeRecords {
+            by_inode: HashMap::new(),
+            by_key: HashMap::new(),
+            extra_inodes: HashMap::new(),
+            order: VecDeque::new(),
+            next_own: 0,
+        };
+        Self { limit, nodes: Mutex::new(nodes) }
     }
 
-    /// An inode that means nothing on other mounts.
+    /// Allocates an inode number that only this mount knows.
     pub(super) fn own(&self) -> Inode {
-        Inode::own(self.next_own.fetch_add(1, Ordering::Relaxed))
+        self.nodes.lock().own()
     }
 
-    /// The inode to show `entry` of `key` under, and what that takes: that of its file, unless somebody reads other bytes
-    /// there. `overwrites`: the bytes are going to be changed, which who keeps them must not see.
-    ///
-    /// What is read there from now on is of `entry`, so that pages that are dropped do not come back.
-    pub(super) fn place(
+    pub(super) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
+        self.nodes.lock().by_inode.get(&inode).map(|record| record.node.clone())
+    }
+
+    /// Returns the attributes of the version that `inode` shows.
+    pub(super) fn attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
+        self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
+    }
+
+    /// Returns the home of the file, which identifies it for locks.
+    pub(super) fn home(&self, inode: Inode) -> Inode {
+        self.nodes.lock().by_inode.get(&inode).map_or(inode, |record| record.home)
+    }
+
+    /// Makes `inode` show `entry`, a version of its file, if no pinned reader prevents it. `blob` is that version.
+    pub(super) fn show(&self, inode: Inode, key: &Key, entry: KeyEntry, blob: Option<&Arc<S::Blob>>) -> VersionSwitch {
+        let mut nodes = self.nodes.lock();
+        nodes.by_inode.get_mut(&inode).map_or(VersionSwitch::Occupied, |record| record.show(key, entry, blob))
+    }
+
+    /// Chooses the inode for a committed file and counts a lookup of it. Returns `None` if the inode has readers and
+    /// `blob` is needed to move them to `entry`.
+    pub(super) fn count_committed(
         &self,
         key: &Key,
-        entry: &KeyEntry,
-        overwrites: bool,
-    ) -> Result<(Inode, VersionSwitch), FsError> {
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+    ) -> Result<Option<FileAttributes>, FsError> {
+        self.nodes.lock().count_committed(key, entry, blob)
+    }
+
+    /// Counts a listed file as a lookup. A listing cannot wait for pages to be dropped, so for a file that is open or
+    /// known in a later version it repeats what the kernel knows, marked as not to be cached.
+    pub(super) fn count_listed(&self, key: &Key, entry: KeyEntry) -> Result<FileAttributes, FsError> {
         let home = Inode::of_file(entry.file)?;
         let mut nodes = self.nodes.lock();
-        let shown = nodes.by_key.get(key).copied();
-        for inode in shown.into_iter().chain([home]) {
-            match nodes.by_inode.get_mut(&inode) {
-                Some(known) if known.node.can_be(home) && !(overwrites && known.pages.are_kept()) => {
-                    match known.prepare(entry) {
-                        VersionSwitch::Occupied => {}
-                        change => return Ok((inode, change)),
-                    }
-                }
-                None if inode == home => return Ok((home, VersionSwitch::Fits)),
-                _ => {}
+        for inode in nodes.candidates(key, home) {
+            if let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| record.ignores_listed(&entry)) {
+                record.lookups += 1;
+                return record.settled_attributes(inode);
             }
         }
-        Ok((self.own(), VersionSwitch::Fits))
+        let counted = nodes.count_committed(key, entry, None)?;
+        counted.ok_or_else(|| FsError::Internal { why: format!("listed key {key} has readers of another version") })
     }
 
-    /// What it takes to show `entry` under an inode of its file. As with [`InodeTable::place`], it is read from now on.
-    pub(super) fn change(&self, inode: Inode, entry: &KeyEntry) -> VersionSwitch {
-        self.nodes.lock().by_inode.get_mut(&inode).map_or(VersionSwitch::Fits, |known| known.prepare(entry))
-    }
-
-    /// The kernel is told of `entry` from now on, unless it knows a later one. Returns what it is told.
-    pub(super) fn update(&self, inode: Inode, new: KeyEntry) -> KeyEntry {
-        let mut nodes = self.nodes.lock();
-        let Some(known) = nodes.by_inode.get_mut(&inode) else { return new };
-        let InodeFile::Committed { entry, .. } = &mut known.node else { return new };
-        *entry = if entry.begins_with(&new) { entry.later(new) } else { new };
-        known.pages.changed_to(entry);
-        *entry
-    }
-
-    /// Counts a look-up of a committed file under an inode that it was placed at.
-    pub(super) fn count_committed(&self, inode: Inode, key: &Key, entry: KeyEntry) -> Result<FileAttributes, FsError> {
-        let mut nodes = self.nodes.lock();
-        let known = nodes.by_inode.get(&inode).map(|known| known.node.clone());
-        let entry = match &known {
-            // An answer that comes late.
-            Some(InodeFile::Committed { entry: known, .. }) if known.begins_with(&entry) => known.later(entry),
-            _ => entry,
-        };
-        if let Some(other) = known.map(|known| known.key()).filter(|known| known != key)
-            && nodes.by_key.get(&other) == Some(&inode)
-        {
-            nodes.by_key.remove(&other);
-        }
-        nodes.by_key.insert(key.clone(), inode);
-        nodes.count(inode, InodeFile::Committed { key: key.clone(), entry }).pages.changed_to(&entry);
-        Ok(FileAttributes { inode, ..FileAttributes::of_entry(&entry)? })
-    }
-
-    /// Counts a look-up of a committed file that the kernel knows; it learns nothing new of it.
-    pub(super) fn count_again(&self, inode: Inode) -> Option<FileAttributes> {
-        let mut nodes = self.nodes.lock();
-        let known = nodes.by_inode.get_mut(&inode)?;
-        let file = known.node.file_attributes().ok()?;
-        known.lookups += 1;
-        Some(FileAttributes { inode, is_committed: false, ..file })
-    }
-
-    /// Counts a look-up of a session.
-    pub(super) fn count_session(&self, session: &Arc<WriteSession<S>>) -> FileAttributes {
-        self.nodes.lock().count(session.inode(), InodeFile::Session(session.clone()));
-        session.file_attributes()
-    }
-
-    /// The file under an inode is being written.
-    pub(super) fn begin_session(&self, session: &Arc<WriteSession<S>>) {
-        if let Some(known) = self.nodes.lock().by_inode.get_mut(&session.inode()) {
-            known.node = InodeFile::Session(session.clone());
-        }
-    }
-
-    /// A session is over, and left `entry` under its key. `grew`: it only added bytes. Returns whether the kernel may keep
-    /// the name: it leads to where the file is shown from now on.
-    pub(super) fn end_session(&self, session: &WriteSession<S>, entry: KeyEntry, grew: bool) -> bool {
-        let (inode, key) = (session.inode(), session.key());
-        let mut nodes = self.nodes.lock();
-        let Some(known) = nodes.by_inode.get_mut(&inode) else { return true };
-        if !matches!(&known.node, InodeFile::Session(current) if std::ptr::eq(Arc::as_ptr(current), session)) {
-            return false;
-        }
-        known.node = InodeFile::Committed { key: key.clone(), entry };
-        known.pages.written(&entry, grew);
-        nodes.by_key.insert(key, inode);
-        Inode::of_file(entry.file) == Ok(inode)
-    }
-
-    /// A handle begins to read what is `shown`, or a file that is being written. Returns whether the kernel's pages are
-    /// right; `None` if somebody began to write a committed file meanwhile, without knowing of this reader.
-    pub(super) fn begin_reading(
-        &self,
-        inode: Inode,
-        reader: &Arc<Reader<S::Blob>>,
-        shown: Option<KeyEntry>,
-    ) -> Option<bool> {
-        let mut nodes = self.nodes.lock();
-        let Some(known) = nodes.by_inode.get_mut(&inode) else { return Some(false) };
-        let is_written = match &known.node {
-            InodeFile::Session(session) => session.has_writers() && !session.is_over() && !session.has_failed(),
-            InodeFile::Committed { .. } => false,
-        };
-        (shown.is_none() || !is_written).then(|| known.pages.add(reader.clone(), shown))
-    }
-
-    /// Whether the kernel was told of a later version of a file than `entry`.
-    pub(super) fn has_newer(&self, inode: Inode, entry: &KeyEntry) -> bool {
-        self.told(inode).is_some_and(|known| known.file == entry.file && known.serial > entry.serial)
-    }
-
-    /// Whether the kernel was told of another length than that of `entry`.
-    pub(super) fn has_other_length(&self, inode: Inode, entry: &KeyEntry) -> bool {
-        self.told(inode).is_some_and(|known| known.size_bytes != entry.size_bytes)
-    }
-
-    /// What the kernel was told last of a committed file.
-    fn told(&self, inode: Inode) -> Option<KeyEntry> {
-        match &self.nodes.lock().by_inode.get(&inode)?.node {
-            InodeFile::Committed { entry, .. } => Some(*entry),
-            InodeFile::Session(_) => None,
-        }
-    }
-
-    /// A handle that only read is closed. Returns a name that may lead to this inode again, now that nobody
-    /// needs the old bytes under it.
-    pub(super) fn end_reading(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) -> Option<Key> {
-        let mut nodes = self.nodes.lock();
-        let known = nodes.by_inode.get_mut(&inode)?;
-        known.pages.remove(reader);
-        let key = known.node.key();
-        let is_elsewhere = !known.pages.are_kept() && nodes.by_key.get(&key).is_some_and(|shown| *shown != inode);
-        is_elsewhere.then_some(key)
-    }
-
-    /// Whether a handle that only reads is open.
-    pub(super) fn is_read(&self, inode: Inode) -> bool {
-        self.nodes.lock().by_inode.get(&inode).is_some_and(|known| known.pages.are_read())
-    }
-
-    /// Whether somebody needs the bytes under this inode as they are.
-    pub(super) fn is_kept(&self, inode: Inode) -> bool {
-        self.nodes.lock().by_inode.get(&inode).is_some_and(|known| known.pages.are_kept())
-    }
-
-    /// `caller` asks for the attributes. Returns whether somebody needs the bytes under this inode as they are: he may be
-    /// about to follow the file, and is to be heard when he asks again.
-    pub(super) fn asked_by(&self, inode: Inode, caller: u32) -> bool {
+    /// Returns what the kernel must forget after another client committed `entry` under `key`.
+    pub(super) fn outdated_by(&self, key: &Key, name: Option<Forgotten>, entry: &KeyEntry) -> Vec<Forgotten> {
         let nodes = self.nodes.lock();
-        let Some(known) = nodes.by_inode.get(&inode) else { return false };
-        known.pages.asked_by(caller);
-        known.pages.are_kept()
+        let Some(named) = nodes.by_key.get(key).copied() else { return name.into_iter().collect() };
+        let (mut keeps_name, mut outdated) = (false, Vec::new());
+        for inode in nodes.family(named) {
+            let record = &nodes.by_inode[&inode];
+            let known = record.node.entry().filter(|known| known.file == entry.file);
+            let stays = record.pages.pinned().is_some_and(|pinned| known.is_some() && !extends(entry, &pinned));
+            keeps_name |= inode == named && known.is_some() && !stays;
+            // A needless invalidation makes the kernel discard a length that is on its way to it.
+            if !stays && known != Some(*entry) {
+                outdated.push(Forgotten::Attributes(inode));
+            }
+        }
+        name.filter(|_| !keeps_name).into_iter().chain(outdated).collect()
     }
 
-    /// Whoever reads a file under this inode sees it as it is from now on.
-    pub(super) fn all_follow(&self, inode: Inode) {
-        if let Some(known) = self.nodes.lock().by_inode.get(&inode) {
-            known.pages.all_follow();
+    /// Returns the lock to hold while the stale pages of `inode` are dropped; `None` if there is nothing to drop.
+    /// `if_in_use` leaves pages that no open handle can read to the next open.
+    pub(super) fn drop_turn(&self, inode: Inode, if_in_use: bool) -> Option<Arc<AsyncMutex<()>>> {
+        let mut nodes = self.nodes.lock();
+        let pages = &mut nodes.by_inode.get_mut(&inode)?.pages;
+        if if_in_use && !pages.are_in_use() { None } else { pages.drop_turn() }
+    }
+
+    /// Returns the stale pages of `inode`, and its length if it shows a committed version.
+    pub(super) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, Option<u64>)> {
+        let nodes = self.nodes.lock();
+        let record = nodes.by_inode.get(&inode)?;
+        Some((record.pages.stale()?, record.node.entry().map(|entry| entry.size_bytes)))
+    }
+
+    pub(super) fn mark_dropped(&self, inode: Inode, dropped: StalePages) {
+        if let Some(record) = self.nodes.lock().by_inode.get_mut(&inode) {
+            record.pages.mark_dropped(dropped);
         }
     }
 
-    /// What an inode stands for.
-    pub(super) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
-        self.nodes.lock().by_inode.get(&inode).map(|known| known.node.clone())
-    }
-
-    /// A key was renamed from this mount.
+    /// Records a rename by this mount.
     pub(super) fn rename(&self, from: &Key, to: &Key) {
         let mut nodes = self.nodes.lock();
-        let Some(inode) = nodes.by_key.remove(from) else { return };
-        let Some(known) = nodes.by_inode.get_mut(&inode) else { return };
-        if let InodeFile::Committed { key, .. } = &mut known.node {
-            *key = to.clone();
+        if let Some(inode) = nodes.by_key.get(from).copied() {
+            nodes.set_key(inode, to);
         }
-        nodes.by_key.insert(to.clone(), inode);
     }
 
-    /// The kernel gives back some of its look-ups.
+    /// Subtracts lookups that the kernel has forgotten.
     pub(super) fn forget(&self, inode: Inode, lookups: u64) {
-        self.nodes.lock().forget(inode, lookups);
+        let mut nodes = self.nodes.lock();
+        if let Some(record) = nodes.by_inode.get_mut(&inode) {
+            record.lookups = record.lookups.saturating_sub(lookups);
+            nodes.remove_if_unused(inode);
+        }
     }
 
-    /// The inode last shown under a key.
+    /// Returns the inode last shown under `key`.
     pub(super) fn of_key(&self, key: &Key) -> Option<Inode> {
         self.nodes.lock().by_key.get(key).copied()
     }
 
-    /// Every key under which a committed file was shown.
+    /// Returns every key under which a file was shown.
     pub(super) fn keys(&self) -> Vec<Key> {
         self.nodes.lock().by_key.keys().cloned().collect()
     }
 
-    /// Inodes in the table.
+    /// Returns the inodes that have a reader.
+    pub(super) fn with_readers(&self) -> Vec<Inode> {
+        let nodes = self.nodes.lock();
+        let read = nodes.by_inode.iter().filter(|(_, record)| !record.pages.readers().is_empty());
+        read.map(|(inode, _)| *inode).collect()
+    }
+
     pub(super) fn count(&self) -> usize {
         self.nodes.lock().by_inode.len()
     }
 
-    /// The key of the oldest inode, while there are more than the limit: one that the kernel is to forget.
+    /// Returns the key of the oldest inode if there are more than the limit. The kernel is to forget it.
     pub(super) fn surplus(&self) -> Option<Key> {
         let mut nodes = self.nodes.lock();
         while nodes.by_inode.len() > self.limit {
             let oldest = nodes.order.pop_front()?;
-            if let Some(known) = nodes.by_inode.get(&oldest) {
-                let key = known.node.key();
+            if let Some(record) = nodes.by_inode.get(&oldest) {
+                let key = record.node.key();
                 nodes.order.push_back(oldest);
                 return Some(key);
             }
@@ -326,33 +200,104 @@ impl<S: BlobStore> InodeTable<S> {
 }
 
 impl<S: BlobStore> InodeRecords<S> {
-    fn count(&mut self, inode: Inode, node: InodeFile<S>) -> &mut InodeRecord<S> {
-        // What was forgotten is dropped from the order once it makes up most of it.
+    const fn own(&mut self) -> Inode {
+        self.next_own += 1;
+        Inode::own(self.next_own)
+    }
+
+    /// Returns the known inodes that may show the file whose number is that of `home`, the preferred one first.
+    fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<S> {
+        let is_of_file = |inode: &Inode| self.by_inode.get(inode).is_some_and(|record| record.node.is_of(home));
+        let named = self.by_key.get(key).copied().filter(|named| *named != home);
+        [named.filter(is_of_file), Some(home).filter(is_of_file)].into_iter().flatten()
+    }
+
+    /// Chooses an unused inode for a file that no candidate can show. Returns it with the home of its family.
+    fn unused_inode(&mut self, key: &Key, home: Inode) -> (Inode, Inode) {
+        let family = self.candidates(key, home).next().map_or(home, |known| self.by_inode[&known].home);
+        (if self.by_inode.contains_key(&home) { self.own() } else { home }, family)
+    }
+
+    /// Returns the known inodes of the file that `inode` shows.
+    fn family(&self, inode: Inode) -> Vec<Inode> {
+        let Some(home) = self.by_inode.get(&inode).map(|record| record.home) else { return Vec::new() };
+        let extra = self.extra_inodes.get(&home).into_iter().flatten().copied();
+        Some(home).filter(|home| self.by_inode.contains_key(home)).into_iter().chain(extra).collect()
+    }
+
+    fn count_committed(
+        &mut self,
+        key: &Key,
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+    ) -> Result<Option<FileAttributes>, FsError> {
+        let home = Inode::of_file(entry.file)?;
+        let mut shown = None;
+        for inode in self.candidates(key, home) {
+            match self.record(inode).show(key, entry, blob) {
+                VersionSwitch::Done { .. } => {
+                    shown = Some(inode);
+                    break;
+                }
+                VersionSwitch::NeedsBlob => return Ok(None),
+                VersionSwitch::Occupied => {}
+            }
+        }
+        let inode = shown.unwrap_or_else(|| {
+            let (inode, family) = self.unused_inode(key, home);
+            self.insert(inode, family, InodeFile::Committed { key: key.clone(), entry });
+            inode
+        });
+        self.set_key(inode, key);
+        let record = self.record(inode);
+        record.lookups += 1;
+        record.file_attributes(inode).map(Some)
+    }
+
+    fn record(&mut self, inode: Inode) -> &mut InodeRecord<S> {
+        self.by_inode.get_mut(&inode).expect("the inode was found under the same lock")
+    }
+
+    /// Makes `key` lead to `inode`. The whole family gets the key, so that older versions still find the file.
+    fn set_key(&mut self, inode: Inode, key: &Key) {
+        if self.by_key.get(key) == Some(&inode) {
+            return;
+        }
+        for member in self.family(inode) {
+            let old = self.record(member).set_key(key);
+            if let Some(old) = old.filter(|old| self.by_key.get(old) == Some(&member)) {
+                self.by_key.remove(&old);
+            }
+        }
+        self.by_key.insert(key.clone(), inode);
+        self.record(inode).named = Some(key.clone());
+    }
+
+    fn insert(&mut self, inode: Inode, home: Inode, node: InodeFile<S>) {
+        // Forgotten inodes leave the order once they make up most of it.
         if self.order.len() > 2 * self.by_inode.len() + 64 {
             let by_inode = &self.by_inode;
             self.order.retain(|inode| by_inode.contains_key(inode));
         }
-        if !self.by_inode.contains_key(&inode) {
-            self.order.push_back(inode);
+        self.order.push_back(inode);
+        if inode != home {
+            self.extra_inodes.entry(home).or_default().push(inode);
         }
-        let known = self.by_inode.entry(inode);
-        let known =
-            known.or_insert_with(|| InodeRecord { lookups: 0, node: node.clone(), pages: KernelPages::default() });
-        known.lookups += 1;
-        known.node = node;
-        known
+        self.by_inode.insert(inode, InodeRecord::new(home, node));
     }
 
-    fn forget(&mut self, inode: Inode, lookups: u64) {
-        let Some(known) = self.by_inode.get_mut(&inode) else { return };
-        known.lookups = known.lookups.saturating_sub(lookups);
-        if known.lookups > 0 {
+    fn remove_if_unused(&mut self, inode: Inode) {
+        if !self.by_inode.get(&inode).is_some_and(|record| record.is_unused(inode)) {
             return;
         }
-        if let Some(known) = self.by_inode.remove(&inode) {
-            let key = known.node.key();
-            if self.by_key.get(&key) == Some(&inode) {
-                self.by_key.remove(&key);
+        let Some(record) = self.by_inode.remove(&inode) else { return };
+        if let Some(key) = record.named.filter(|key| self.by_key.get(key) == Some(&inode)) {
+            self.by_key.remove(&key);
+        }
+        if let Some(extra) = self.extra_inodes.get_mut(&record.home) {
+            extra.retain(|member| *member != inode);
+            if extra.is_empty() {
+                self.extra_inodes.remove(&record.home);
             }
         }
     }

@@ -40,6 +40,9 @@ pub trait NameCache: Send + Sync {
 
     /// Has it drop the pages of an inode from an offset on, and its attributes. When this returns, that is done.
     fn drop_pages(&self, inode: Inode, from: u64) -> BoxFuture<'_, ()>;
+
+    /// Raises the kernel's length of `inode` to at least `size_bytes`.
+    fn extend(&self, _inode: Inode, _size_bytes: u64) {}
 }
 
 /// A moment, as far as changes of the directory are concerned.

@@ -4,8 +4,9 @@
 mod commits;
 mod handle_counts;
 mod operations;
+mod rebase;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Key, KeyEntry};
@@ -15,15 +16,17 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 use super::attributes::{AttributeChange, FileAttributes, touched, without_privileges};
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
-use super::{FsError, Inode, Pages};
+use super::{FsError, Inode};
 use crate::client::{BlobCommit, ClientError, Precondition};
 use handle_counts::HandleCounts;
 
 /// A file being written. Every handle of its inode on this mount sees it.
 pub(super) struct WriteSession<S: BlobStore> {
     number: u64,
-    inode: Inode,
+    /// The inode that lookups lead to. Changed only under the lock of the inode table.
+    inode: Mutex<Inode>,
     shown_inode: Inode,
+    failure: Arc<OnceLock<FsError>>,
     state: AsyncMutex<SessionState<S>>,
     snapshot: Mutex<StatSnapshot>,
     handles: Mutex<HandleCounts>,
@@ -36,7 +39,28 @@ struct StatSnapshot {
     attributes: Attributes,
     key: Key,
     has_name: bool,
-    has_failed: bool,
+    is_unfinished: bool,
+    /// The last commit.
+    stored: Option<KeyEntry>,
+    uncommitted: Uncommitted,
+}
+
+/// How the contents differ from the last commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Uncommitted {
+    Nothing,
+    Appends,
+    Overwrites,
+}
+
+/// A change of a session's bytes that the kernel's pages may not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ContentChange {
+    /// The offset of the first changed byte.
+    pub(super) from: u64,
+    pub(super) size_before: u64,
+    /// Whether it did more than append.
+    pub(super) overwrites: bool,
 }
 
 /// All that changes while a file is written.
@@ -65,8 +89,10 @@ pub(super) struct SessionState<S: BlobStore> {
     /// Whether somebody asked for the file by more than opening it, so that its first flush commits it even empty.
     is_deliberate: bool,
     is_unlinked: bool,
-    /// The first failure: it stays.
-    failure: Option<FsError>,
+    /// The first failure: it stays. Shared with the session, which can set it while an operation holds the lock.
+    failure: Arc<OnceLock<FsError>>,
+    /// Changes that the inode table has not received yet.
+    change: Option<ContentChange>,
     /// An operation that changes the bytes has begun and not ended.
     is_changing: bool,
 }
@@ -78,8 +104,8 @@ pub(super) struct Opening<S: BlobStore> {
     pub(super) key: Key,
     pub(super) precondition: Precondition,
     pub(super) attributes: Attributes,
-    /// What the kernel is to know it by.
-    pub(super) inode: Inode,
+    /// The inode number that programs see.
+    pub(super) shown_inode: Inode,
     /// Number of the file, should its first commit create it; 0: any.
     pub(super) new_file: u64,
     /// The committed file that it changes.
@@ -89,17 +115,20 @@ pub(super) struct Opening<S: BlobStore> {
 }
 
 impl<S: BlobStore> WriteSession<S> {
-    pub(super) fn new(number: u64, opening: Opening<S>) -> Self {
-        let Opening { store, contents, key, precondition, attributes, inode, new_file, stored, committed, shadows } =
-            opening;
-        let shown_inode = stored.and_then(|entry| Inode::of_file(entry.file).ok()).unwrap_or(inode);
-        let snapshot = StatSnapshot {
-            size_bytes: contents.size_bytes(),
+    pub(super) fn new(number: u64, inode: Inode, opening: Opening<S>) -> Self {
+        let Opening {
+            store,
+            contents,
+            key,
+            precondition,
             attributes,
-            key: key.clone(),
-            has_name: true,
-            has_failed: false,
-        };
+            shown_inode,
+            new_file,
+            stored,
+            committed,
+            shadows,
+        } = opening;
+        let failure = Arc::new(OnceLock::new());
         let state = SessionState {
             store,
             unchanged_bytes: contents.size_bytes(),
@@ -114,15 +143,17 @@ impl<S: BlobStore> WriteSession<S> {
             is_dirty: committed.is_none(),
             is_deliberate: false,
             is_unlinked: false,
-            failure: None,
+            failure: Arc::clone(&failure),
+            change: None,
             is_changing: false,
         };
         Self {
             number,
-            inode,
+            inode: Mutex::new(inode),
             shown_inode,
+            failure,
+            snapshot: Mutex::new(state.snapshot()),
             state: AsyncMutex::new(state),
-            snapshot: Mutex::new(snapshot),
             handles: Mutex::new(HandleCounts::default()),
         }
     }
@@ -132,8 +163,12 @@ impl<S: BlobStore> WriteSession<S> {
         self.number
     }
 
-    pub(super) const fn inode(&self) -> Inode {
-        self.inode
+    pub(super) fn inode(&self) -> Inode {
+        *self.inode.lock()
+    }
+
+    pub(super) fn set_inode(&self, inode: Inode) {
+        *self.inode.lock() = inode;
     }
 
     /// The number that programs see.
@@ -153,11 +188,14 @@ impl<S: BlobStore> WriteSession<S> {
 
     /// What `stat` shows, without waiting for an operation that runs.
     pub(super) fn file_attributes(&self) -> FileAttributes {
+        let has_failed = self.has_failed();
         let snapshot = self.snapshot.lock();
+        // After a failure, readers get the last commit.
+        let stored = snapshot.stored.filter(|_| has_failed);
         FileAttributes {
-            inode: self.inode,
+            inode: self.inode(),
             shown_inode: self.shown_inode,
-            size_bytes: snapshot.size_bytes,
+            size_bytes: stored.map_or(snapshot.size_bytes, |entry| entry.size_bytes),
             attributes: snapshot.attributes,
             has_name: snapshot.has_name,
             is_committed: false,
@@ -167,7 +205,24 @@ impl<S: BlobStore> WriteSession<S> {
 
     /// Whether it failed: handles get its failure, and its name leads to what is committed.
     pub(super) fn has_failed(&self) -> bool {
-        self.snapshot.lock().has_failed
+        self.failure.get().is_some() || self.snapshot.lock().is_unfinished
+    }
+
+    /// Fails the session without waiting for the operation that is running. No commit begins afterwards.
+    pub(super) fn fail(&self, error: &FsError) {
+        self.failure.get_or_init(|| error.clone());
+    }
+
+    /// Returns the last commit if the contents still begin with all its bytes.
+    pub(super) fn extended_commit(&self) -> Option<KeyEntry> {
+        let snapshot = self.snapshot.lock();
+        snapshot.stored.filter(|_| snapshot.uncommitted != Uncommitted::Overwrites)
+    }
+
+    /// Returns the last commit if nothing has changed since.
+    pub(super) fn settled_commit(&self) -> Option<BlobId> {
+        let snapshot = self.snapshot.lock();
+        snapshot.stored.filter(|_| snapshot.uncommitted == Uncommitted::Nothing).map(|entry| entry.blob)
     }
 
     /// Counts one more writable handle, of `caller`, who has not got it yet; false if the session is over.
@@ -184,27 +239,21 @@ impl<S: BlobStore> WriteSession<S> {
     pub(super) fn remove_writer(&self) -> bool {
         let mut handles = self.handles.lock();
         handles.writers = handles.writers.saturating_sub(1);
-        handles.leave();
         handles.writers == 0
     }
 
-    /// Counts one more handle that only reads; false if the session is over.
-    pub(super) fn add_reader(&self, caller: u32) -> bool {
-        let mut handles = self.handles.lock();
-        if !handles.is_over {
-            handles.readers += 1;
-            handles.arrive(caller);
-        }
-        !handles.is_over
+    /// Records that `caller` has repeated its open, to read.
+    pub(super) fn arrive(&self, caller: u32) {
+        self.handles.lock().arrive(caller);
     }
 
     /// Expects `caller`, who was told to look the name up again; `None` if the session is over.
-    pub(super) fn expect_caller(&self, caller: u32) -> Option<u64> {
+    pub(super) fn expect_caller(&self, caller: u32, writes: bool) -> Option<u64> {
         let mut handles = self.handles.lock();
         if handles.is_over {
             return None;
         }
-        Some(handles.expect(caller))
+        Some(handles.expect(caller, writes))
     }
 
     /// Whether `caller` was told to look the name up again and has not come yet.
@@ -215,23 +264,6 @@ impl<S: BlobStore> WriteSession<S> {
     /// The caller with this ticket has come or will not.
     pub(super) fn stop_expecting(&self, ticket: u64) {
         self.handles.lock().stop_expecting(ticket);
-    }
-
-    /// Counts one handle less that only reads.
-    pub(super) fn remove_reader(&self) {
-        let mut handles = self.handles.lock();
-        handles.readers = handles.readers.saturating_sub(1);
-        handles.leave();
-    }
-
-    /// How the kernel is to treat the pages of a handle that was counted just now: as those of the first one.
-    pub(super) fn pages(&self, only_writes: bool) -> Pages {
-        self.handles.lock().pages(only_writes)
-    }
-
-    /// Whether a handle reads.
-    pub(super) fn has_readers(&self) -> bool {
-        self.handles.lock().readers > 0
     }
 
     /// From now on it is somebody's: what is in it is committed at its end.
@@ -249,6 +281,11 @@ impl<S: BlobStore> WriteSession<S> {
         self.handles.lock().writers > 0
     }
 
+    /// Whether a writable handle is open or being opened.
+    pub(super) fn is_written(&self) -> bool {
+        self.handles.lock().is_written()
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.handles.lock().is_over
     }
@@ -260,14 +297,6 @@ impl<S: BlobStore> WriteSession<S> {
             handles.is_over = true;
         }
         handles.is_over
-    }
-
-    /// Ends the session if it waits for `caller` alone; false if it goes on, or was over.
-    pub(super) fn end_if_only_for(&self, caller: u32) -> bool {
-        let mut handles = self.handles.lock();
-        let ends = !handles.is_over && handles.waits_only_for(caller);
-        handles.is_over |= ends;
-        ends
     }
 
     /// Ends the session, whoever writes.
@@ -308,15 +337,24 @@ impl<S: BlobStore> std::ops::DerefMut for Locked<'_, S> {
 
 impl<S: BlobStore> Drop for Locked<'_, S> {
     fn drop(&mut self) {
-        let has_failed = self.state.check().is_err();
-        // Who still reads the file gets what is stored of it.
-        let stored = self.state.stored.filter(|_| has_failed);
-        *self.session.snapshot.lock() = StatSnapshot {
-            size_bytes: stored.map_or_else(|| self.state.contents.size_bytes(), |entry| entry.size_bytes),
-            attributes: self.state.attributes,
-            key: self.state.target.key.clone(),
-            has_name: !self.state.is_unlinked,
-            has_failed,
-        };
+        *self.session.snapshot.lock() = self.state.snapshot();
+    }
+}
+
+impl<S: BlobStore> SessionState<S> {
+    fn snapshot(&self) -> StatSnapshot {
+        StatSnapshot {
+            size_bytes: self.contents.size_bytes(),
+            attributes: self.attributes,
+            key: self.target.key.clone(),
+            has_name: !self.is_unlinked,
+            is_unfinished: self.is_changing,
+            stored: self.stored,
+            uncommitted: match (self.is_settled(), self.only_grew()) {
+                (true, _) => Uncommitted::Nothing,
+                (false, true) => Uncommitted::Appends,
+                (false, false) => Uncommitted::Overwrites,
+            },
+        }
     }
 }

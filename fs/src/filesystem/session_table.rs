@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cairn_proto::records::Key;
 use parking_lot::Mutex;
 
+use super::Inode;
 use super::blob_store::BlobStore;
 use super::kernel_cache::{KernelCache, Stamp};
 use super::row_budget::RowBudget;
@@ -38,9 +39,9 @@ impl<S: BlobStore> SessionTable<S> {
     }
 
     /// A new session under its key, unless another was faster.
-    pub(super) fn open(&self, opening: Opening<S>) -> Option<Arc<WriteSession<S>>> {
+    pub(super) fn open(&self, inode: Inode, opening: Opening<S>) -> Option<Arc<WriteSession<S>>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let session = Arc::new(WriteSession::new(number, opening));
+        let session = Arc::new(WriteSession::new(number, inode, opening));
         self.bind(&session).then_some(session)
     }
 

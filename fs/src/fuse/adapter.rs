@@ -5,6 +5,7 @@ mod answers;
 mod extended_attributes;
 mod file_bytes;
 mod listing;
+mod locks;
 mod names;
 
 use std::ffi::OsStr;
@@ -16,8 +17,8 @@ use std::time::SystemTime;
 use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
     OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll,
-    ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
 use nix::libc::FALLOC_FL_KEEP_SIZE;
 use tokio::sync::watch;
@@ -25,10 +26,15 @@ use tokio::sync::watch;
 use super::file_users::FileUsers;
 use super::options::ShownAttributes;
 use super::request_runner::{RequestRunner, Subject};
-use crate::filesystem::{AttributeChange, BlobStore, CopyRange, FileSystem, FsError, Inode, OpenMode};
+use crate::filesystem::{
+    self, AttributeChange, BlobStore, CopyRange, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
+};
 use agreement::agree;
-use answers::{answer_attributes, answer_capacity, errno, listing_flags, open_flags};
-use file_bytes::write_offset;
+use answers::{answer_attributes, answer_capacity, answer_empty, errno, listing_flags, open_flags};
+use file_bytes::WriteRequest;
+use locks::LockRequest;
+
+pub(super) use locks::LockWaits;
 
 /// The kernel's side of the file system.
 pub(super) struct Adapter<S: BlobStore> {
@@ -38,7 +44,8 @@ pub(super) struct Adapter<S: BlobStore> {
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
     pub(super) users: Arc<FileUsers>,
-    /// Whether the kernel keeps pages and requests past them consistent.
+    pub(super) lock_waits: Arc<LockWaits>,
+    /// Whether a handle that bypasses the page cache can still be mapped.
     pub(super) bypasses_pages: bool,
 }
 
@@ -57,10 +64,27 @@ impl<S: BlobStore> Adapter<S> {
         operation: impl Future<Output = Result<(), FsError>> + Send + 'static,
         reply: ReplyEmpty,
     ) {
-        self.runner.run(subject, operation, move |result| match result {
-            Ok(()) => reply.ok(),
-            Err(error) => reply.error(errno(&error)),
-        });
+        self.runner.run(subject, operation, move |result| answer_empty(result, reply));
+    }
+
+    /// Runs a request that changes or commits the bytes of `handle`. An error, a timeout included, fails the handle's write
+    /// session before the program gets it.
+    fn run_for_writer<T: Send + 'static>(
+        &self,
+        (subject, handle): (Subject, FileHandle),
+        operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
+        answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
+    ) {
+        self.runner.run(subject, operation, self.failing_writer(handle, answer));
+    }
+
+    fn failing_writer<T, A: FnOnce(Result<T, FsError>) + Send + 'static>(
+        &self,
+        handle: FileHandle,
+        answer: A,
+    ) -> impl FnOnce(Result<T, FsError>) + Send + use<S, T, A> {
+        let files = self.files.clone();
+        move |result| answer(result.inspect_err(|error| files.fail_writer(handle.0, error)))
     }
 }
 
@@ -72,6 +96,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
 
     fn destroy(&self) {
         self.ended.send_replace(true);
+    }
+
+    fn interrupt(&self, _: &Request, interrupted: RequestId) -> Result<(), Errno> {
+        self.lock_waits.interrupt(interrupted);
+        Ok(())
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -115,10 +144,14 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
             TimeOrNow::SpecificTime(time) => time,
             TimeOrNow::Now => SystemTime::now(),
         });
-        let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size };
+        let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
         let (files, shown) = (self.files.clone(), self.shown);
         let operation = async move { files.change(Inode::from_raw(inode.0), change).await.map(|file| shown.of(file)) };
-        self.runner.run(Self::on_inode("setattr", inode), operation, move |found| answer_attributes(found, reply));
+        let (subject, answer) = (Self::on_inode("setattr", inode), move |found| answer_attributes(found, reply));
+        match handle.filter(|_| size.is_some()) {
+            Some(handle) => self.run_for_writer((subject, handle), operation, answer),
+            None => self.runner.run(subject, operation, answer),
+        }
     }
 
     fn mknod(
@@ -175,8 +208,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
-        let (files, mode, bypasses) =
-            (self.files.clone(), open_mode(flags, self.bypasses_pages, request.pid()), self.bypasses_pages);
+        let (files, mode) = (self.files.clone(), open_mode(flags, self.bypasses_pages, request.pid()));
         let operation = async move { files.open(Inode::from_raw(inode.0), mode).await };
         let users = self.users.clone();
         self.runner.run(Self::on_inode("open", inode), operation, move |opened| match opened {
@@ -184,7 +216,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
                 if mode.writes || mode.truncates {
                     users.opened(opened.handle, mode.caller);
                 }
-                reply.opened(FileHandle(opened.handle), open_flags(opened.pages, mode, bypasses));
+                reply.opened(FileHandle(opened.handle), open_flags(opened.pages));
             }
             Err(error) => reply.error(errno(&error)),
         });
@@ -238,27 +270,33 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let drops_privileges = write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         // What was changed in a mapping comes by any handle, from whomever.
         let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.users.wrote(handle.0, if is_mapped { 0 } else { request.pid() });
-        self.write_bytes((inode, handle), write_offset(offset, write_flags, flags), data, drops_privileges, reply);
+        self.write_bytes((inode, handle), WriteRequest::new(offset, write_flags, flags), data, reply);
     }
 
-    fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+    fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
+        let files = self.files.clone();
+        // Locks are released after the commit, so that their next holder finds it.
+        let answer = move |flushed| {
+            files.close_descriptor(Inode::from_raw(inode.0), handle.0, process.0);
+            answer_empty(flushed, reply);
+        };
         if !self.users.may_have_written(handle.0, request.pid()) {
-            reply.ok();
-            return;
+            return answer(Ok(()));
         }
         let (files, pid) = (self.files.clone(), request.pid());
         let operation = async move { files.flush(handle.0, pid).await };
-        self.run_empty(Self::on_inode("flush", inode), operation, reply);
+        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, answer);
     }
 
     fn fsync(&self, _request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         let operation = async move { files.sync(handle.0).await };
-        self.run_empty(Self::on_inode("fsync", inode), operation, reply);
+        self.run_for_writer((Self::on_inode("fsync", inode), handle), operation, move |synced| {
+            answer_empty(synced, reply);
+        });
     }
 
     fn release(
@@ -334,15 +372,65 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         mode: i32,
         reply: ReplyEmpty,
     ) {
+        // Programs try other modes and fall back to writing, so refusing one does not fail the file.
+        if mode & !FALLOC_FL_KEEP_SIZE != 0 {
+            return reply.error(errno(&FsError::Unsupported { what: "this mode of fallocate" }));
+        }
         self.users.wrote(handle.0, request.pid());
         let files = self.files.clone();
-        let operation = async move {
-            if mode & !FALLOC_FL_KEEP_SIZE != 0 {
-                return Err(FsError::Unsupported { what: "reserving room in this way" });
-            }
-            files.reserve(handle.0, offset, length, mode != 0).await
-        };
-        self.run_empty(Self::on_inode("fallocate", inode), operation, reply);
+        let operation = async move { files.reserve(handle.0, offset, length, mode != 0).await };
+        let subject = Self::on_inode("fallocate", inode);
+        self.run_for_writer((subject, handle), operation, move |reserved| answer_empty(reserved, reply));
+    }
+
+    fn getlk(
+        &self,
+        _request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        first: u64,
+        last: u64,
+        operation: i32,
+        pid: u32,
+        reply: ReplyLock,
+    ) {
+        let (owner, range) = (lock_owner(LockFamily::Fcntl, owner), LockRange { first, last });
+        self.get_lock(LockRequest { inode, handle: handle.0, owner, range, operation, pid }, reply);
+    }
+
+    fn setlk(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        first: u64,
+        last: u64,
+        operation: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
+        let (owner, range) = (lock_owner(LockFamily::Fcntl, owner), LockRange { first, last });
+        let lock = LockRequest { inode, handle: handle.0, owner, range, operation, pid };
+        self.set_lock(request.request_id(), lock, waits, reply);
+    }
+
+    fn flock(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        operation: i32,
+        pid: u32,
+        waits: bool,
+        reply: ReplyEmpty,
+    ) {
+        let (owner, range) = (lock_owner(LockFamily::Flock, owner), LockRange::WHOLE_FILE);
+        let lock = LockRequest { inode, handle: handle.0, owner, range, operation, pid };
+        self.set_lock(request.request_id(), lock, waits, reply);
     }
 
     fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
@@ -397,12 +485,18 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 }
 
-/// `bypasses`: whether the kernel can bypass pages. Else whoever only writes shares them with all others.
+const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwner {
+    filesystem::LockOwner { family, id: owner.0 }
+}
+
+/// `bypasses`: whether the kernel keeps mappings consistent with writes that bypass the page cache.
 fn open_mode(flags: OpenFlags, bypasses: bool, caller: u32) -> OpenMode {
+    let appends = flags.0 & nix::libc::O_APPEND != 0;
     OpenMode {
         writes: flags.acc_mode() != OpenAccMode::O_RDONLY,
-        only_writes: bypasses && flags.acc_mode() == OpenAccMode::O_WRONLY,
-        appends: flags.0 & nix::libc::O_APPEND != 0,
+        // The kernel would cache an append at its own idea of the end, which another mount may have moved.
+        prefers_bypass: bypasses && (flags.acc_mode() == OpenAccMode::O_WRONLY || appends),
+        appends,
         truncates: flags.0 & nix::libc::O_TRUNC != 0,
         is_exclusive: flags.0 & nix::libc::O_EXCL != 0,
         caller,
@@ -418,7 +512,7 @@ mod tests {
 
     #[test]
     fn write_only_open_uses_page_cache_unless_kernel_can_bypass_it() {
-        let only_writes = |flags, bypasses| open_mode(OpenFlags(flags), bypasses, 1).only_writes;
-        assert!(only_writes(O_WRONLY, true) && !only_writes(O_WRONLY, false) && !only_writes(O_RDWR, true));
+        let prefers_bypass = |flags, bypasses| open_mode(OpenFlags(flags), bypasses, 1).prefers_bypass;
+        assert!(prefers_bypass(O_WRONLY, true) && !prefers_bypass(O_WRONLY, false) && !prefers_bypass(O_RDWR, true));
     }
 }

@@ -84,4 +84,11 @@ impl NameCache for KernelNames {
         }
         .boxed()
     }
+
+    /// Storing no bytes at an offset after the end changes only the length.
+    fn extend(&self, inode: Inode, size_bytes: u64) {
+        if let Err(error) = self.notifier.store(INodeNo(inode.raw()), size_bytes, &[]) {
+            tracing::debug!(%inode, size_bytes, %error, "cannot raise the kernel's length of a file");
+        }
+    }
 }

@@ -83,6 +83,11 @@ impl RequestRunner {
         self.spawn(subject, Guarded::new(operation), answer);
     }
 
+    /// Runs a request that may wait indefinitely and sends its own reply. After a panic, fuser replies with EIO.
+    pub(super) fn run_without_deadline(&self, request: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(request);
+    }
+
     fn spawn<T: Send + 'static>(
         &self,
         subject: Subject,

@@ -46,7 +46,7 @@ impl Drop for Tail {
 }
 
 #[test]
-fn tail_prints_each_line_once_and_goes_on_after_a_truncation() {
+fn s09_tail_that_has_followed_appends_continues_after_a_truncation() {
     if !fuse::is_usable() {
         return;
     }
@@ -57,12 +57,8 @@ fn tail_prints_each_line_once_and_goes_on_after_a_truncation() {
     succeeds("echo first > log", &mount);
     wait::until_true("the second mount has it", COMMAND_DEADLINE, || second.path().join("log").exists());
     let start = |option: &str, folder: &Path, name: &str| Tail::start(option, folder, output.join(name), "first\n");
-    let tails = [
-        start("-f", &mount, "f"),
-        start("-F", &mount, "F"),
-        start("-f", second.path(), "second-f"),
-        start("-F", second.path(), "second-F"),
-    ];
+    // One on each mount: a reader that gets the appended lines from another reader's pages is not seen to follow them.
+    let tails = [start("-f", &mount, "f"), start("-f", second.path(), "second-f")];
     for line in 1..=5 {
         succeeds(&format!("echo line {line} >> log"), &mount);
         writeln!(expected, "line {line}").expect("a string takes any text");
@@ -78,18 +74,23 @@ fn tail_prints_each_line_once_and_goes_on_after_a_truncation() {
 }
 
 #[test]
-fn a_log_that_is_emptied_before_it_ever_grew_is_followed_all_the_same() {
+fn s39_tail_by_name_follows_a_log_that_is_emptied_before_it_ever_grew() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (mount, output) = (cluster.mount_path(), cluster.folder("output"));
+    let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.folder("output"));
+    let mut expected = String::from("a long first line\n");
     succeeds("echo a long first line > log; cat log", &mount);
-    let tails = ["-f", "-F"].map(|option| Tail::start(option, &mount, output.join(option), "a long first line\n"));
-    succeeds("echo new > log", &mount);
-    for tail in &tails {
-        tail.wait_printed("a long first line\nnew\n");
+    let mounts = [(mount.as_path(), "local"), (second.path(), "remote")];
+    let tails = mounts.map(|(folder, name)| Tail::start("-F", folder, output.join(name), &expected));
+    for (redirection, line) in [(">", "second line"), (">", "third"), (">>", "appended"), (">", "end")] {
+        succeeds(&format!("echo {line} {redirection} log"), &mount);
+        writeln!(expected, "{line}").expect("a string takes any text");
+        for tail in &tails {
+            tail.wait_printed(&expected);
+        }
     }
 }
 

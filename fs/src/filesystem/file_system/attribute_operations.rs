@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use cairn_proto::records::{Key, KeyEntry};
 
+use super::versions::{Freshness, Refreshed};
 use super::{FileSystem, look_again};
 use crate::client::ClientError;
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
+use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::session::WriteSession;
+use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::{FsError, Inode, extended_attributes};
 
 /// An operation that opens a file for itself is nobody who was told to look again.
@@ -23,20 +25,38 @@ impl<S: BlobStore> FileSystem<S> {
         if inode == Inode::ROOT {
             return Ok(self.directory());
         }
-        let (stamp, is_kept) = (self.kernel.stamp(), self.inodes.asked_by(inode, caller));
-        let (key, known) = match self.inodes.get(inode).ok_or(FsError::LookAgain)? {
-            InodeFile::Session(session) => return Ok(session.file_attributes()),
-            InodeFile::Committed { key, entry } => (key, entry),
+        let stamp = self.kernel.stamp();
+        let refreshed = self.refresh(inode, Freshness::Cached).await?;
+        // Taken before the pages are dropped, so that the length is never newer than they are.
+        let shown = self.inodes.attributes(inode)?;
+        let file = match refreshed {
+            Refreshed::Current => {
+                FileAttributes { is_followed: shown.is_committed && self.kernel.is_told_since(stamp), ..shown }
+            }
+            Refreshed::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
+            Refreshed::LastCommit | Refreshed::Overwritten => self.attributes_of_older_version(shown, caller),
         };
-        let old = FileAttributes { inode, is_committed: false, ..FileAttributes::of_entry(&known)? };
-        let Some(entry) = self.entry(&key).await?.filter(|entry| entry.file == known.file) else {
-            return Ok(FileAttributes { has_name: false, ..old });
-        };
-        if !self.can_show(inode, &entry).await {
-            return Ok(old);
+        self.drop_stale_pages_in_use(inode).await;
+        if self.inodes.is_renumbered_for(inode, caller) {
+            return Ok(FileAttributes { shown_inode: inode, is_committed: false, ..file });
         }
-        let file = FileAttributes::of_entry(&self.inodes.update(inode, entry))?;
-        Ok(FileAttributes { inode, is_followed: !is_kept && self.kernel.is_told_since(stamp), ..file })
+        Ok(file)
+    }
+
+    /// Returns `shown`, not to be cached. A thread that writes a newer version through the same inode gets that version's.
+    fn attributes_of_older_version(&self, shown: FileAttributes, caller: u32) -> FileAttributes {
+        let inode = shown.inode;
+        let key = self.inodes.get(inode).map(|node| node.key());
+        if let Some(key) = key.as_ref().filter(|key| self.inodes.of_key(key) == Some(inode)) {
+            // The reader was pinned after the watch had reported the new version.
+            self.forget_name(key);
+        }
+        match key.and_then(|key| self.session_of_file(inode, &key)) {
+            Some(session) if self.inodes.mark_for_foreign_writer(inode, caller) => {
+                FileAttributes { inode, ..session.file_attributes() }
+            }
+            _ => FileAttributes { is_committed: false, ..shown },
+        }
     }
 
     /// Changes attributes, the length included.
@@ -44,10 +64,20 @@ impl<S: BlobStore> FileSystem<S> {
         if inode == Inode::ROOT {
             return self.change_directory(&change).await;
         }
-        match self.settled_node(inode).await.ok_or(FsError::LookAgain)? {
-            InodeFile::Session(session) => self.change_session(&session, &change).await,
-            InodeFile::Committed { key, entry } => self.change_committed(inode, &key, entry, &change).await,
-        }
+        let handle = change.handle.and_then(|handle| self.handles.get(handle).ok());
+        let node = match handle.as_deref() {
+            Some(Handle::Writer(writer)) => InodeFile::Session(Arc::clone(&writer.session)),
+            _ => self.settled_node(inode).await.ok_or(FsError::LookAgain)?,
+        };
+        let changed = match node {
+            InodeFile::Session(session) => self.change_session(inode, &session, &change).await?,
+            InodeFile::Committed { key, entry } => self.change_committed(inode, &key, entry, &change).await?,
+        };
+        // The kernel sets its length to the one in this reply, so that must be the length of the version shown here.
+        let shown = self.inodes.attributes(inode)?;
+        self.drop_stale_pages_in_use(inode).await;
+        let is_committed = changed.is_committed && changed.size_bytes == shown.size_bytes;
+        Ok(FileAttributes { inode, size_bytes: shown.size_bytes, is_committed, ..changed })
     }
 
     /// An extended attribute of the last commit of a file.
@@ -67,26 +97,24 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn change_session(
         &self,
+        inode: Inode,
         session: &Arc<WriteSession<S>>,
         change: &AttributeChange,
     ) -> Result<FileAttributes, FsError> {
         let is_written = session.has_writers();
         // Counts as a writer, so that the change is committed if nobody else is there to do it.
         let is_writer = session.add_writer(NO_CALLER);
-        let changed = self.change_locked(session, change, is_writer, is_written).await;
-        if changed.is_ok() {
-            session.mark_opened();
-        }
+        let changed = self.change_counted(inode, session, change, is_writer, is_written).await;
         if is_writer && session.remove_writer() {
             self.finish(session).await;
         }
-        self.budget.at_rest();
         changed.map(|()| session.file_attributes())
     }
 
-    async fn change_locked(
+    async fn change_counted(
         &self,
-        session: &WriteSession<S>,
+        inode: Inode,
+        session: &Arc<WriteSession<S>>,
         change: &AttributeChange,
         is_writer: bool,
         is_written: bool,
@@ -95,20 +123,16 @@ impl<S: BlobStore> FileSystem<S> {
         if !is_writer && (change.size_bytes.is_some() || !state.is_settled()) {
             return Err(FsError::LookAgain);
         }
-        if let Some(size_bytes) = change.size_bytes {
-            if !is_written {
-                state.check_hole(size_bytes)?;
-            }
-            if size_bytes < session.file_attributes().size_bytes {
-                // What is written next is no longer what its readers opened, and pages are shared.
-                self.inodes.all_follow(session.inode());
-            }
-            state.resize(size_bytes).await?;
+        let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
+        if shrinks && self.separate(session) && change.handle.is_none() && session.inode() != inode {
+            return Err(FsError::LookAgain);
         }
-        if change.changes_attributes() {
-            state.change_attributes(change).await.map_err(look_again)?;
+        let changed = change_locked(&mut state, change, is_written).await;
+        if changed.is_ok() {
+            session.mark_opened();
         }
-        Ok(())
+        self.unlock_after_resize(session, state, inode).await;
+        changed
     }
 
     async fn change_committed(
@@ -119,35 +143,24 @@ impl<S: BlobStore> FileSystem<S> {
         change: &AttributeChange,
     ) -> Result<FileAttributes, FsError> {
         if let Some(session) = self.sessions.bound(key) {
-            let is_cut = change.size_bytes.is_some();
-            if Inode::of_file(entry.file)? != session.shown_inode() || (is_cut && self.inodes.is_kept(inode)) {
+            if !session.is_of_file(&entry) || (change.size_bytes.is_some() && !self.inodes.attach(inode, &session)) {
                 return Err(FsError::LookAgain);
             }
-            // Whoever has a descriptor of older bytes has no name to look up. The kernel has pages of their length.
-            let file = self.change_session(&session, change).await?;
-            return Ok(FileAttributes { inode, size_bytes: change.size_bytes.unwrap_or(entry.size_bytes), ..file });
+            // A descriptor of an older version has no name to look up again.
+            return self.change_session(inode, &session, change).await;
         }
+        // All attributes are set together, and those that other clients changed in the meantime must stay.
+        entry = self.entry(key).await?.filter(|now| now.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != entry.size_bytes) {
-            let shown = self.resize_committed(key, size_bytes, entry.size_bytes).await?;
-            if shown != inode {
-                // There the length is right already.
-                return Err(FsError::LookAgain);
-            }
-            let Some(InodeFile::Committed { entry: resized, .. }) = self.inodes.get(inode) else {
-                return Err(FsError::LookAgain);
-            };
+            entry = self.resize_committed(inode, key, size_bytes, entry.size_bytes).await?;
             if !change.changes_attributes() {
-                return Ok(FileAttributes { inode, ..FileAttributes::of_entry(&resized)? });
+                return FileAttributes::of_entry(&entry);
             }
-            entry = resized;
-        } else {
-            // All attributes are set together: those that others changed since the kernel was told stay.
-            entry = self.entry(key).await?.filter(|now| now.file == entry.file).ok_or(FsError::LookAgain)?;
         }
         let entry = self.set_attributes(key, entry, change).await?;
-        let entry = self.inodes.update(inode, entry);
+        let is_current = self.show_committed(inode, key, entry).await? == Refreshed::Current;
         self.kernel.entry_changed();
-        Ok(FileAttributes { inode, ..FileAttributes::of_entry(&entry)? })
+        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::of_entry(&entry)? })
     }
 
     /// Changes the attributes of a file, whatever is written to it meanwhile.
@@ -168,29 +181,60 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Returns the inode under which the file is shown then.
-    async fn resize_committed(&self, key: &Key, size_bytes: u64, old_size_bytes: u64) -> Result<Inode, FsError> {
-        let session = self.begin_over(key, size_bytes == 0, size_bytes < old_size_bytes).await?;
+    /// Commits the file with a new length. Fails with [`FsError::LookAgain`] afterwards if `inode` does not show the result.
+    async fn resize_committed(
+        &self,
+        inode: Inode,
+        key: &Key,
+        size_bytes: u64,
+        old_size_bytes: u64,
+    ) -> Result<KeyEntry, FsError> {
+        let session = self.begin_over(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
         if !session.add_writer(NO_CALLER) {
             return Err(FsError::LookAgain);
         }
-        let resized = self.resize_and_commit(&session, size_bytes).await;
+        let mut state = session.lock().await;
+        let resized = resize_and_commit(&session, &mut state, size_bytes).await;
+        let committed = state.left().map(|(entry, _)| entry);
+        self.unlock_after_resize(&session, state, inode).await;
         if session.remove_writer() {
             self.finish(&session).await;
         }
-        resized.map(|()| session.inode())
+        resized?;
+        committed.filter(|_| session.inode() == inode).ok_or(FsError::LookAgain)
     }
+}
 
-    async fn resize_and_commit(&self, session: &WriteSession<S>, size_bytes: u64) -> Result<(), FsError> {
-        let mut state = session.lock().await;
-        state.check_hole(size_bytes)?;
-        state.resize(size_bytes).await?;
-        state.fill().await?;
-        if let Err(error) = check_caller() {
-            // Whoever opened it meanwhile must not commit it so.
-            return Err(state.fail(error).await);
+/// `is_written`: a writable handle is open, so a new length may be set before its bytes are written.
+async fn change_locked<S: BlobStore>(
+    state: &mut Locked<'_, S>,
+    change: &AttributeChange,
+    is_written: bool,
+) -> Result<(), FsError> {
+    if let Some(size_bytes) = change.size_bytes {
+        if !is_written {
+            state.check_hole(size_bytes)?;
         }
-        session.mark_opened();
-        state.commit(0).await
+        state.resize(size_bytes).await?;
     }
+    if change.changes_attributes() {
+        state.change_attributes(change).await.map_err(look_again)?;
+    }
+    Ok(())
+}
+
+async fn resize_and_commit<S: BlobStore>(
+    session: &WriteSession<S>,
+    state: &mut Locked<'_, S>,
+    size_bytes: u64,
+) -> Result<(), FsError> {
+    state.check_hole(size_bytes)?;
+    state.resize(size_bytes).await?;
+    state.fill().await?;
+    if let Err(error) = check_caller() {
+        // A writer that has joined in the meantime must not commit the new length.
+        return Err(state.fail(error).await);
+    }
+    session.mark_opened();
+    state.commit(0).await
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, Key};
 
 use super::closing::end_session;
 use super::opening::OpenMode;
@@ -20,6 +20,13 @@ use crate::filesystem::{FsError, Inode};
 const CALLER_WAIT: Duration = Duration::from_secs(5);
 /// Attempts to keep a session for such a caller, each of which takes another file coming or going in between.
 const EXPECT_ATTEMPTS: usize = 16;
+
+/// A session that an open has begun or joined.
+pub(super) struct Begun<S: BlobStore> {
+    pub(super) session: Arc<WriteSession<S>>,
+    /// Whether the session's inode showed a longer version before.
+    pub(super) has_shrunk: bool,
+}
 
 impl<S: BlobStore> FileSystem<S> {
     /// A session for a new file.
@@ -39,43 +46,37 @@ impl<S: BlobStore> FileSystem<S> {
         let segment = self.begin(key, precondition, self.options.layout).await?;
         let new_file = segment.new_file();
         let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
-        self.open_or_join(Opening {
+        let opening = Opening {
             store: self.store.clone(),
             contents,
             key: key.clone(),
             precondition,
             attributes,
-            inode: if new_file == 0 { self.inodes.own() } else { Inode::of_file(new_file)? },
+            shown_inode: if new_file == 0 { self.inodes.own() } else { Inode::of_file(new_file)? },
             new_file,
             stored: None,
             committed: None,
             shadows: false,
-        })
+        };
+        Ok(self.open_or_join(opening, None, true)?.session)
     }
 
     /// A session over the committed file under `key`: its bytes, or none. `overwrites`: it may do more than add to them.
-    pub(super) async fn begin_over(
-        &self,
-        key: &Key,
-        empties: bool,
-        overwrites: bool,
-    ) -> Result<Arc<WriteSession<S>>, FsError> {
+    pub(super) async fn begin_over(&self, key: &Key, empties: bool, overwrites: bool) -> Result<Begun<S>, FsError> {
         if self.store.is_write_once().await? {
             let exists = self.store.entry(key).await?.is_some();
             return Err(if exists { FsError::Exists } else { FsError::LookAgain });
         }
-        let opening =
-            if empties { self.replacement(key).await? } else { self.successor(key, true, overwrites).await? };
-        self.open_or_join(opening)
+        if empties { self.begin_replacement(key).await } else { self.begin_successor(key, true, overwrites).await }
     }
 
     /// A file that takes the place of the one under `key`, with its attributes.
-    async fn replacement(&self, key: &Key) -> Result<Opening<S>, FsError> {
+    async fn begin_replacement(&self, key: &Key) -> Result<Begun<S>, FsError> {
         let entry = self.store.entry(key).await?.ok_or(FsError::LookAgain)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
-        Ok(Opening {
-            inode: self.place_session(key, &entry, true).await?,
+        let opening = Opening {
+            shown_inode: Inode::of_file(entry.file)?,
             new_file: 0,
             store: self.store.clone(),
             contents: Contents::empty(self.store.clone(), self.budget.clone(), segment),
@@ -85,21 +86,22 @@ impl<S: BlobStore> FileSystem<S> {
             stored: Some(entry),
             committed: None,
             shadows: true,
-        })
+        };
+        self.open_or_join(opening, None, true)
     }
 
     /// A file that begins with the bytes of the one under `key`.
-    async fn successor(&self, key: &Key, writes: bool, overwrites: bool) -> Result<Opening<S>, FsError> {
+    async fn begin_successor(&self, key: &Key, writes: bool, overwrites: bool) -> Result<Begun<S>, FsError> {
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
         let entry = blob.entry();
         let precondition = Precondition::Blob(entry.blob);
-        let mut contents = Contents::of_blob(self.store.clone(), self.budget.clone(), blob);
+        let mut contents = Contents::of_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
             let layout = contents.fixed_layout().or(self.options.layout);
             contents.adopt(self.begin(key, precondition, layout).await?);
         }
-        Ok(Opening {
-            inode: self.place_session(key, &entry, overwrites).await?,
+        let opening = Opening {
+            shown_inode: Inode::of_file(entry.file)?,
             new_file: 0,
             store: self.store.clone(),
             contents,
@@ -109,14 +111,8 @@ impl<S: BlobStore> FileSystem<S> {
             stored: Some(entry),
             committed: Some(entry.blob),
             shadows: false,
-        })
-    }
-
-    async fn place_session(&self, key: &Key, entry: &KeyEntry, overwrites: bool) -> Result<Inode, FsError> {
-        let inode = self.place(key, entry, overwrites).await?;
-        self.correct_length(inode, entry).await;
-        self.inodes.update(inode, *entry);
-        Ok(inode)
+        };
+        self.open_or_join(opening, Some(blob), overwrites)
     }
 
     async fn begin(
@@ -128,11 +124,22 @@ impl<S: BlobStore> FileSystem<S> {
         while_caller_waits(self.store.begin(key, precondition, layout)).await.map_err(look_again)
     }
 
-    fn open_or_join(&self, opening: Opening<S>) -> Result<Arc<WriteSession<S>>, FsError> {
+    /// Binds a new session to its key and an inode, or returns the session that was faster. `base` is the blob that the
+    /// session begins with.
+    fn open_or_join(
+        &self,
+        opening: Opening<S>,
+        base: Option<Arc<S::Blob>>,
+        overwrites: bool,
+    ) -> Result<Begun<S>, FsError> {
         check_caller()?;
-        let key = opening.key.clone();
-        let opened = self.sessions.open(opening).inspect(|session| self.inodes.begin_session(session));
-        opened.or_else(|| self.sessions.bound(&key)).ok_or(FsError::LookAgain)
+        let (key, home) = (opening.key.clone(), opening.shown_inode);
+        let base = base.map(|blob| (blob.entry(), blob));
+        let begun =
+            self.inodes.begin_session((&key, home), base, overwrites, |inode| self.sessions.open(inode, opening));
+        let joined = || Some((self.sessions.bound(&key)?, false));
+        let (session, has_shrunk) = begun.or_else(joined).ok_or(FsError::LookAgain)?;
+        Ok(Begun { session, has_shrunk })
     }
 
     /// Keeps a session under `key` for a caller that is told to look the name up again. What stands against
@@ -141,12 +148,17 @@ impl<S: BlobStore> FileSystem<S> {
         for _ in 0..EXPECT_ATTEMPTS {
             let session = match self.sessions.bound(key) {
                 Some(session) => Ok(session),
-                None if mode.writes || mode.truncates => self.begin_over(key, mode.truncates, mode.overwrites()).await,
-                None => self.successor(key, false, false).await.and_then(|opening| self.open_or_join(opening)),
+                None if mode.changes() => {
+                    self.begin_over(key, mode.truncates, mode.overwrites()).await.map(|begun| begun.session)
+                }
+                None => self.begin_successor(key, false, false).await.map(|begun| begun.session),
             };
             match session {
                 Ok(session) => {
-                    if let Some(ticket) = session.expect_caller(mode.caller) {
+                    if let Some(ticket) = session.expect_caller(mode.caller, mode.changes()) {
+                        if mode.overwrites() {
+                            self.separate(&session);
+                        }
                         self.stop_expecting_in_time(session, ticket);
                         return Ok(());
                     }
@@ -159,22 +171,6 @@ impl<S: BlobStore> FileSystem<S> {
             }
         }
         Ok(())
-    }
-
-    /// A session that takes the place of `session`, and may have another inode, if that waits for the caller alone.
-    pub(super) async fn begin_anew(
-        &self,
-        key: &Key,
-        session: Arc<WriteSession<S>>,
-        mode: OpenMode,
-    ) -> Result<Arc<WriteSession<S>>, FsError> {
-        if !session.end_if_only_for(mode.caller) {
-            return Ok(session);
-        }
-        let mut state = session.lock().await;
-        end_session(&self.sessions, &self.inodes, &session, &mut state).await;
-        drop(state);
-        self.begin_over(key, mode.truncates, mode.overwrites()).await
     }
 
     fn stop_expecting_in_time(&self, session: Arc<WriteSession<S>>, ticket: u64) {

@@ -9,9 +9,9 @@ use futures_util::{StreamExt, stream};
 use super::FileSystem;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::InodeTable;
+use crate::filesystem::inode_table::{InodeFile, InodeTable};
 use crate::filesystem::kernel_cache::Forgotten;
-use crate::filesystem::kernel_pages::Reader;
+use crate::filesystem::reader::Reader;
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::session_table::SessionTable;
 use crate::filesystem::{FsError, Inode};
@@ -47,30 +47,36 @@ impl<S: BlobStore> FileSystem<S> {
     /// Closes a handle. The last one that writes commits what is left; nobody can be told of a failure, so that it
     /// is logged and kept in [`FileSystem::lost_files`].
     pub async fn release(&self, handle: u64) -> Result<(), FsError> {
-        match self.handles.remove(handle)?.as_ref() {
-            Handle::Writer(session) => {
-                if session.remove_writer() {
-                    self.finish(session).await;
+        let released = self.handles.remove(handle)?;
+        match released.as_ref() {
+            Handle::Writer(writer) => {
+                self.release_locks_of_handle(writer.inode, handle);
+                self.inodes.remove_writer(writer.inode, writer.usage);
+                if writer.session.remove_writer() {
+                    self.finish(&writer.session).await;
                 }
             }
-            Handle::Reader { inode, reader, session } => {
-                if let Some(session) = session {
-                    session.remove_reader();
-                    if session.was_opened() && !session.has_readers() && !session.is_over() {
-                        self.finish(session).await;
-                    }
-                }
-                self.end_reading(*inode, reader);
+            Handle::Reader { inode, reader, .. } => {
+                self.release_locks_of_handle(*inode, handle);
+                self.end_reading(*inode, reader).await;
             }
             Handle::Directory(_) => return Err(FsError::IsDirectory),
         }
         Ok(())
     }
 
-    /// A reader needs the bytes under an inode no more.
-    pub(super) fn end_reading(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
-        if let Some(key) = self.inodes.end_reading(inode, reader) {
-            self.forget_name(&key);
+    /// Removes a reader from its inode, and ends a deleted file's session that only this reader kept alive.
+    pub(super) async fn end_reading(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) {
+        let node = self.inodes.get(inode);
+        if self.inodes.remove_reader(inode, reader) {
+            self.released.notify_waiters();
+            self.have_forgotten(Forgotten::Attributes(inode)).await;
+        }
+        if let Some(InodeFile::Session(session)) = node
+            && !session.file_attributes().has_name
+            && !session.is_over()
+        {
+            self.finish(&session).await;
         }
     }
 
@@ -133,29 +139,32 @@ impl<S: BlobStore> FileSystem<S> {
 
     async fn close_session(&self, session: &Arc<WriteSession<S>>) {
         let mut state = session.lock().await;
-        if state.is_unlinked() && session.has_readers() && !session.is_over() {
+        let has_readers = || self.inodes.readers_of(session).0;
+        if state.is_unlinked() && has_readers() && !session.is_over() {
             // Without a name it lives as long as anybody has it open.
             return;
         }
         // A session that nobody came to open was emptied by nobody.
-        if state.check().is_ok() && session.was_opened() {
-            if let Err(error) = state.commit(0).await {
-                self.lose(session.key(), error);
-            } else if session.has_readers() {
-                state.outlive_name().await;
-            }
+        if state.check().is_ok()
+            && session.was_opened()
+            && let Err(error) = state.commit(0).await
+        {
+            self.lose(session.key(), error);
+        }
+        // Stale pages are dropped when a reader next requests the attributes.
+        self.publish(session, &mut state, None);
+        if has_readers() {
+            self.hold_commit_for_readers(session, &mut state).await;
         }
         if !session.end_if_unused() && !session.is_over() {
             // Somebody opened it again in the meantime.
             return;
         }
-        let is_shown = end_session(&self.sessions, &self.inodes, session, &mut state).await;
+        let older = end_session(&self.sessions, &self.inodes, session, &mut state).await;
         drop(state);
         self.budget.at_rest();
-        if !is_shown {
-            self.forget_name(&session.key());
-            // Who reads old bytes there is to hear that they are old.
-            self.have_forgotten(Forgotten::Attributes(session.shown_inode())).await;
+        for inode in older {
+            self.have_forgotten(Forgotten::Attributes(inode)).await;
         }
     }
 
@@ -169,8 +178,7 @@ impl<S: BlobStore> FileSystem<S> {
     }
 }
 
-/// Takes a session that is over away: its inode stands for what it left in the store. Returns whether its name still leads
-/// to that.
+/// Removes a session that is over. Its inode then shows its last commit. Returns the file's inodes that show something else.
 ///
 /// Within the lock: who waits for a session that ends finds its name free.
 pub(super) async fn end_session<S: BlobStore>(
@@ -178,9 +186,9 @@ pub(super) async fn end_session<S: BlobStore>(
     inodes: &InodeTable<S>,
     session: &WriteSession<S>,
     state: &mut Locked<'_, S>,
-) -> bool {
+) -> Vec<Inode> {
     let left = state.left();
     state.release_buffers().await;
     sessions.remove(session);
-    left.is_some_and(|(entry, grew)| inodes.end_session(session, entry, grew))
+    inodes.end_session(session, left)
 }

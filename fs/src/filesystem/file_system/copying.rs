@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::FileSystem;
 use crate::filesystem::FsError;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
-use crate::filesystem::handle_table::Handle;
+use crate::filesystem::handle_table::{Handle, Writer};
+use crate::filesystem::inode_table::InodeFile;
 
 /// Bytes of two open files.
 #[derive(Debug, Clone, Copy)]
@@ -32,21 +33,31 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(Some(0));
         }
         let target = self.handles.get(range.to)?;
-        let Handle::Writer(session) = target.as_ref() else { return Err(FsError::BadHandle) };
+        let Handle::Writer(Writer { session, inode, .. }) = target.as_ref() else { return Err(FsError::BadHandle) };
         let is_whole = range.from_offset == 0 && range.to_offset == 0 && range.length >= size_bytes;
-        let is_shared = is_whole && session.lock().await.share(blob, drops_privileges).await?;
-        Ok(is_shared.then_some(size_bytes))
+        // The kernel would give the copy's length to an inode that shows an older version.
+        if !is_whole || !self.inodes.get(*inode).is_some_and(|node| node.is_session(session)) {
+            return Ok(None);
+        }
+        let mut state = session.lock().await;
+        let is_shared = state.share(blob, drops_privileges).await;
+        self.unlock(session, state, None).await;
+        Ok(is_shared?.then_some(size_bytes))
     }
 
     /// The blob that has all bytes of an open file; `None` while there are others in memory.
     async fn committed_whole(&self, handle: u64) -> Result<Option<Arc<S::Blob>>, FsError> {
-        match self.handles.get(handle)?.as_ref() {
-            Handle::Reader { reader, session: None, .. } => Ok(reader.blob()),
-            Handle::Reader { session: Some(session), .. } | Handle::Writer(session) => {
-                let mut session = session.lock().await;
-                if session.is_settled() { session.hold_committed().await } else { Ok(None) }
-            }
-            Handle::Directory(_) => Err(FsError::IsDirectory),
-        }
+        let session = match self.handles.get(handle)?.as_ref() {
+            Handle::Reader { reader, .. } if reader.is_stale() => return Ok(None),
+            Handle::Reader { session: Some(session), .. } if session.has_failed() => return Ok(None),
+            Handle::Reader { inode, .. } => match self.inodes.get(*inode) {
+                Some(InodeFile::Session(session)) if !self.inodes.readers_of(&session).1 => session,
+                _ => return Ok(self.inodes.shown_blob(*inode)),
+            },
+            Handle::Writer(writer) => Arc::clone(&writer.session),
+            Handle::Directory(_) => return Err(FsError::IsDirectory),
+        };
+        let mut state = session.lock().await;
+        if state.is_settled() { state.hold_committed().await } else { Ok(None) }
     }
 }

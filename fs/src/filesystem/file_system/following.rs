@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use cairn_proto::records::{Key, KeyChange, KeyEntry, KeyEvent};
+use cairn_proto::records::{Key, KeyChange, KeyEvent};
 
 use super::FileSystem;
 use crate::client::WatchEvent;
 use crate::filesystem::Inode;
 use crate::filesystem::blob_store::{BlobStore, StoreWatch};
 use crate::filesystem::file_name::{escaped_key, name_of};
-use crate::filesystem::inode_table::InodeFile;
 use crate::filesystem::kernel_cache::Forgotten;
 
 /// From a watch that was refused to the next try.
@@ -66,7 +65,7 @@ impl<S: BlobStore> FileSystem<S> {
             } else {
                 self.kernel.entry_changed();
             }
-            for what in self.touched(change).await {
+            for what in self.touched(change) {
                 self.have_forgotten(what).await;
             }
         }
@@ -75,8 +74,8 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// What the kernel may know that is not so any more, but for pages, which it has dropped then.
-    async fn touched(&self, change: &KeyChange) -> Vec<Forgotten> {
+    /// Returns what the kernel must forget. An inode moves to a new version when the kernel next requests its attributes.
+    fn touched(&self, change: &KeyChange) -> Vec<Forgotten> {
         let inode = self.inodes.of_key(&change.key);
         let attributes = || inode.map(Forgotten::Attributes).into_iter();
         let name = || name_of(&change.key).map(Forgotten::Name);
@@ -92,21 +91,9 @@ impl<S: BlobStore> FileSystem<S> {
             KeyEvent::Replaced(entry) if written.as_ref().is_some_and(|session| session.is_of_file(entry)) => {
                 attributes().collect()
             }
-            KeyEvent::Replaced(entry) => {
-                let is_shown = match inode {
-                    Some(inode) if self.shows_file(inode, entry) => self.can_show(inode, entry).await,
-                    _ => false,
-                };
-                let name = if is_shown { None } else { name() };
-                name.into_iter().chain(attributes()).collect()
-            }
+            KeyEvent::Replaced(entry) => self.inodes.outdated_by(&change.key, name(), entry),
             KeyEvent::Removed => name().into_iter().chain(attributes()).collect(),
         }
-    }
-
-    /// Whether an inode stands for the file of `entry`, whatever was written to it.
-    fn shows_file(&self, inode: Inode, entry: &KeyEntry) -> bool {
-        matches!(self.inodes.get(inode), Some(InodeFile::Committed { entry: known, .. }) if known.file == entry.file)
     }
 
     /// Changes may be missed: nothing is believed for long from now on, and what was is forgotten.
@@ -115,6 +102,10 @@ impl<S: BlobStore> FileSystem<S> {
         let keys: Vec<Key> = self.inodes.keys();
         for name in keys.iter().filter_map(name_of) {
             self.have_forgotten(Forgotten::Name(name)).await;
+        }
+        // A descriptor needs no name, and would keep its cached length.
+        for inode in self.inodes.with_readers() {
+            self.have_forgotten(Forgotten::Attributes(inode)).await;
         }
         if self.kernel.has_readers() {
             self.have_forgotten(Forgotten::Listing).await;

@@ -1,81 +1,19 @@
-//! Reading, writing and committing through handles.
+//! Writes and commits through handles.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::FileSystem;
-use crate::filesystem::blob_store::{BlobStore, OpenBlob};
+use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::kernel_pages::Reader;
 use crate::filesystem::killed_writer::signal_ending;
 use crate::filesystem::options::KilledWriter;
-use crate::filesystem::session::WriteSession;
-use crate::filesystem::{FsError, Inode};
+use crate::filesystem::session::{Locked, WriteSession};
+use crate::filesystem::{FsError, Inode, Pages};
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Bytes `[offset, offset + length)` of an open file, cut off at its end.
-    pub async fn read(&self, handle: u64, offset: u64, length: usize) -> Result<Bytes, FsError> {
-        match self.handles.get(handle)?.as_ref() {
-            Handle::Reader { session: Some(session), .. } if !session.is_over() || session.has_failed() => {
-                self.read_session_bytes(session, offset, length).await
-            }
-            Handle::Reader { inode, reader, session } => {
-                self.read_file(*inode, reader, session.as_deref(), offset, length).await
-            }
-            Handle::Writer(session) => self.read_session_bytes(session, offset, length).await,
-            Handle::Directory(_) => Err(FsError::IsDirectory),
-        }
-    }
-
-    async fn read_session_bytes(
-        &self,
-        session: &WriteSession<S>,
-        offset: u64,
-        length: usize,
-    ) -> Result<Bytes, FsError> {
-        let read = session.lock().await.read(offset, length).await;
-        self.budget.at_rest();
-        read
-    }
-
-    /// What a handle was opened at, and behind its end what the file has by now. `session`: the one that it was opened in,
-    /// which is over.
-    async fn read_file(
-        &self,
-        inode: Inode,
-        reader: &Reader<S::Blob>,
-        session: Option<&WriteSession<S>>,
-        offset: u64,
-        length: usize,
-    ) -> Result<Bytes, FsError> {
-        let (blob, end) = (reader.blob(), offset.saturating_add(length as u64));
-        // A session that ends has its bytes in the store already, and the kernel may know their length.
-        match self.settled_node(inode).await {
-            Some(InodeFile::Session(written))
-                if !written.is_over()
-                    && !written.has_failed()
-                    && reader.follows(written.file_attributes().size_bytes, end) =>
-            {
-                return self.read_session_bytes(&written, offset, length).await;
-            }
-            Some(InodeFile::Committed { key, entry }) if reader.is_behind(&entry, end) => {
-                let newer = self.store.open(&key).await?.filter(|newer| newer.entry().file == entry.file);
-                if let Some(newer) = newer.map(Arc::new) {
-                    reader.go_on_with(newer.clone());
-                    return Ok(newer.read(offset, length).await?);
-                }
-            }
-            _ => {}
-        }
-        match (blob, session) {
-            (Some(blob), _) => Ok(blob.read(offset, length).await?),
-            (None, Some(session)) => self.read_session_bytes(session, offset, length).await,
-            (None, None) => Err(FsError::BadHandle),
-        }
-    }
-
     /// Writes at `offset`; `None`: at the end, wherever that is by then. `drops_privileges`: the writer may not keep the
     /// file's set-user-id bit.
     pub async fn write(
@@ -86,10 +24,27 @@ impl<S: BlobStore> FileSystem<S> {
         drops_privileges: bool,
     ) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(session) = handle.as_ref() else { return Err(FsError::BadHandle) };
-        let written = session.lock().await.write(offset, data, drops_privileges).await;
-        self.budget.at_rest();
+        let Handle::Writer(writer) = handle.as_ref() else { return Err(FsError::BadHandle) };
+        let end = offset.map(|offset| offset.saturating_add(data.len() as u64));
+        let mut state = writer.session.lock().await;
+        let written = state.write(offset, data, drops_privileges).await;
+        // The kernel keeps the written pages locked until it has the reply, so they cannot be dropped here.
+        let cached = (writer.usage.pages == Pages::Kept).then_some(writer.inode);
+        self.unlock(&writer.session, state, cached).await;
+        if written.is_ok() && cached.is_none() && self.inodes.note_foreign_write(writer.inode, &writer.session, end) {
+            self.drop_stale_pages_in_use(writer.inode).await;
+        }
         written
+    }
+
+    /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
+    /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be running.
+    pub fn fail_writer(&self, handle: u64, error: &FsError) {
+        if let Ok(handle) = self.handles.get(handle)
+            && let Handle::Writer(writer) = handle.as_ref()
+        {
+            writer.session.fail(error);
+        }
     }
 
     /// Commits what was written, as one of possibly many descriptors of the handle closes in process `pid`.
@@ -98,8 +53,8 @@ impl<S: BlobStore> FileSystem<S> {
     /// has written to it yet.
     pub async fn flush(&self, handle: u64, pid: u32) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(session) = handle.as_ref() else { return Ok(()) };
-        let signal = signal_ending(pid);
+        let Handle::Writer(writer) = handle.as_ref() else { return Ok(()) };
+        let (session, signal) = (&writer.session, signal_ending(pid));
         let mut state = session.lock().await;
         let flushed = match (signal, self.options.killed_writer) {
             (0, _) => state.flush(0).await,
@@ -109,19 +64,60 @@ impl<S: BlobStore> FileSystem<S> {
             }
             (signal, KilledWriter::Aborts) => state.give_up(signal).await,
         };
-        drop(state);
-        self.budget.at_rest();
+        self.unlock_after_commit(session, state).await;
         flushed
     }
 
-    /// Commits what was written, also an empty file.
+    /// Commits everything that was written to the file on this mount, through any handle, and also an empty file.
     ///
     /// Success means that it is durable and visible everywhere.
     pub async fn sync(&self, handle: u64) -> Result<(), FsError> {
-        let handle = self.handles.get(handle)?;
-        let Handle::Writer(session) = handle.as_ref() else { return Ok(()) };
-        let synced = session.lock().await.sync().await;
+        let session = match self.handles.get(handle)?.as_ref() {
+            Handle::Writer(writer) => Some(Arc::clone(&writer.session)),
+            Handle::Reader { session: Some(session), .. } if session.has_failed() => Some(Arc::clone(session)),
+            Handle::Reader { inode, .. } => self.session_to_sync(*inode),
+            Handle::Directory(_) => None,
+        };
+        if let Some(session) = session {
+            let mut state = session.lock().await;
+            let synced = state.sync().await;
+            self.unlock_after_commit(&session, state).await;
+            synced?;
+        }
+        Ok(())
+    }
+
+    /// Returns the session that writes the file of `inode`. One that no writer has opened yet has nothing to commit.
+    fn session_to_sync(&self, inode: Inode) -> Option<Arc<WriteSession<S>>> {
+        let session = match self.inodes.get(inode)? {
+            InodeFile::Session(session) => session,
+            InodeFile::Committed { key, .. } => self.session_of_file(inode, &key)?,
+        };
+        session.was_opened().then_some(session)
+    }
+
+    async fn unlock_after_commit(&self, session: &Arc<WriteSession<S>>, mut state: Locked<'_, S>) {
+        let outdated = self.publish(session, &mut state, None);
+        // Pinned readers keep the appended bytes too, whatever happens to the key.
+        if let (_, true) = self.inodes.readers_of(session) {
+            self.hold_commit_for_readers(session, &mut state).await;
+        }
+        drop(state);
         self.budget.at_rest();
-        synced
+        for inode in outdated {
+            self.drop_stale_pages_in_use(inode).await;
+        }
+    }
+
+    /// Opens the last commit for the readers of `session`. After a failure they keep the commit that they have.
+    pub(super) async fn hold_commit_for_readers(&self, session: &WriteSession<S>, state: &mut Locked<'_, S>) {
+        if !state.is_settled() {
+            return;
+        }
+        match state.hold_committed().await {
+            Ok(Some(blob)) => self.inodes.hold_commit(session, &blob),
+            Ok(None) => {}
+            Err(error) => tracing::debug!(key = %session.key(), %error, "cannot open the last commit for its readers"),
+        }
     }
 }

@@ -16,7 +16,6 @@ use crate::filesystem::directory_reader::DirectoryReader;
 use crate::filesystem::file_name::{escaped_key, key_of};
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::kernel_pages::VersionSwitch;
 use crate::filesystem::listing::{DirectoryEntry, dots};
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::{FsError, Inode};
@@ -38,29 +37,38 @@ impl<S: BlobStore> FileSystem<S> {
     pub async fn look_up(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
         let name = key_of(name)?;
         let stamp = self.kernel.stamp();
-        if let Some(session) = self.sessions.bound(&name) {
-            return Ok(self.inodes.count_session(&session));
+        let (file, blob) = self.count_name(&name).await?;
+        self.drop_stale_pages_in_use(file.inode).await;
+        check_caller().inspect_err(|_| self.inodes.forget(file.inode, 1))?;
+        if !file.is_committed {
+            return Ok(file);
         }
-        let (found, blob) = self.find(&name).await?;
-        let placed = match &found {
-            Some(InodeFile::Committed { key, entry }) => Some(self.place(key, entry, false).await?),
-            _ => None,
-        };
-        check_caller()?;
-        // One may have been opened while the store was asked.
-        if let Some(session) = self.sessions.bound(&name) {
-            return Ok(self.inodes.count_session(&session));
+        self.limit_inodes();
+        self.recent.add(caller, file.inode, blob, tokio::time::Instant::now());
+        // Decided after the inode is counted, so that a watch that is cut off now finds it in the table.
+        Ok(FileAttributes { is_followed: self.kernel.is_told_since(stamp), ..file })
+    }
+
+    /// Finds the file under `name` and counts a lookup of its inode. Also returns its blob, if that was opened.
+    async fn count_name(&self, name: &Key) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
+        if let Some(session) = self.sessions.bound(name) {
+            return Ok((self.inodes.count_session(&session)?, None));
         }
-        match (found, placed) {
-            (Some(InodeFile::Session(session)), _) => Ok(self.inodes.count_session(&session)),
-            (Some(InodeFile::Committed { key, entry }), Some(inode)) => {
-                let file = self.inodes.count_committed(inode, &key, entry)?;
-                self.limit_inodes();
-                self.recent.add(caller, file.inode, blob.map(Arc::new), tokio::time::Instant::now());
-                // Decided once it is counted: who stops following then finds it in the table.
-                Ok(FileAttributes { is_followed: self.kernel.is_told_since(stamp), ..file })
+        let (mut found, blob) = self.find(name).await?;
+        let mut blob = blob.map(Arc::new);
+        // The second round has a blob, so it is the last.
+        loop {
+            // A session may have begun while the store was asked.
+            match self.sessions.bound(name).map(InodeFile::Session).or(found).ok_or(FsError::NotFound)? {
+                InodeFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
+                InodeFile::Committed { key, entry } => {
+                    if let Some(file) = self.inodes.count_committed(&key, entry, blob.as_ref())? {
+                        return Ok((file, blob));
+                    }
+                    blob = self.store.open(&key).await?.map(Arc::new);
+                    found = blob.as_ref().map(|blob| InodeFile::Committed { key, entry: blob.entry() });
+                }
             }
-            _ => Err(FsError::NotFound),
         }
     }
 
@@ -72,23 +80,11 @@ impl<S: BlobStore> FileSystem<S> {
     /// Counts an entry of a listing as looked up, and says what is known of it by now.
     pub fn remember(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
         match &entry.node {
-            Some(InodeFile::Session(session)) if !session.is_over() => Ok(self.inodes.count_session(session)),
-            Some(InodeFile::Session(session)) => {
-                // It ended since the listing was read.
-                let file = self.inodes.count_again(session.inode());
-                Ok(file.unwrap_or_else(|| self.inodes.count_session(session)))
-            }
+            Some(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
             Some(InodeFile::Committed { key, entry: found }) => {
-                let (inode, change) = self.inodes.place(key, found, false)?;
-                if (change != VersionSwitch::Fits || self.inodes.has_newer(inode, found))
-                    && let Some(file) = self.inodes.count_again(inode)
-                {
-                    // The kernel must drop pages first, or knows better. It is told when it asks for the file itself.
-                    return Ok(file);
-                }
-                let file = self.inodes.count_committed(inode, key, *found)?;
+                let file = self.inodes.count_listed(key, *found)?;
                 self.limit_inodes();
-                Ok(FileAttributes { is_followed: self.kernel.is_told_since(entry.stamp), ..file })
+                Ok(FileAttributes { is_followed: file.is_committed && self.kernel.is_told_since(entry.stamp), ..file })
             }
             None => Ok(entry.file),
         }

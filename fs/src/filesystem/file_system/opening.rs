@@ -1,9 +1,8 @@
 //! Opening and creating files.
 //!
-//! An inode stands for a file, whatever is written to it. Where somebody here reads the old bytes of a file that is written
-//! over, the new ones are shown under another inode, and when a name leads to another file by now, opening answers
-//! [`FsError::LookAgain`]: the caller (the kernel does so by itself on ESTALE) looks the name up again, once. So that this
-//! cannot fail too, however fast others are, a session stays under the key until the caller has come back and opened it.
+//! An open fails with [`FsError::LookAgain`] (ESTALE) if the inode cannot show the current version, or if the kernel must
+//! first get the length of a version that is shorter. The kernel then looks the name up again and repeats the open, once.
+//! So that the repetition cannot fail too, a session stays under the key until the caller has come back.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -16,11 +15,12 @@ use crate::filesystem::attributes::{FileAttributes, new_attributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::check_caller;
 use crate::filesystem::file_name::key_of;
-use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::InodeFile;
-use crate::filesystem::kernel_pages::Reader;
+use crate::filesystem::handle_table::{Handle, Writer};
+use crate::filesystem::inode_table::{InodeFile, VersionSwitch};
+use crate::filesystem::kernel_cache::Forgotten;
+use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
-use crate::filesystem::{FsError, Inode};
+use crate::filesystem::{FsError, Inode, Pages};
 
 /// What a file is opened for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -28,8 +28,8 @@ use crate::filesystem::{FsError, Inode};
 pub struct OpenMode {
     /// For writing.
     pub writes: bool,
-    /// Only for writing: nothing is read or mapped by this handle.
-    pub only_writes: bool,
+    /// The handle gains nothing from the page cache, and the kernel can bypass it without restricting `mmap`.
+    pub prefers_bypass: bool,
     /// Writes go to the end.
     pub appends: bool,
     /// The file is emptied first.
@@ -57,19 +57,8 @@ impl OpenMode {
 pub struct Opened {
     /// Its handle.
     pub handle: u64,
-    /// What becomes of the kernel's pages of the file.
+    /// Whether the handle uses the page cache.
     pub pages: Pages,
-}
-
-/// Pages of a file in the kernel's memory, from an open on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pages {
-    /// Those of earlier opens are still right.
-    Kept,
-    /// Those of earlier opens are dropped.
-    Renewed,
-    /// None are used: each write and read is a request.
-    Bypassed,
 }
 
 /// A file that was created, counted as known to the caller.
@@ -88,8 +77,10 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(FsError::IsDirectory);
         }
         let (key, opened) = match self.settled_node(inode).await.ok_or(FsError::LookAgain)? {
-            InodeFile::Session(session) if mode.changes() => (session.key(), self.open_session(&session, mode).await),
-            InodeFile::Session(session) => (session.key(), self.read_session(session, mode.caller).await),
+            InodeFile::Session(session) if mode.changes() => {
+                (session.key(), self.open_session(&session, Some(inode), mode).await)
+            }
+            InodeFile::Session(session) => (session.key(), self.read_session(inode, &session, mode.caller).await),
             InodeFile::Committed { key, entry } => {
                 let opened = self.open_committed(inode, &key, &entry, mode).await;
                 (key, opened)
@@ -97,6 +88,10 @@ impl<S: BlobStore> FileSystem<S> {
         };
         if opened == Err(FsError::LookAgain) {
             self.expect_caller(&key, mode).await?;
+            if mode.changes() {
+                // This mount's own commits are not announced, so its readers must not rely on cached attributes.
+                self.have_forgotten(Forgotten::Attributes(inode)).await;
+            }
         }
         opened
     }
@@ -129,8 +124,8 @@ impl<S: BlobStore> FileSystem<S> {
                 self.begin_new(&key, new_attributes(permissions, owner.0, owner.1), must_be_new).await?
             }
         };
-        let opened = self.open_session(&session, OpenMode { writes: true, ..mode }).await?;
-        let file = self.inodes.count_session(&session);
+        let opened = self.open_session(&session, None, OpenMode { writes: true, ..mode }).await?;
+        let file = self.inodes.count_session(&session)?;
         self.limit_inodes();
         Ok(Created { file, opened })
     }
@@ -157,150 +152,183 @@ impl<S: BlobStore> FileSystem<S> {
         entry: &KeyEntry,
         mode: OpenMode,
     ) -> Result<Opened, FsError> {
-        let home = Inode::of_file(entry.file)?;
         match self.sessions.bound(key) {
-            // It was told to look the name up, and has none to look up: a descriptor is what it opens.
-            Some(session) if session.expects(mode.caller) && session.shown_inode() == home => {
-                self.open_where_it_is_read(inode, key, session, mode).await
+            // The repeated open came to the same inode, so it has no name to look up: it opens `/proc/self/fd/N`.
+            Some(session) if session.expects(mode.caller) && session.is_of_file(entry) => {
+                self.open_through_descriptor(inode, &session, mode).await
             }
             Some(_) => Err(FsError::LookAgain),
             None if mode.changes() => {
-                let session = self.begin_over(key, mode.truncates, mode.overwrites()).await?;
-                if session.inode() != inode {
+                let begun = self.begin_over(key, mode.truncates, mode.overwrites()).await?;
+                if begun.session.inode() != inode || (begun.has_shrunk && !mode.truncates) {
                     return Err(FsError::LookAgain);
                 }
-                self.open_session(&session, mode).await
+                self.open_session(&begun.session, Some(inode), mode).await
             }
             None => self.read_committed(inode, key, entry, mode.caller).await,
         }
     }
 
     async fn read_committed(&self, inode: Inode, key: &Key, known: &KeyEntry, caller: u32) -> Result<Opened, FsError> {
-        // What came with the look-up is as new as that was, unless another blob was told of since.
+        // The blob of the preceding lookup is current unless the watch has reported another since.
         let now = self.store.known_entry(key).map(|entry| entry.blob);
         let found = self.recent.open(caller, inode, Instant::now()).filter(|blob| Some(blob.entry().blob) == now);
         let blob = match found {
             Some(blob) => blob,
             None => Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?),
         };
-        let entry = blob.entry();
-        if entry.file != known.file || !self.can_show(inode, &entry).await {
+        if blob.entry().file != known.file {
             return Err(FsError::LookAgain);
         }
-        self.correct_length(inode, &entry).await;
-        check_caller()?;
-        self.inodes.update(inode, entry);
-        let reader = Reader::of_blob(blob, caller);
-        let are_right = self.inodes.begin_reading(inode, &reader, Some(entry)).ok_or(FsError::LookAgain)?;
-        self.long_readers.add(inode, &reader, Instant::now());
-        let handle = self.handles.add(Handle::Reader { inode, reader, session: None });
-        Ok(Opened { handle, pages: if are_right { Pages::Kept } else { Pages::Renewed } })
+        let reader = Reader::pinned(Arc::clone(&blob), caller);
+        let VersionSwitch::Done { has_shrunk } = self.inodes.add_pinned_reader(inode, (key, &blob), &reader, None)
+        else {
+            return Err(FsError::LookAgain);
+        };
+        if has_shrunk {
+            // Only a reply with attributes lowers the kernel's length. Until then it may pad reads with zeros.
+            self.drop_stale_pages(inode).await;
+            self.end_reading(inode, &reader).await;
+            return Err(FsError::LookAgain);
+        }
+        self.add_reader_handle(inode, reader, None).await
     }
 
-    /// Opens a file by an inode under which its older bytes are read. The kernel's pages there are of those.
-    async fn open_where_it_is_read(
+    /// Opens a file through an inode that shows an older version, while `session` has the current one under another.
+    async fn open_through_descriptor(
         &self,
         inode: Inode,
-        key: &Key,
-        session: Arc<WriteSession<S>>,
+        session: &Arc<WriteSession<S>>,
         mode: OpenMode,
     ) -> Result<Opened, FsError> {
         if mode.changes() {
-            // The kernel gives the inode the length that is written. Once nobody needs the old bytes there, that is where the
-            // file is written, unless somebody writes it already: then past the pages.
-            self.inodes.all_follow(inode);
-            let session = self.begin_anew(key, session, mode).await?;
-            let only_writes = mode.only_writes || session.inode() != inode;
-            return self.open_session(&session, OpenMode { only_writes, ..mode }).await;
+            // A thread that changes a file through its own descriptor expects to see the change there.
+            self.inodes.unpin_readers_of(inode, mode.caller);
         }
-        let opened = self.read_session(session, mode.caller).await?;
-        Ok(Opened { pages: Pages::Bypassed, ..opened })
+        let is_attached = self.inodes.attach(inode, session);
+        if !mode.changes() {
+            return self.read_session(inode, session, mode.caller).await;
+        }
+        if !is_attached && mode.truncates {
+            // The kernel would cut the file short under the pinned readers.
+            tracing::warn!(
+                key = %session.key(),
+                "cannot truncate a file through /proc/self/fd while another program reads it; open it by name"
+            );
+            session.arrive(mode.caller);
+            self.finish(session).await;
+            return Err(FsError::Replaced { key: session.key().to_string() });
+        }
+        self.open_session(session, Some(inode), mode).await
     }
 
-    async fn read_session(&self, session: Arc<WriteSession<S>>, caller: u32) -> Result<Opened, FsError> {
-        let (inode, is_live) = (session.inode(), session.add_reader(caller));
-        let Some(committed) = self.read_last_commit(&session, is_live, caller).await.transpose() else {
-            let (reader, pages) = (Reader::of_session(caller), session.pages(false));
-            self.inodes.begin_reading(inode, &reader, None);
-            let handle = self.handles.add(Handle::Reader { inode, reader, session: Some(session) });
-            return Ok(Opened { handle, pages });
-        };
-        if is_live {
-            session.remove_reader();
-            self.finish(&session).await;
+    /// Opens `inode`, which showed `session`, for reading. The reader follows the session if a writer has it open, and is
+    /// otherwise pinned to its last commit. This may be the caller's repeated open, which has no third attempt.
+    async fn read_session(&self, inode: Inode, session: &Arc<WriteSession<S>>, caller: u32) -> Result<Opened, FsError> {
+        let added = self.add_session_reader(inode, session, caller).await;
+        let was_expected = session.expects(caller);
+        session.arrive(caller);
+        if was_expected {
+            self.finish(session).await;
         }
-        let reader = committed?;
-        check_caller().inspect_err(|_| self.end_reading(inode, &reader))?;
-        let handle = self.handles.add(Handle::Reader { inode, reader, session: None });
-        Ok(Opened { handle, pages: Pages::Renewed })
+        let (reader, follows) = added?;
+        self.add_reader_handle(inode, reader, follows.then(|| Arc::clone(session))).await
     }
 
-    /// Begins to read [`Self::last_commit`]. `None` also if a writer has come meanwhile: this may be the caller's second
-    /// attempt, and it has no third.
-    async fn read_last_commit(
+    /// Returns the new reader, and whether it follows the session.
+    async fn add_session_reader(
         &self,
+        inode: Inode,
         session: &WriteSession<S>,
-        is_live: bool,
         caller: u32,
-    ) -> Result<Option<Arc<Reader<S::Blob>>>, FsError> {
-        let found = self.last_commit(session, is_live).await?;
-        check_caller()?;
-        let Some(blob) = found else { return Ok(None) };
-        let entry = blob.entry();
-        let reader = Reader::of_blob(blob, caller);
-        match self.inodes.begin_reading(session.inode(), &reader, Some(entry)) {
-            Some(_) => Ok(Some(reader)),
-            None if is_live => Ok(None),
-            None => Err(FsError::LookAgain),
+    ) -> Result<(Arc<Reader<S::Blob>>, bool), FsError> {
+        if session.has_failed() {
+            return Err(FsError::LookAgain);
         }
-    }
-
-    /// What a session committed last, if nobody writes it: that is then read as any file is. `None`: the file as
-    /// it is being written.
-    async fn last_commit(&self, session: &WriteSession<S>, is_live: bool) -> Result<Option<Arc<S::Blob>>, FsError> {
-        if is_live && session.has_writers() && !session.has_failed() {
-            return Ok(None);
+        let follow = || {
+            let reader = Reader::following(session.settled_commit(), caller);
+            self.inodes.add_following_reader(inode, session, &reader).then_some((reader, true))
+        };
+        if session.is_written()
+            && let Some(added) = follow()
+        {
+            return Ok(added);
         }
         let mut state = session.lock().await;
         state.check().map_err(|_| FsError::LookAgain)?;
-        if is_live && !state.is_settled() {
-            return Ok(None);
+        if state.is_settled() {
+            let blob = match state.hold_committed().await {
+                Err(FsError::Replaced { .. }) => return Err(FsError::LookAgain),
+                held => held?.ok_or(FsError::LookAgain)?,
+            };
+            let reader = Reader::pinned(Arc::clone(&blob), caller);
+            if self.inodes.add_pinned_reader(inode, (&session.key(), &blob), &reader, Some(session))
+                != VersionSwitch::Occupied
+            {
+                return Ok((reader, false));
+            }
         }
-        if !state.is_settled() {
-            return Err(FsError::LookAgain);
-        }
-        match state.hold_committed().await {
-            Ok(blob) => blob.map(Some).ok_or(FsError::LookAgain),
-            Err(FsError::Replaced { .. }) => Err(FsError::LookAgain),
-            Err(error) => Err(error),
-        }
+        let followed = if session.is_over() { None } else { follow() };
+        // Without a name to look up again, the caller gets the version that its descriptor has.
+        let joined = || session.expects(caller).then(|| self.inodes.join_pinned_readers(inode, caller)).flatten();
+        followed.or_else(|| Some((joined()?, false))).ok_or(FsError::LookAgain)
     }
 
-    async fn open_session(&self, session: &Arc<WriteSession<S>>, mode: OpenMode) -> Result<Opened, FsError> {
+    async fn add_reader_handle(
+        &self,
+        inode: Inode,
+        reader: Arc<Reader<S::Blob>>,
+        session: Option<Arc<WriteSession<S>>>,
+    ) -> Result<Opened, FsError> {
+        self.drop_stale_pages(inode).await;
+        if let Err(error) = check_caller() {
+            self.end_reading(inode, &reader).await;
+            return Err(error);
+        }
+        Ok(Opened { handle: self.handles.add(Handle::Reader { inode, reader, session }), pages: Pages::Kept })
+    }
+
+    /// Opens a writable handle of `session` through `inode`; `None`: through the inode that its name leads to.
+    async fn open_session(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        inode: Option<Inode>,
+        mode: OpenMode,
+    ) -> Result<Opened, FsError> {
         if self.store.is_write_once().await? && session.lock().await.is_in_store() {
             return Err(FsError::Exists);
         }
         if !session.add_writer(mode.caller) {
             return Err(FsError::LookAgain);
         }
-        // From the end of this to the answer nothing waits, so that whoever is told that it failed finds nothing done.
-        let joined = self.join_session(session, mode).await;
-        if let Err(error) = joined {
-            if session.remove_writer() {
-                self.finish(session).await;
-            }
-            return Err(error);
+        let opened = self.add_writer_handle(session, inode, mode).await;
+        if opened.is_err() && session.remove_writer() {
+            self.finish(session).await;
         }
-        let inode = session.inode();
-        if mode.overwrites() {
-            // Whoever kept the bytes as they were while they only grew has come too late for that.
-            self.inodes.all_follow(inode);
-        }
-        let pages = session.pages(mode.only_writes && !self.inodes.is_read(inode));
-        Ok(Opened { handle: self.handles.add(Handle::Writer(session.clone())), pages })
+        opened
     }
 
-    async fn join_session(&self, session: &WriteSession<S>, mode: OpenMode) -> Result<(), FsError> {
+    async fn add_writer_handle(
+        &self,
+        session: &Arc<WriteSession<S>>,
+        inode: Option<Inode>,
+        mode: OpenMode,
+    ) -> Result<Opened, FsError> {
+        if mode.overwrites() && self.separate(session) && inode.is_some_and(|inode| inode != session.inode()) {
+            return Err(FsError::LookAgain);
+        }
+        let inode = inode.unwrap_or_else(|| session.inode());
+        let usage = self.inodes.add_writer(inode, session, mode.caller, mode.prefers_bypass)?;
+        if usage.pages == Pages::Kept || !mode.truncates {
+            self.drop_stale_pages(inode).await;
+        }
+        // Nothing waits from the end of this to the reply, so a caller that gets an error has changed nothing.
+        self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
+        let writer = Writer { session: Arc::clone(session), inode, usage };
+        Ok(Opened { handle: self.handles.add(Handle::Writer(writer)), pages: usage.pages })
+    }
+
+    async fn join_session(&self, session: &Arc<WriteSession<S>>, inode: Inode, mode: OpenMode) -> Result<(), FsError> {
         let mut state = session.lock().await;
         check_caller()?;
         // Its failure belongs to the handles that were open then; the name leads elsewhere by now.
@@ -311,6 +339,8 @@ impl<S: BlobStore> FileSystem<S> {
         if mode.truncates {
             state.truncate_at_open();
         }
+        // After `O_TRUNC` the kernel empties the pages of `inode` itself.
+        self.publish(session, &mut state, mode.truncates.then_some(inode));
         Ok(())
     }
 }

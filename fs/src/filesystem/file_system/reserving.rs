@@ -4,7 +4,7 @@ use super::FileSystem;
 use crate::client::ClientError;
 use crate::filesystem::FsError;
 use crate::filesystem::blob_store::BlobStore;
-use crate::filesystem::handle_table::Handle;
+use crate::filesystem::handle_table::{Handle, Writer};
 
 impl<S: BlobStore> FileSystem<S> {
     /// Sees to it that the file has room for `[offset, offset + length)`, and that it is so long unless it `keeps_size`.
@@ -13,7 +13,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// is committed as zeros.
     pub async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
-        let Handle::Writer(session) = handle.as_ref() else { return Err(FsError::BadHandle) };
+        let Handle::Writer(Writer { session, inode, .. }) = handle.as_ref() else { return Err(FsError::BadHandle) };
         let end = offset.saturating_add(length);
         let missing = end.saturating_sub(session.file_attributes().size_bytes);
         if missing > 0 {
@@ -26,8 +26,12 @@ impl<S: BlobStore> FileSystem<S> {
         if keeps_size {
             return Ok(());
         }
-        session.lock().await.reserve(end).await?;
-        self.budget.at_rest();
-        Ok(())
+        let mut state = session.lock().await;
+        let reserved = state.reserve(end).await;
+        self.unlock_after_resize(session, state, *inode).await;
+        if reserved.is_ok() && self.inodes.note_foreign_write(*inode, session, Some(end)) {
+            self.drop_stale_pages_in_use(*inode).await;
+        }
+        reserved
     }
 }

@@ -78,7 +78,7 @@ impl<S: BlobStore> SessionState<S> {
     }
 
     /// Whether all that was done since the last commit is to add bytes.
-    fn only_grew(&self) -> bool {
+    pub(super) fn only_grew(&self) -> bool {
         let committed = self.stored.filter(|entry| Some(entry.blob) == self.committed);
         committed.is_some_and(|entry| self.unchanged_bytes == entry.size_bytes)
     }
@@ -91,7 +91,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Nobody writes any more: keeps what describes the last commit, gives memory and segment back.
     pub(crate) async fn release_buffers(&mut self) {
-        if self.failure.is_some() || self.is_dirty {
+        if self.failure.get().is_some() || self.is_dirty {
             self.contents.abandon().await;
         } else {
             self.contents.abort_segment().await;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_codec::Digest;
 
-use super::{AttributeChange, BlobStore, ClientError, FsError, SessionState, touched, without_privileges};
+use super::{
+    AttributeChange, BlobStore, ClientError, ContentChange, FsError, SessionState, touched, without_privileges,
+};
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 
@@ -28,7 +30,7 @@ impl<S: BlobStore> SessionState<S> {
         if drops_privileges {
             self.attributes = without_privileges(self.attributes);
         }
-        self.unchanged_bytes = self.unchanged_bytes.min(offset);
+        self.note_change(offset);
         self.begin_change();
         let written = self.contents.write(&self.target, offset, data).await;
         self.end_change(written).await
@@ -44,7 +46,7 @@ impl<S: BlobStore> SessionState<S> {
         if drops_privileges {
             self.attributes = without_privileges(self.attributes);
         }
-        self.unchanged_bytes = 0;
+        self.note_change(0);
         self.begin_change();
         self.contents.share(blob).await;
         self.end_change(Ok(())).await?;
@@ -67,7 +69,7 @@ impl<S: BlobStore> SessionState<S> {
         if size_bytes == self.contents.size_bytes() {
             return Ok(());
         }
-        self.unchanged_bytes = self.unchanged_bytes.min(size_bytes);
+        self.note_change(size_bytes);
         self.begin_change();
         let resized = self.contents.resize(&self.target, size_bytes, digest).await;
         self.end_change(resized).await
@@ -100,7 +102,7 @@ impl<S: BlobStore> SessionState<S> {
     pub(crate) fn truncate_at_open(&mut self) {
         if self.contents.size_bytes() > 0 {
             self.is_dirty = true;
-            self.unchanged_bytes = 0;
+            self.note_change(0);
             self.attributes = touched(self.attributes);
             // Dropped, an open segment is given up in the background.
             drop(self.contents.drop_all());
@@ -138,7 +140,9 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Sends the row in memory away if the memory is wanted elsewhere.
     pub(crate) async fn evict_row(&mut self) -> Result<(), FsError> {
-        self.check()?;
+        if let Err(error) = self.check() {
+            return Err(self.fail(error).await);
+        }
         // Nothing of the bytes changes, only where they are; the state is unusable all the same if it breaks off.
         self.is_changing = true;
         let shed = self.contents.evict_row(&self.target).await;
@@ -147,12 +151,12 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Whether shedding would give memory back.
     pub(crate) fn holds_memory(&self) -> bool {
-        self.failure.is_none() && self.contents.holds_memory()
+        self.contents.holds_memory()
     }
 
     /// The first failure, if there was one.
     pub(crate) fn check(&self) -> Result<(), FsError> {
-        if let Some(failure) = &self.failure {
+        if let Some(failure) = self.failure.get() {
             return Err(failure.clone());
         }
         if self.is_changing { Err(FsError::Unfinished) } else { Ok(()) }
@@ -165,6 +169,26 @@ impl<S: BlobStore> SessionState<S> {
             self.store.check_rights(&self.target.key, REPLACE_RIGHTS).await?;
         }
         Ok(())
+    }
+
+    /// Returns the changes of the bytes since the last call.
+    pub(crate) const fn take_change(&mut self) -> Option<ContentChange> {
+        self.change.take()
+    }
+
+    /// Records that the bytes at and after `offset` are about to change.
+    fn note_change(&mut self, offset: u64) {
+        let size_before = self.contents.size_bytes();
+        self.unchanged_bytes = self.unchanged_bytes.min(offset);
+        self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
+    }
+
+    pub(super) fn add_change(&mut self, change: ContentChange) {
+        self.change = Some(self.change.map_or(change, |earlier| ContentChange {
+            from: earlier.from.min(change.from),
+            size_before: earlier.size_before,
+            overwrites: earlier.overwrites || change.overwrites,
+        }));
     }
 
     pub(super) fn begin_change(&mut self) {
@@ -195,8 +219,8 @@ impl<S: BlobStore> SessionState<S> {
             }
             other => other,
         };
-        self.failure = Some(error.clone());
+        let first = self.failure.get_or_init(|| error).clone();
         self.contents.abandon().await;
-        error
+        first
     }
 }

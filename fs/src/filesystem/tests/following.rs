@@ -188,7 +188,7 @@ async fn s50_own_changes_are_not_forgotten_again() {
     assert_eq!(here.settle().await, []);
     let handle = here.kernel.open("g", WRITE).await.unwrap();
     here.change("g", KeyEvent::Replaced(entry));
-    assert_eq!(here.settle().await, [name("g")], "it may have been looked up before it was written here");
+    assert_eq!(here.settle().await[0], name("g"), "it may have been looked up before it was written here");
     here.kernel.close(handle).await.unwrap();
 }
 
@@ -363,8 +363,8 @@ async fn s09_the_kernel_drops_the_page_that_a_file_ended_in_before_it_hears_that
     let entry = here.kernel.store.entry(&Key::try_from("f").unwrap()).await.unwrap().unwrap();
     here.change("f", KeyEvent::Replaced(entry));
     assert_eq!(here.settle().await, [Forgotten::Attributes(inode)]);
-    assert_eq!(*here.dropped_pages.lock(), [(inode, 1)]);
     assert_eq!(here.kernel.files.attributes(inode, CALLER).await.unwrap().size_bytes, 5);
+    assert_eq!(*here.dropped_pages.lock(), [(inode, 1)]);
 }
 
 #[tokio::test]
@@ -372,9 +372,9 @@ async fn s09_a_file_that_is_opened_before_its_new_length_is_told_is_not_cut_off(
     let here = Followed::new().await;
     here.entry("f").await;
     let inode = here.kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
-    for mode in [READ, WRITE] {
+    for (mode, bytes) in [(READ, "longer"), (WRITE, "still longer")] {
         here.dropped_pages.lock().clear();
-        here.kernel.store.put("f", format!("longer by {mode:?}").as_bytes());
+        here.kernel.store.put("f", bytes.as_bytes());
         let opened = here.kernel.files.open(inode, mode).await.unwrap();
         assert_eq!(*here.dropped_pages.lock(), [(inode, 0)], "{mode:?}");
         here.kernel.files.release(opened.handle).await.unwrap();

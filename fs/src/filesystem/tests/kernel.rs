@@ -23,7 +23,7 @@ pub(super) const CELL_BYTES: u32 = 4096;
 pub(super) const CALLER: u32 = 1;
 pub(super) const READ: OpenMode = OpenMode {
     writes: false,
-    only_writes: false,
+    prefers_bypass: false,
     appends: false,
     truncates: false,
     is_exclusive: false,

@@ -174,13 +174,10 @@ async fn s09_bytes_that_somebody_reads_are_shown_beside_new_ones() {
     there.put("f", b"newest").await.unwrap();
     assert_eq!(there.read(reader).await.unwrap(), b"old bytes");
     assert_eq!(there.cat("f").await.unwrap(), b"newest");
-    // A program that only asks whether the file has changed is waiting for that.
-    let mut sizes = Vec::new();
     for _ in 0..4 {
-        sizes.push(there.files.attributes(inode, CALLER).await.unwrap().size_bytes);
+        assert_eq!(there.files.attributes(inode, CALLER).await.unwrap().size_bytes, 9);
     }
-    assert_eq!(sizes, [9, 9, 6, 6]);
-    assert_eq!(there.read(reader).await.unwrap(), b"newest");
+    assert_eq!(there.read(reader).await.unwrap(), b"old bytes", "fstat changes nothing");
 }
 
 #[tokio::test]

@@ -2,13 +2,18 @@
 //! together, or pages end in zeros that nobody wrote.
 
 use std::ffi::OsStr;
+use std::future::ready;
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::poll;
+use nix::errno::Errno;
+use tokio::sync::Semaphore;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::client::ClientError;
 use crate::filesystem::fake_store::Call;
-use crate::filesystem::{AttributeChange, FsError, OpenMode};
+use crate::filesystem::{AttributeChange, Forgotten, FsError, Inode, NameCache, OpenMode, Pages};
 
 #[tokio::test]
 async fn a_reader_gets_what_was_added_while_its_writer_is_just_ending() {
@@ -91,14 +96,95 @@ async fn an_opening_that_writers_overtake_twice_succeeds_at_the_kernels_only_ret
 }
 
 #[tokio::test]
-async fn readers_follow_a_file_that_is_emptied_through_an_open_descriptor() {
+async fn s09_reader_keeps_its_version_when_an_appender_truncates_the_file() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
     let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
     let reader = kernel.open("f", READ).await.unwrap();
     let writer = kernel.open("f", APPEND).await.unwrap();
-    let emptied = AttributeChange { size_bytes: Some(0), ..AttributeChange::default() };
-    kernel.files.change(inode, emptied).await.unwrap();
+    let emptied = AttributeChange { size_bytes: Some(0), handle: Some(writer), ..AttributeChange::default() };
+    assert_eq!(
+        kernel.files.change(inode, emptied).await.unwrap().size_bytes,
+        9,
+        "the kernel keeps the reader's length"
+    );
     kernel.write(writer, 0, b"new").await.unwrap();
+    assert_eq!(kernel.cat("f").await.unwrap(), b"new");
+    assert_eq!(kernel.files.read(reader, 0, 9).await.unwrap(), b"old bytes");
+    let past_the_end = kernel.read(reader).await.unwrap_err();
+    assert_eq!(past_the_end.errno(), Errno::ESTALE, "the kernel would pad it up to the appender's length");
+    kernel.close(writer).await.unwrap();
+    assert_eq!(kernel.read(reader).await.unwrap(), b"old bytes");
+}
+
+/// A kernel that needs a permit for each drop of pages.
+struct SlowKernel(Semaphore);
+
+impl NameCache for SlowKernel {
+    fn forget_name(&self, _name: &str) {}
+
+    fn forget(&self, _what: Forgotten) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
+    fn drop_pages(&self, _inode: Inode, _from: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.0.acquire().await.unwrap().forget() })
+    }
+}
+
+#[tokio::test]
+async fn s09_concurrent_opens_wait_for_one_drop_of_the_old_pages() {
+    let (kernel, slow) = (Kernel::new(), Arc::new(SlowKernel(Semaphore::new(0))));
+    kernel.files.set_name_cache(slow.clone());
+    kernel.store.put("f", b"old");
+    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.cat("f").await.unwrap();
+    kernel.store.put("f", b"new");
+    let mut opens = [(); 2].map(|()| Box::pin(kernel.files.open(inode, READ)));
+    for open in &mut opens {
+        assert!(poll!(open.as_mut()).is_pending());
+    }
+    slow.0.add_permits(1);
+    for open in opens {
+        assert_eq!(kernel.read(open.await.unwrap().handle).await.unwrap(), b"new");
+    }
+}
+
+#[tokio::test]
+async fn s09_open_of_a_version_that_is_shorter_is_repeated_after_a_lookup() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"old bytes");
+    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.store.put("f", b"new");
+    assert_eq!(kernel.files.open(inode, READ).await, Err(FsError::LookAgain));
+    let file = kernel.stat("f").await.unwrap();
+    assert_eq!((file.inode, file.size_bytes), (inode, 3));
+    let reader = kernel.files.open(inode, READ).await.unwrap().handle;
+    kernel.put("f", b"newest").await.unwrap();
     assert_eq!(kernel.read(reader).await.unwrap(), b"new");
+}
+
+#[tokio::test]
+async fn s09_open_between_close_and_release_is_pinned_to_the_closed_version() {
+    let kernel = Kernel::new();
+    let writer = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(writer, 0, b"closed").await.unwrap();
+    kernel.flush(writer).await.unwrap();
+    let reader = kernel.open("f", READ).await.unwrap();
+    kernel.files.release(writer).await.unwrap();
+    kernel.put("f", b"later").await.unwrap();
+    assert_eq!(kernel.read(reader).await.unwrap(), b"closed");
+}
+
+/// Before Linux 6.6 no open prefers to bypass the page cache.
+#[tokio::test]
+async fn s09_appender_bypasses_the_pages_of_a_pinned_reader_on_every_kernel() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"old");
+    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let alone = kernel.files.open(inode, APPEND).await.unwrap();
+    assert_eq!(alone.pages, Pages::Kept);
+    kernel.close(alone.handle).await.unwrap();
+    kernel.open("f", READ).await.unwrap();
+    assert_eq!(kernel.files.open(inode, APPEND).await.unwrap().pages, Pages::Bypassed);
 }

@@ -359,7 +359,13 @@ async fn s35_mode_owner_group_and_modification_time_are_kept() {
     let kernel = Kernel::new();
     kernel.put("f", b"ab").await.unwrap();
     let time = UNIX_EPOCH + Duration::new(981_173_106, 123_456_789);
-    let change = AttributeChange { mode: Some(0o640), uid: Some(3), gid: Some(4), mtime: Some(time), size_bytes: None };
+    let change = AttributeChange {
+        mode: Some(0o640),
+        uid: Some(3),
+        gid: Some(4),
+        mtime: Some(time),
+        ..AttributeChange::default()
+    };
     kernel.change("f", change).await.unwrap();
     for mount in [&kernel, &kernel.other_mount()] {
         let kept = mount.stat("f").await.unwrap().attributes;
@@ -374,7 +380,13 @@ async fn s36_attributes_go_with_the_commit_or_at_once() {
     let handle = kernel.open("f", EXCLUSIVE).await.unwrap();
     kernel.write(handle, 0, b"ab").await.unwrap();
     let time = UNIX_EPOCH + Duration::new(1000, 5);
-    let change = AttributeChange { mode: Some(0o751), uid: Some(3), gid: Some(4), mtime: Some(time), size_bytes: None };
+    let change = AttributeChange {
+        mode: Some(0o751),
+        uid: Some(3),
+        gid: Some(4),
+        mtime: Some(time),
+        ..AttributeChange::default()
+    };
     kernel.change("f", change).await.unwrap();
     assert_eq!(kernel.store.calls(Call::SetAttributes), 0);
     kernel.flush(handle).await.unwrap();

@@ -9,7 +9,9 @@ const BACKGROUND_REQUESTS: u16 = 128;
 
 /// Capabilities wanted of the kernel, each one optional. The write-back cache is not among them: it would merge
 /// writes and hide their errors. Nor are direct requests side by side: of one large append, the parts would come in any order.
-const CAPABILITIES: [InitFlags; 7] = [
+const CAPABILITIES: [InitFlags; 9] = [
+    InitFlags::FUSE_POSIX_LOCKS,
+    InitFlags::FUSE_FLOCK_LOCKS,
     InitFlags::FUSE_ATOMIC_O_TRUNC,
     InitFlags::FUSE_HANDLE_KILLPRIV_V2,
     InitFlags::FUSE_DO_READDIRPLUS,
@@ -42,7 +44,7 @@ pub(super) fn agree(config: &mut KernelConfig) -> bool {
     }
     let bypasses = config.add_capabilities(BYPASS).is_ok();
     if !bypasses {
-        tracing::info!("writes go through pages: this kernel would keep old ones");
+        tracing::info!("this kernel cannot map files that bypass the page cache, so most writes use the cache");
     }
     bypasses
 }

@@ -41,7 +41,7 @@ impl<S: BlobStore> Adapter<S> {
         reply: ReplyCreate,
     ) {
         let (files, name) = (self.files.clone(), name.to_owned());
-        let (subject, bypasses, shown) = (Self::on_name("create", &name), self.bypasses_pages, self.shown);
+        let (subject, shown) = (Self::on_name("create", &name), self.shown);
         let operation = async move {
             in_directory(parent)?;
             files.create(&name, mode, owner, mode_of_open).await
@@ -55,8 +55,7 @@ impl<S: BlobStore> Adapter<S> {
                     &attributes(&shown.of(created.file)),
                     Generation(0),
                     FileHandle(created.opened.handle),
-                    // A new file is written, whatever it was opened for.
-                    open_flags(created.opened.pages, OpenMode { writes: true, ..mode_of_open }, bypasses),
+                    open_flags(created.opened.pages),
                 );
             }
             Err(error) => reply.error(errno(&error)),

@@ -1,0 +1,267 @@
+//! Advisory file locks, with the rules of `flock(2)` and `fcntl(2)`. Pure: it does no I/O and never waits.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+
+use nix::errno::Errno;
+
+use super::Inode;
+
+/// Locked ranges of one file. Each operation scans them.
+const LOCKS_PER_FILE_LIMIT: usize = 16_384;
+/// Locked ranges of all files.
+const LOCKS_LIMIT: usize = 1 << 20;
+
+/// The system call that took a lock. As on Linux, locks of different families never conflict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum LockFamily {
+    Flock,
+    Fcntl,
+}
+
+/// A process for a POSIX lock; an open file description for any other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct LockOwner {
+    pub(crate) family: LockFamily,
+    pub(crate) id: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LockKind {
+    Shared,
+    Exclusive,
+}
+
+/// The bytes `first..=last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LockRange {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
+/// A lock that is held or requested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lock {
+    pub(crate) owner: LockOwner,
+    pub(crate) kind: LockKind,
+    pub(crate) range: LockRange,
+    /// The process that `F_GETLK` reports.
+    pub(crate) pid: u32,
+    /// The handle that it was requested through. Releasing the handle releases the lock.
+    pub(crate) handle: u64,
+}
+
+/// Why a lock was not granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LockError {
+    #[error("another owner holds a conflicting lock")]
+    Conflict,
+    #[error("waiting for the lock would deadlock")]
+    Deadlock,
+    #[error("too many locks: a file may have {LOCKS_PER_FILE_LIMIT} and a mount {LOCKS_LIMIT}")]
+    TooMany,
+    #[error("a signal interrupted the wait for the lock")]
+    Interrupted,
+    #[error("the handle is not an open file")]
+    BadHandle,
+}
+
+/// Identifies a request in [`LockTable::wait`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct WaitTicket(u64);
+
+/// The locks of all files, and the requests that wait for one.
+#[derive(Debug, Default)]
+pub(super) struct LockTable {
+    /// The ranges of one owner never overlap, and adjacent ones differ in kind.
+    files: HashMap<Inode, Vec<Lock>>,
+    count: usize,
+    waiting: HashMap<WaitTicket, (Inode, Lock)>,
+    last_ticket: u64,
+    /// Handles with locks of which a descriptor was closed. Their release may be on its way.
+    closed_handles: HashSet<u64>,
+}
+
+impl LockError {
+    pub(crate) const fn errno(self) -> Errno {
+        match self {
+            Self::Conflict => Errno::EAGAIN,
+            Self::Deadlock => Errno::EDEADLK,
+            Self::TooMany => Errno::ENOLCK,
+            Self::Interrupted => Errno::EINTR,
+            Self::BadHandle => Errno::EBADF,
+        }
+    }
+}
+
+impl LockRange {
+    pub(crate) const WHOLE_FILE: Self = Self { first: 0, last: u64::MAX };
+
+    const fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+
+    const fn touches(self, other: Self) -> bool {
+        self.first <= other.last.saturating_add(1) && other.first <= self.last.saturating_add(1)
+    }
+
+    /// Returns the parts before and after `cut`, which overlaps this range.
+    fn without(self, cut: Self) -> impl Iterator<Item = Self> {
+        let before = (self.first < cut.first).then(|| Self { first: self.first, last: cut.first - 1 });
+        let after = (cut.last < self.last).then(|| Self { first: cut.last + 1, last: self.last });
+        before.into_iter().chain(after)
+    }
+}
+
+impl Lock {
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.owner.family == other.owner.family
+            && self.owner != other.owner
+            && self.range.overlaps(other.range)
+            && (self.kind == LockKind::Exclusive || other.kind == LockKind::Exclusive)
+    }
+}
+
+impl LockTable {
+    /// Returns the locks on `file` that prevent `request`.
+    pub(super) fn conflicts(&self, file: Inode, request: &Lock) -> impl Iterator<Item = &Lock> {
+        self.locks(file).iter().filter(move |held| held.conflicts_with(request))
+    }
+
+    pub(super) fn is_locked(&self, file: Inode) -> bool {
+        self.files.contains_key(&file)
+    }
+
+    pub(super) fn is_locked_by(&self, file: Inode, owner: LockOwner) -> bool {
+        self.locks(file).iter().any(|held| held.owner == owner)
+    }
+
+    /// Grants `request`, which replaces the owner's locks in its range.
+    ///
+    /// Like Linux, it gives up the owner's `flock` of the other kind even if the request then fails. Otherwise two holders of
+    /// a shared lock that both convert it would wait for each other.
+    pub(super) fn lock(&mut self, file: Inode, request: Lock) -> Result<(), LockError> {
+        if request.owner.family == LockFamily::Flock {
+            self.retain(file, |held| held.owner != request.owner || held.kind == request.kind);
+        }
+        if self.conflicts(file, &request).next().is_some() {
+            return Err(LockError::Conflict);
+        }
+        let (mut locks, mut merged) = (self.without(file, request.owner, request.range), request);
+        locks.retain(|held| {
+            let is_adjacent =
+                held.owner == request.owner && held.kind == request.kind && held.range.touches(request.range);
+            if is_adjacent {
+                merged.range.first = merged.range.first.min(held.range.first);
+                merged.range.last = merged.range.last.max(held.range.last);
+            }
+            !is_adjacent
+        });
+        locks.push(merged);
+        self.replace(file, locks)
+    }
+
+    /// Releases the locks of `owner` in `range`. Fails only if splitting a range exceeds the limit.
+    pub(super) fn unlock(&mut self, file: Inode, owner: LockOwner, range: LockRange) -> Result<(), LockError> {
+        self.replace(file, self.without(file, owner, range))
+    }
+
+    /// Releases all locks of `owner` on `file`. Returns true if there were any.
+    pub(super) fn release_owner(&mut self, file: Inode, owner: LockOwner) -> bool {
+        self.retain(file, |held| held.owner != owner)
+    }
+
+    /// Records that a descriptor of `handle` was closed.
+    pub(super) fn note_close(&mut self, file: Inode, handle: u64) {
+        if self.locks(file).iter().any(|held| held.handle == handle) {
+            self.closed_handles.insert(handle);
+        }
+    }
+
+    /// Whether every lock that prevents `request` belongs to a handle that may already be closed.
+    pub(super) fn may_be_released(&self, file: Inode, request: &Lock) -> bool {
+        self.conflicts(file, request).all(|held| self.closed_handles.contains(&held.handle))
+    }
+
+    /// Releases the locks that were taken through `handle`. Returns true if there were any.
+    pub(super) fn release_handle(&mut self, file: Inode, handle: u64) -> bool {
+        self.closed_handles.remove(&handle);
+        self.retain(file, |held| held.handle != handle)
+    }
+
+    /// Registers a request that waits. Fails if it is an `fcntl` lock whose holders wait, directly or not, for its owner.
+    pub(super) fn wait(&mut self, file: Inode, request: Lock) -> Result<WaitTicket, LockError> {
+        if request.owner.family == LockFamily::Fcntl && self.would_deadlock(file, &request) {
+            return Err(LockError::Deadlock);
+        }
+        self.last_ticket += 1;
+        self.waiting.insert(WaitTicket(self.last_ticket), (file, request));
+        Ok(WaitTicket(self.last_ticket))
+    }
+
+    pub(super) fn stop_waiting(&mut self, ticket: WaitTicket) {
+        self.waiting.remove(&ticket);
+    }
+
+    fn would_deadlock(&self, file: Inode, request: &Lock) -> bool {
+        let mut awaited: Vec<LockOwner> = self.conflicts(file, request).map(|held| held.owner).collect();
+        let mut visited = HashSet::new();
+        while let Some(owner) = awaited.pop() {
+            if owner == request.owner {
+                return true;
+            }
+            if visited.insert(owner) {
+                for (file, waiting) in self.waiting.values().filter(|(_, waiting)| waiting.owner == owner) {
+                    awaited.extend(self.conflicts(*file, waiting).map(|held| held.owner));
+                }
+            }
+        }
+        false
+    }
+
+    fn locks(&self, file: Inode) -> &[Lock] {
+        self.files.get(&file).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the locks of `file` without those parts of the locks of `owner` that are in `range`.
+    fn without(&self, file: Inode, owner: LockOwner, range: LockRange) -> Vec<Lock> {
+        let mut locks = Vec::new();
+        for held in self.locks(file) {
+            if held.owner == owner && held.range.overlaps(range) {
+                locks.extend(held.range.without(range).map(|range| Lock { range, ..*held }));
+            } else {
+                locks.push(*held);
+            }
+        }
+        locks
+    }
+
+    fn replace(&mut self, file: Inode, locks: Vec<Lock>) -> Result<(), LockError> {
+        let count = self.count - self.locks(file).len() + locks.len();
+        if locks.len() > LOCKS_PER_FILE_LIMIT || count > LOCKS_LIMIT {
+            return Err(LockError::TooMany);
+        }
+        self.count = count;
+        if locks.is_empty() {
+            self.files.remove(&file);
+        } else {
+            self.files.insert(file, locks);
+        }
+        Ok(())
+    }
+
+    /// Returns true if a lock was removed.
+    fn retain(&mut self, file: Inode, keeps: impl Fn(&Lock) -> bool) -> bool {
+        let Some(locks) = self.files.get_mut(&file) else { return false };
+        let before = locks.len();
+        locks.retain(keeps);
+        let removed = before - locks.len();
+        self.count -= removed;
+        if locks.is_empty() {
+            self.files.remove(&file);
+        }
+        removed > 0
+    }
+}

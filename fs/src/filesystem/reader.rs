@@ -1,0 +1,137 @@
+//! The state of a read-only handle.
+
+use std::sync::Arc;
+
+use cairn_proto::ids::BlobId;
+use parking_lot::Mutex;
+
+use super::blob_store::OpenBlob;
+
+/// The smallest page size of Linux.
+const PAGE_BYTES: u64 = 4096;
+/// Fetches of appended bytes after which a reader follows the file. The kernel's read-ahead can cause the first one while
+/// the program is still far from the end. It does not cause another one before the program has reached the end.
+const FETCHES_OF_A_FOLLOWER: u8 = 2;
+
+/// A read-only handle. It is either *pinned* to one version and its appends, or it *follows* every change of the file.
+pub(super) struct Reader<B> {
+    /// The thread that opened the handle, or 0.
+    caller: u32,
+    state: Mutex<ReaderState<B>>,
+}
+
+struct ReaderState<B> {
+    /// The handle's own instance of the blob that it opened, so that each handle has its own read-ahead.
+    blob: Option<Arc<B>>,
+    role: Role,
+    /// The handle holds a lock and could not be moved to the current version.
+    is_stale: bool,
+    /// `fstat` by the opening thread reports the kernel inode, not the file's number.
+    is_renumbered: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Role {
+    Pinned {
+        /// The end of the file as far as this handle has fetched it.
+        end: u64,
+        appends_fetched: u8,
+    },
+    Follows {
+        /// The last commit when the handle was opened, if the write session had nothing uncommitted.
+        opened_at: Option<BlobId>,
+    },
+}
+
+impl<B: OpenBlob> Reader<B> {
+    /// Creates a reader that is pinned to `blob`.
+    pub(super) fn pinned(blob: Arc<B>, caller: u32) -> Arc<Self> {
+        let role = Role::Pinned { end: blob.entry().size_bytes, appends_fetched: 0 };
+        Self::new(Some(blob), role, caller)
+    }
+
+    /// Creates a reader of a file that is being written on this mount. `opened_at` is the last commit, unless there are
+    /// uncommitted changes.
+    pub(super) fn following(opened_at: Option<BlobId>, caller: u32) -> Arc<Self> {
+        Self::new(None, Role::Follows { opened_at }, caller)
+    }
+
+    fn new(blob: Option<Arc<B>>, role: Role, caller: u32) -> Arc<Self> {
+        Arc::new(Self { caller, state: Mutex::new(ReaderState { blob, role, is_stale: false, is_renumbered: false }) })
+    }
+
+    pub(super) fn is_opened_by(&self, caller: u32) -> bool {
+        caller != 0 && self.caller == caller
+    }
+
+    pub(super) const fn caller(&self) -> u32 {
+        self.caller
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        matches!(self.state.lock().role, Role::Pinned { .. })
+    }
+
+    /// Makes the handle follow the file from now on.
+    pub(super) fn unpin(&self) {
+        self.state.lock().role = Role::Follows { opened_at: None };
+    }
+
+    /// Pins the handle if its write session ends with the commit that the handle was opened at. The kernel releases a
+    /// writable handle after `close` has returned, so an open that follows the `close` may still find the session.
+    pub(super) fn pin_if_opened_at(&self, last_commit: &B) {
+        let (mut state, entry) = (self.state.lock(), last_commit.entry());
+        if matches!(state.role, Role::Follows { opened_at: Some(blob) } if blob == entry.blob) {
+            state.role = Role::Pinned { end: entry.size_bytes, appends_fetched: 0 };
+        }
+    }
+
+    /// Records that a request for `asked` bytes at `offset` returned `returned` bytes. Unpins a handle that follows appends.
+    pub(super) fn note_read(&self, offset: u64, asked: usize, returned: usize) {
+        let mut state = self.state.lock();
+        let Role::Pinned { end, appends_fetched } = state.role else { return };
+        let new_end = offset + returned as u64;
+        let starts_in_last_page = offset.saturating_add(PAGE_BYTES) > end;
+        if !starts_in_last_page || new_end <= end || returned == asked {
+            return;
+        }
+        let appends_fetched = appends_fetched + 1;
+        // Read-ahead never starts at the first page.
+        state.role = if offset == 0 || appends_fetched == FETCHES_OF_A_FOLLOWER {
+            Role::Follows { opened_at: None }
+        } else {
+            Role::Pinned { end: new_end, appends_fetched }
+        };
+    }
+
+    /// Returns the handle's own blob if it has the same bytes as `shown` up to `end`; otherwise `shown`.
+    pub(super) fn own_blob_or(&self, shown: &Arc<B>, end: u64) -> Arc<B> {
+        let state = self.state.lock();
+        let has_same_bytes = |own: &&Arc<B>| {
+            let (own, shown) = (own.entry(), shown.entry());
+            own.blob == shown.blob || (shown.begins_with(&own) && end <= own.size_bytes)
+        };
+        Arc::clone(state.blob.as_ref().filter(has_same_bytes).unwrap_or(shown))
+    }
+
+    /// Releases the handle's own blob, so that the masters can collect an overwritten version.
+    pub(super) fn release_blob(&self) {
+        self.state.lock().blob = None;
+    }
+
+    pub(super) fn is_stale(&self) -> bool {
+        self.state.lock().is_stale
+    }
+
+    pub(super) fn set_stale(&self, is_stale: bool) {
+        self.state.lock().is_stale = is_stale;
+    }
+
+    pub(super) fn is_renumbered(&self) -> bool {
+        self.state.lock().is_renumbered
+    }
+
+    pub(super) fn renumber(&self) {
+        self.state.lock().is_renumbered = true;
+    }
+}

@@ -1,0 +1,90 @@
+//! A small cluster with two mounts, for tests that make exact system calls from Python.
+
+use std::process::Command;
+
+use crate::{ClusterOptions, DevCluster, Finished, Machine, Mount, fuse, tools};
+
+/// Definitions that every script gets. `here` and `there` are the two mounts, and the script runs in `here`.
+const PRELUDE: &str = r#"
+import errno, fcntl, os, signal, subprocess, sys, threading, time
+here, there, cairn = sys.argv[1:4]
+here_pid = int(sys.argv[4])
+os.chdir(here)
+
+def write(path, data, mode="wb"):
+    with open(path, mode) as file:
+        file.write(data)
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+def stored(key):
+    """The committed bytes of a key; None if it does not exist."""
+    result = subprocess.run([cairn, "cat", key], capture_output=True)
+    assert result.returncode in (0, 3), result
+    return None if result.returncode else result.stdout
+
+def until(holds):
+    deadline = time.monotonic() + 60
+    while not holds():
+        assert time.monotonic() < deadline, "the condition never held"
+        time.sleep(0.01)
+
+def fails_with(code, call, *arguments):
+    try:
+        call(*arguments)
+    except OSError as error:
+        assert error.errno == code, error
+    else:
+        raise AssertionError(f"{call} succeeded; expected {errno.errorcode[code]}")
+
+def shell(script):
+    return subprocess.run(["bash", "-ec", script], check=True, stdout=subprocess.PIPE).stdout
+
+def in_thread(call, *arguments):
+    """Runs a call on another thread, so that the mount sees another caller."""
+    from concurrent.futures import ThreadPoolExecutor
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(call, *arguments).result()
+
+def put(key, data):
+    """Commits a file without a write session on either mount."""
+    subprocess.run([cairn, "put", "-", key], input=data, check=True, capture_output=True)
+"#;
+
+/// One master, three nodes and two mounts. The fields are dropped in this order.
+#[derive(Debug)]
+pub struct TwoMounts {
+    here: Mount,
+    there: Mount,
+    cluster: DevCluster,
+    _machine: Machine,
+}
+
+impl TwoMounts {
+    /// Starts the cluster and mounts it twice. Returns `None` if this machine cannot mount.
+    #[must_use]
+    pub fn start() -> Option<Self> {
+        if !fuse::is_usable() {
+            return None;
+        }
+        let machine = Machine::shared();
+        let cluster = DevCluster::start(ClusterOptions::small());
+        Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster, _machine: machine })
+    }
+
+    /// Runs a Python script after [`PRELUDE`].
+    ///
+    /// # Panics
+    /// If the script fails.
+    #[track_caller]
+    pub fn run(&self, script: &str) {
+        let mut python = Command::new("python3");
+        python.arg("-c").arg(format!("{PRELUDE}\n{script}")).args([self.here.path(), self.there.path()]);
+        python.arg(self.cluster.cairn(&[]).get_program()).arg(self.here.process().id().to_string());
+        python.env("CAIRN_MASTERS", self.cluster.masters());
+        let finished = Finished::of(&mut python, tools::BULK_DEADLINE);
+        assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", self.here.said());
+    }
+}

@@ -1,0 +1,136 @@
+//! Goal: locks exclude the programs of one mount as on a local disk, also when the locked file is written.
+
+use cairn_tests::{TwoMounts, tools};
+
+#[test]
+fn s52_counter_under_flock_loses_no_increment() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+LOOPS = """for _ in 1 2 3 4; do
+    (for _ in $(seq 10); do flock n sh -c 'v=$(cat n); echo $((v+1)) >n'; done) &
+done; wait"""
+put("n", b"0\n")
+shell(LOOPS)
+assert read("n") == b"40\n", read("n")
+# A reader that never locks must neither block the others nor be moved.
+idle = os.open("n", os.O_RDONLY)
+shell(LOOPS)
+assert (read("n"), os.read(idle, 10)) == (b"80\n", b"40\n")
+"#,
+    );
+}
+
+#[test]
+fn s52_taking_a_lock_moves_a_handle_to_the_current_version() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+for flags in (os.O_RDONLY, os.O_RDWR):
+    for lock in (fcntl.flock, fcntl.lockf):
+        for index, mount in enumerate((here, there)):
+            name = f"{flags}-{lock.__name__}-{index}"
+            put(name, b"the first version")
+            handle = os.open(name, flags)
+            assert os.pread(handle, 100, 0) == b"the first version"
+            for new in (b"shorter", b"a much longer version than both"):
+                write(f"{mount}/{name}", new)
+                lock(handle, fcntl.LOCK_SH)
+                assert os.pread(handle, 100, 0) == new, name
+                lock(handle, fcntl.LOCK_UN)
+            os.close(handle)
+
+def count():
+    for _ in range(10):
+        with open("n", "rb") as locked:
+            fcntl.flock(locked, fcntl.LOCK_EX)
+            write("n", b"%d" % (int(locked.read()) + 1))
+put("n", b"0")
+threads = [threading.Thread(target=count) for _ in range(4)]
+[thread.start() for thread in threads]
+[thread.join() for thread in threads]
+assert read("n") == b"40", read("n")
+"#,
+    );
+}
+
+#[test]
+fn s52_lock_never_changes_the_version_of_another_reader() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+put("f", b"old")
+reader, locker = os.open("f", os.O_RDONLY), os.open("f", os.O_RDONLY)
+write("f", b"new")
+fails_with(errno.EAGAIN, fcntl.flock, locker, fcntl.LOCK_EX | fcntl.LOCK_NB)
+fcntl.flock(locker, fcntl.LOCK_EX)
+assert subprocess.run(["flock", "-n", "f", "true"]).returncode == 1
+fails_with(errno.ESTALE, os.pread, locker, 10, 0)
+assert os.pread(reader, 10, 0) == b"old"
+os.close(reader)
+fcntl.flock(locker, fcntl.LOCK_UN)
+fcntl.flock(locker, fcntl.LOCK_EX)
+assert os.pread(locker, 10, 0) == b"new"
+"#,
+    );
+}
+
+#[test]
+fn s52_signals_interrupt_waiters_and_closing_releases_locks() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+put("f", b"bytes")
+holder = os.open("f", os.O_RDWR)
+fcntl.flock(holder, fcntl.LOCK_EX)
+assert subprocess.run(["flock", "-w", "0.2", "f", "true"]).returncode == 1
+for ending in (signal.SIGTERM, signal.SIGKILL):
+    ended = subprocess.run(["timeout", "--foreground", "--preserve-status", "-s", str(int(ending)), "0.5", "flock", "f", "true"])
+    assert ended.returncode == 128 + ending, ended
+
+def can_lock(first):
+    child = f"import fcntl; fcntl.lockf(open('f', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, {first})"
+    return subprocess.run([sys.executable, "-c", child], capture_output=True).returncode == 0
+fcntl.lockf(holder, fcntl.LOCK_EX, 2, 0)
+assert not can_lock(1) and can_lock(2), "ranges conflict, and flock is apart from them"
+os.close(os.open("f", os.O_RDONLY))
+assert can_lock(1), "closing any descriptor releases the POSIX locks of a process"
+
+os.rename("f", "g")
+assert subprocess.run(["flock", "-n", "g", "true"]).returncode == 1, "the lock stays with the file"
+for _ in range(50):
+    next_holder = os.open("g", os.O_RDONLY)
+    os.close(holder)
+    holder = next_holder
+    fcntl.flock(holder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+"#,
+    );
+}
+
+#[test]
+fn s53_read_only_sqlite_connection_excludes_writers_and_sees_their_commits() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    tools::assert_installed("sqlite3");
+    mounts.run(
+        r#"
+import sqlite3
+def succeeds(sql):
+    return subprocess.run(["sqlite3", "db", sql], capture_output=True).returncode == 0
+assert succeeds("create table t(a); insert into t values(1)")
+put("db", read("db"))
+reader = sqlite3.connect("file:db?mode=ro", uri=True, isolation_level=None)
+rows = lambda: reader.execute("select a from t").fetchall()
+assert succeeds("update t set a = 2")
+for value in (3, 4):
+    reader.execute("begin")
+    assert rows() == [(value - 1,)]
+    assert not succeeds("update t set a = 0"), "a writer committed during a read transaction"
+    reader.execute("commit")
+    assert succeeds(f"update t set a = {value}")
+writer = sqlite3.connect("db", isolation_level=None)
+writer.execute("pragma synchronous = off")
+writer.execute("update t set a = 5")
+assert rows() == [(5,)], "bytes that the mount has not committed yet"
+"#,
+    );
+}

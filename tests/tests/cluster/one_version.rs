@@ -1,0 +1,130 @@
+//! Goal: a read-only handle returns one version of a file and its appends, whatever other programs and mounts do.
+
+use cairn_tests::TwoMounts;
+
+#[test]
+fn s09_concurrent_opens_after_an_overwrite_elsewhere_read_the_new_version() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+import multiprocessing
+FILES, READERS, OLD = 60, 4, 1 << 20
+new = lambda n: b"2" * [OLD, OLD // 2 + 1, OLD + 1][n % 3]
+def reader():
+    wrong = []
+    for n in range(FILES):
+        gate.wait()
+        handle = os.open(f"f{n}", os.O_RDONLY)
+        if b"".join(iter(lambda: os.read(handle, 65536), b"")) != new(n):
+            wrong.append(n)
+        os.close(handle)
+    results.put(wrong)
+for n in range(FILES):
+    write(f"{there}/f{n}", b"1" * OLD)
+    read(f"f{n}")
+for n in range(FILES):
+    write(f"{there}/f{n}", new(n))
+gate, results = multiprocessing.Barrier(READERS), multiprocessing.Queue()
+for _ in range(READERS):
+    multiprocessing.Process(target=reader).start()
+wrong = [results.get() for _ in range(READERS)]
+assert wrong == [[]] * READERS, wrong
+"#,
+    );
+}
+
+#[test]
+fn s09_fstat_between_cached_reads_does_not_change_the_version() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+for name, mount in (("local", here), ("remote", there)):
+    put(name, b"1" * 300_000)
+    read(name)
+    handle = os.open(name, os.O_RDONLY)
+    seen = os.read(handle, 8192)
+    write(f"{mount}/{name}", b"2" * 400_000)
+    until(lambda: read(name) == b"2" * 400_000)
+    while piece := os.read(handle, 8192):
+        seen += piece
+        assert os.fstat(handle).st_size == 300_000
+    assert seen == b"1" * 300_000, (name, len(seen), set(seen))
+"#,
+    );
+}
+
+#[test]
+fn s09_reader_in_mid_file_keeps_its_version_through_an_append_and_an_overwrite() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+for name, mount in (("local", here), ("remote", there)):
+    old = os.urandom(700_001)
+    put(name, old)
+    handle = os.open(name, os.O_RDONLY)
+    seen = os.read(handle, 65536)
+    write(f"{mount}/{name}", b"appended", "ab")
+    until(lambda: os.fstat(handle).st_size == len(old) + 8)
+    # The kernel now reads ahead into the appended bytes.
+    while len(seen) < 600_000:
+        seen += os.read(handle, 4096)
+    write(f"{mount}/{name}", b"2" * 800_000)
+    until(lambda: read(name) == b"2" * 800_000)
+    os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
+    seen += b"".join(iter(lambda: os.read(handle, 4096), b""))
+    assert seen == old + b"appended", (name, len(seen))
+"#,
+    );
+}
+
+#[test]
+fn s09_reader_keeps_its_version_when_a_file_that_is_open_for_appending_is_overwritten() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+old = os.urandom(300_001)
+ways = {
+    "open": lambda name, appender: write(name, b""),
+    "truncate": lambda name, appender: os.truncate(name, 0),
+    "ftruncate": lambda name, appender: os.ftruncate(appender, 0),
+    "other-mount": lambda name, appender: write(f"{there}/{name}", b""),
+}
+for name, empty in ways.items():
+    put(name, old)
+    reader = os.open(name, os.O_RDONLY)
+    seen = os.read(reader, 4096)
+    appender = in_thread(os.open, name, os.O_WRONLY | os.O_APPEND)
+    in_thread(empty, name, appender)
+    os.write(appender, b"new")
+    os.close(appender)
+    until(lambda: read(name) == b"new")
+    assert stored(name) == b"new"
+    os.posix_fadvise(reader, 0, 0, os.POSIX_FADV_DONTNEED)
+    seen += b"".join(iter(lambda: os.read(reader, 65536), b""))
+    assert seen == old, (name, len(seen))
+"#,
+    );
+}
+
+#[test]
+fn s61_writing_through_a_descriptor_leaves_other_programs_their_version() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+old = os.urandom(100_001)
+put("f", old)
+reader = in_thread(os.open, "f", os.O_RDONLY)
+path = f"/proc/self/fd/{os.open('f', os.O_PATH)}"
+fails_with(errno.ESTALE, os.open, path, os.O_WRONLY | os.O_TRUNC)
+assert read("f") == old
+writer = os.open(path, os.O_RDWR)
+os.ftruncate(writer, 0)
+os.write(writer, b"new")
+assert os.fstat(writer).st_size == 3 and os.pread(writer, 10, 0) == b"new"
+assert in_thread(os.pread, reader, 200_000, 0) == old
+os.close(writer)
+assert read("f") == b"new" == stored("f")
+assert in_thread(os.pread, reader, 200_000, 0) == old
+"#,
+    );
+}
