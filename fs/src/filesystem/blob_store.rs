@@ -198,6 +198,14 @@ pub trait OpenSegment: Send + 'static {
     fn read_row(&mut self, row: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
     /// Makes every row durable, for a commit that is to follow.
     fn seal(self, commit: &BlobCommit) -> impl Future<Output = Result<Segment, ClientError>> + Send;
+    /// As [`OpenSegment::seal`], but the rows stay readable until this is dropped, even if the commit is refused because the
+    /// key has changed. Returns `None` if the store cannot do that; the segment is then still unsealed.
+    fn seal_readable(
+        &mut self,
+        _commit: &BlobCommit,
+    ) -> impl Future<Output = Result<Option<Segment>, ClientError>> + Send {
+        ready(Ok(None))
+    }
     /// Gives the segment up.
     fn abort(self) -> impl Future<Output = ()> + Send;
 }

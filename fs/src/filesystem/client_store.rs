@@ -315,6 +315,12 @@ impl OpenSegment for ClientSegment {
         self.writer.seal_for(&commit).await
     }
 
+    async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
+        let commit = self.store.full_commit(commit)?;
+        let _transfer = Transfer::begin();
+        self.writer.seal_readable(&commit).await.map(Some)
+    }
+
     async fn abort(self) {
         self.writer.abort().await;
     }

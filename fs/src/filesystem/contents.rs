@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_codec::{Digest, Layout, row_digest};
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{EXTENTS_LIMIT, Extent, Key};
+use cairn_proto::records::{EXTENTS_LIMIT, Extent, Key, Segment};
 use tokio::time::Instant;
 
 use super::FsError;
@@ -17,7 +17,7 @@ use super::blob_store::{BlobStore, OpenBlob, OpenSegment};
 use super::current_row::CurrentRow;
 use super::row_budget::RowBudget;
 use super::row_map::RowMap;
-use crate::client::{BlobCommit, Precondition};
+use crate::client::{BlobCommit, ClientError, Precondition};
 
 /// Largest hole that is filled with zeros although nobody reserved it.
 const HOLE_LIMIT_BYTES: u64 = 1 << 30;
@@ -27,15 +27,33 @@ const HOLE_LIMIT_BYTES: u64 = 1 << 30;
 pub(super) struct CommitTarget {
     pub(super) key: Key,
     pub(super) precondition: Precondition,
+    /// Every change since the last commit is an `O_APPEND` write, so they can be reapplied on another version.
+    pub(super) only_appends: bool,
 }
 
 impl CommitTarget {
     /// What a further transaction is opened with. The first one of a file that must be new may hold the name still, also after
     /// it was given up; whether the name is free shows at the commit.
-    pub(super) const fn further(&self) -> Precondition {
+    const fn further(&self) -> Precondition {
         match self.precondition {
             Precondition::Absent => Precondition::None,
             known => known,
+        }
+    }
+
+    /// Opens a further transaction. `accepts_any_version`: a key that has changed is no reason to fail.
+    pub(super) async fn begin<S: BlobStore>(
+        &self,
+        store: &S,
+        layout: Option<Layout>,
+        accepts_any_version: bool,
+    ) -> Result<S::Segment, ClientError> {
+        // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
+        match store.begin(&self.key, self.further(), layout).await {
+            Err(ClientError::KeyChanged { .. }) if accepts_any_version => {
+                store.begin(&self.key, Precondition::None, layout).await
+            }
+            begun => begun,
         }
     }
 }
@@ -179,6 +197,24 @@ impl<S: BlobStore> Contents<S> {
         Ok(joined(pieces))
     }
 
+    /// Appends the bytes that `other` has at and after `from`, a row at a time. They must be in its open segment or in memory.
+    pub(super) async fn append_from(
+        &mut self,
+        target: &CommitTarget,
+        other: &mut Self,
+        from: u64,
+    ) -> Result<(), FsError> {
+        // A writer that waits for row memory must hold none.
+        other.evict_row(target).await?;
+        let mut at = from;
+        while at < other.size_bytes {
+            let piece = other.read(target, at, other.row_size() - other.split(at).1).await?;
+            at += piece.len() as u64;
+            self.write(target, self.size_bytes, piece).await?;
+        }
+        Ok(())
+    }
+
     /// Sends the row in memory away and gives its memory back.
     pub(super) async fn evict_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         let Some(mut current) = self.current.take() else { return Ok(()) };
@@ -231,8 +267,12 @@ impl<S: BlobStore> Contents<S> {
         self.source.as_ref().map(|blob| blob.entry().blob).or(self.committed)
     }
 
-    /// What [`Contents::seal`] made durable was committed as `blob`.
-    pub(super) fn committed(&mut self, blob: BlobId) {
+    /// Records that the rows which [`Contents::seal`] made durable were committed as `blob`.
+    pub(super) fn committed(&mut self, blob: BlobId, sealed: Option<&Segment>) {
+        if let Some(sealed) = sealed {
+            self.rows.seal(sealed.id);
+            (self.segment, self.next_open_row, self.partial) = (None, 0, None);
+        }
         self.committed = Some(blob);
         self.source = None;
     }

@@ -544,9 +544,13 @@ impl OpenSegment for FakeSegment {
         Ok(self.rows.get(&row).expect("the row was sent").slice(..length))
     }
 
-    async fn seal(mut self, _commit: &BlobCommit) -> Result<Segment, ClientError> {
+    async fn seal(mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        Ok(self.seal_readable(commit).await?.expect("this store keeps sealed rows readable"))
+    }
+
+    async fn seal_readable(&mut self, _commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
         self.store.call(Call::Seal).await?;
-        let rows = std::mem::take(&mut self.rows);
+        let rows = self.rows.clone();
         let count = rows.len() as u64;
         assert_eq!(rows.keys().copied().collect::<Vec<_>>(), (0..count).collect::<Vec<_>>(), "rows without a gap");
         let full = self.layout.row_size_bytes();
@@ -556,7 +560,7 @@ impl OpenSegment for FakeSegment {
         );
         let length_bytes = rows.values().map(|bytes| bytes.len() as u64).sum();
         self.store.0.lock().segments.insert(self.id, Arc::new(rows.into_values().collect()));
-        Ok(Segment {
+        Ok(Some(Segment {
             id: self.id,
             layout: wire::Layout {
                 data: u32::try_from(self.layout.data()).unwrap(),
@@ -570,7 +574,7 @@ impl OpenSegment for FakeSegment {
             uses: 0,
             version: 0,
             transaction: self.transaction,
-        })
+        }))
     }
 
     async fn abort(self) {}

@@ -136,7 +136,7 @@ impl<S: BlobStore> WriteSession<S> {
             stored,
             new_file,
             contents,
-            target: CommitTarget { key, precondition },
+            target: CommitTarget { key, precondition, only_appends: precondition != Precondition::Absent && !shadows },
             attributes,
             committed,
             shadows,

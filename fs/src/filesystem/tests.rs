@@ -1,5 +1,6 @@
 //! The file system on a store in memory.
 
+mod appends;
 mod bounds;
 mod commands;
 mod copies;

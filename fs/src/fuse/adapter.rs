@@ -491,12 +491,10 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
 
 /// `bypasses`: whether the kernel keeps mappings consistent with writes that bypass the page cache.
 fn open_mode(flags: OpenFlags, bypasses: bool, caller: u32) -> OpenMode {
-    let appends = flags.0 & nix::libc::O_APPEND != 0;
     OpenMode {
         writes: flags.acc_mode() != OpenAccMode::O_RDONLY,
-        // The kernel would cache an append at its own idea of the end, which another mount may have moved.
-        prefers_bypass: bypasses && (flags.acc_mode() == OpenAccMode::O_WRONLY || appends),
-        appends,
+        prefers_bypass: bypasses && flags.acc_mode() == OpenAccMode::O_WRONLY,
+        appends: flags.0 & nix::libc::O_APPEND != 0,
         truncates: flags.0 & nix::libc::O_TRUNC != 0,
         is_exclusive: flags.0 & nix::libc::O_EXCL != 0,
         caller,

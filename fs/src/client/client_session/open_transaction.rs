@@ -1,4 +1,4 @@
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_proto::ids::{NodeId, SegmentId, TransactionId};
@@ -18,6 +18,8 @@ pub(crate) struct OpenTransaction {
     pub(crate) exclusive: bool,
     /// Bytes sent so far to the node that received most.
     pub(crate) sent_bytes_per_node: AtomicU64,
+    /// A commit that is refused because its key has changed leaves the transaction open, for its writer to abort.
+    pub(crate) survives_conflict: AtomicBool,
     pub(crate) report: Mutex<NodeReport>,
     /// Set after every heartbeat; the default value if the masters consider the segment complete.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,

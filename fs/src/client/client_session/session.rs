@@ -141,6 +141,12 @@ impl ClientSession {
         self.transactions.lock().remove(&transaction.sequence)
     }
 
+    /// Whether the writer of `transaction` reads its rows back after a commit that conflicts.
+    pub(crate) fn survives_conflict(&self, transaction: TransactionId) -> bool {
+        let transactions = self.transactions.lock();
+        transactions.get(&transaction.sequence).is_some_and(|open| open.survives_conflict.load(Ordering::Relaxed))
+    }
+
     /// Every open transaction, for the heartbeat.
     pub(crate) fn transactions(&self) -> Vec<wire::OpenTransactionState> {
         self.transactions.lock().values().map(|transaction| transaction.to_wire()).collect()

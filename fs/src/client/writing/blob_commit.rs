@@ -121,9 +121,15 @@ impl Connection {
             return answer.await;
         };
         let session = self.sessions.of(transaction).await?;
-        let _unsettled = AbortIfUnsettled { session: &session, transaction };
+        let mut unsettled = AbortIfUnsettled { session: &session, transaction: Some(transaction) };
         match self.commit_in(&session, request).await {
             Err(error @ ClientError::OutcomeUnknown { .. }) => Err(error),
+            Err(error @ (ClientError::KeyChanged { .. } | ClientError::KeyExists { .. }))
+                if session.survives_conflict(transaction) =>
+            {
+                unsettled.transaction = None;
+                Err(error)
+            }
             Err(error) => {
                 self.abort_transaction(&session, transaction).await;
                 Err(error)
@@ -169,12 +175,12 @@ impl Connection {
 /// either the commit or the abort, never both, so this deletes the chunks only if no blob uses them.
 struct AbortIfUnsettled<'a> {
     session: &'a ClientSession,
-    transaction: TransactionId,
+    transaction: Option<TransactionId>,
 }
 
 impl Drop for AbortIfUnsettled<'_> {
     fn drop(&mut self) {
-        if let Some(open) = self.session.remove(self.transaction) {
+        if let Some(open) = self.transaction.and_then(|transaction| self.session.remove(transaction)) {
             self.session.aborts().keep(open.abort_request());
         }
     }

@@ -125,13 +125,25 @@ impl SegmentWriter {
         self.seal_and_note(Some(commit)).await
     }
 
+    /// As [`Self::seal_for`], but the rows stay readable, even if the commit is refused because its key has changed.
+    /// Dropping the writer aborts the segment unless it was committed.
+    pub(crate) async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {
+        self.transaction.survives_conflict.store(true, Ordering::Relaxed);
+        self.seal_rows(Some(commit)).await
+    }
+
     async fn seal_and_note(mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
+        let segment = self.seal_rows(commit).await?;
+        self.has_ended = true;
+        Ok(segment)
+    }
+
+    async fn seal_rows(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
         self.check()?;
         self.restorer.abort();
         let result = self.unsealed.lock().await.seal(commit).await;
         let segment = self.keep(result).await?;
         self.stop_restoring().await;
-        self.has_ended = true;
         Ok(segment)
     }
 
@@ -290,7 +302,7 @@ impl UnsealedSegment {
 
     async fn seal(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
         let layout = wire_layout::to_wire(self.coder.layout());
-        if let Some(contents) = self.unsent.take().and_then(KeptContents::new) {
+        if let Some(contents) = self.unsent.clone().and_then(KeptContents::new) {
             return Ok(Segment::kept(self.transaction.segment, layout, contents, self.transaction.id));
         }
         let length_bytes =

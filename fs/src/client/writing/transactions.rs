@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use cairn_codec::Layout;
@@ -59,6 +59,7 @@ impl Connection {
             file,
             exclusive: precondition == Precondition::Absent,
             sent_bytes_per_node: AtomicU64::new(0),
+            survives_conflict: AtomicBool::new(false),
             report: Mutex::default(),
             degraded: watch::Sender::default(),
         });

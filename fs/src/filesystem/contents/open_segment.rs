@@ -47,7 +47,7 @@ impl<S: BlobStore> Contents<S> {
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         if self.segment.is_none() || is_old {
-            match self.store.begin(&target.key, target.further(), Some(self.layout)).await {
+            match target.begin(&*self.store, Some(self.layout), target.only_appends).await {
                 // An old one is dropped, and so given up in the background.
                 Ok(segment) => self.segment = Some(segment),
                 Err(error) if self.segment.is_none() => return Err(error.into()),
@@ -73,17 +73,29 @@ impl<S: BlobStore> Contents<S> {
         self.partial.filter(|partial| !self.rows.uses_open_row(*partial)).unwrap_or(self.next_open_row)
     }
 
-    /// Makes the rows of the open segment durable, if it has any, for the commit of what [`Contents::freeze`] answered.
-    pub(crate) async fn seal(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, FsError> {
+    /// Makes the rows of the open segment durable, if it has any, for the commit of what [`Contents::freeze`] returned.
+    /// Appended rows stay readable, so that they can be reapplied if the commit is refused.
+    pub(crate) async fn seal(
+        &mut self,
+        target: &CommitTarget,
+        commit: &BlobCommit,
+    ) -> Result<Option<Segment>, FsError> {
         if !self.rows.uses_open_segment() {
             return Ok(None);
         }
+        if target.only_appends
+            && let Some(segment) = &mut self.segment
+            && let Some(sealed) = segment.seal_readable(commit).await?
+        {
+            return Ok(Some(sealed));
+        }
         let segment = self.segment.take().ok_or(FsError::Unfinished)?;
-        self.next_open_row = 0;
-        self.partial = None;
-        let sealed = segment.seal(commit).await?;
-        self.rows.seal(sealed.id);
-        Ok(Some(sealed))
+        Ok(Some(segment.seal(commit).await?))
+    }
+
+    /// Whether the bytes written since the last commit can still be read.
+    pub(crate) fn can_read_uncommitted(&self) -> bool {
+        self.segment.is_some() || !self.rows.uses_open_segment()
     }
 
     /// Fills the part-filled row of the open segment up with zeros if others were sent behind it. The extent stays
@@ -108,7 +120,7 @@ impl<S: BlobStore> Contents<S> {
 
     /// Copies all rows into one new segment, a row at a time.
     pub(super) async fn rewrite(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        let mut segment = self.store.begin(&target.key, target.further(), Some(self.layout)).await?;
+        let mut segment = target.begin(&*self.store, Some(self.layout), target.only_appends).await?;
         let count = self.rows.rows();
         let mut rows = RowMap::default();
         for row in 0..count {

@@ -12,7 +12,7 @@ use super::{FileSystem, look_again};
 use crate::client::{ClientError, Precondition};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
-use crate::filesystem::contents::Contents;
+use crate::filesystem::contents::{CommitTarget, Contents};
 use crate::filesystem::session::{Opening, WriteSession};
 use crate::filesystem::{FsError, Inode};
 
@@ -98,7 +98,9 @@ impl<S: BlobStore> FileSystem<S> {
         let mut contents = Contents::of_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
             let layout = contents.fixed_layout().or(self.options.layout);
-            contents.adopt(self.begin(key, precondition, layout).await?);
+            let target = CommitTarget { key: key.clone(), precondition, only_appends: !overwrites };
+            let begun = while_caller_waits(target.begin(&*self.store, layout, target.only_appends)).await;
+            contents.adopt(begun.map_err(look_again)?);
         }
         let opening = Opening {
             shown_inode: Inode::of_file(entry.file)?,

@@ -318,7 +318,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Err(FsError::LookAgain);
         }
         let inode = inode.unwrap_or_else(|| session.inode());
-        let usage = self.inodes.add_writer(inode, session, mode.caller, mode.prefers_bypass)?;
+        let usage = self.inodes.add_writer(inode, session, mode)?;
         if usage.pages == Pages::Kept || !mode.truncates {
             self.drop_stale_pages(inode).await;
         }
@@ -333,7 +333,7 @@ impl<S: BlobStore> FileSystem<S> {
         check_caller()?;
         // Its failure belongs to the handles that were open then; the name leads elsewhere by now.
         state.check().map_err(|_| FsError::LookAgain)?;
-        state.open_segment(self.options.layout).await.map_err(look_again)?;
+        state.open_segment(self.options.layout, mode).await.map_err(look_again)?;
         check_caller()?;
         session.mark_opened();
         if mode.truncates {

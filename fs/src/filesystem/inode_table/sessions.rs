@@ -12,7 +12,7 @@ use crate::filesystem::attributes::FileAttributes;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::kernel_pages::{Pages, WriterUse};
 use crate::filesystem::session::{ContentChange, WriteSession};
-use crate::filesystem::{FsError, Inode};
+use crate::filesystem::{FsError, Inode, OpenMode};
 
 impl<S: BlobStore> InodeTable<S> {
     /// Chooses an inode for a session of the file with the number of `home`, and calls `bind` to create the session.
@@ -102,8 +102,7 @@ impl<S: BlobStore> InodeTable<S> {
         &self,
         inode: Inode,
         session: &WriteSession<S>,
-        caller: u32,
-        prefers_bypass: bool,
+        mode: OpenMode,
     ) -> Result<WriterUse, FsError> {
         let mut nodes = self.nodes.lock();
         let is_only_writer = nodes.by_inode.get(&session.inode()).is_some_and(|own| !own.pages.has_writers());
@@ -112,8 +111,9 @@ impl<S: BlobStore> InodeTable<S> {
         // Only one inode of a session may have cached writers. Two would wait for each other's pages.
         let may_cache =
             shows_session && record.pages.pinned().is_none() && (session.inode() == inode || is_only_writer);
-        let caches = may_cache && (!prefers_bypass || record.pages.has_cached_writers());
-        let writer = WriterUse { caller, pages: if caches { Pages::Kept } else { Pages::Bypassed } };
+        // The kernel would cache an append at its own idea of the end, which another mount may have moved.
+        let caches = may_cache && !mode.appends && (!mode.prefers_bypass || record.pages.has_cached_writers());
+        let writer = WriterUse { caller: mode.caller, pages: if caches { Pages::Kept } else { Pages::Bypassed } };
         record.pages.add_writer(writer);
         if shows_session && is_only_writer && session.inode() != inode {
             nodes.move_session(session, inode);

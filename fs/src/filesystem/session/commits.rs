@@ -8,6 +8,7 @@ use cairn_proto::records::{Key, KeyEntry};
 
 use super::{BlobCommit, BlobStore, FsError, Precondition, SessionState};
 use crate::client::FileChange;
+use crate::filesystem::OpenMode;
 use crate::filesystem::caller::while_caller_waits;
 
 impl<S: BlobStore> SessionState<S> {
@@ -35,15 +36,16 @@ impl<S: BlobStore> SessionState<S> {
             return Ok(());
         }
         self.is_changing = true;
-        let committed = self.commit_new(killed_by).await;
+        let committed = self.commit_or_reapply(killed_by).await;
         self.settle(committed).await
     }
 
-    async fn commit_new(&mut self, killed_by: u32) -> Result<(), FsError> {
+    /// Makes one attempt to commit. After a refusal the contents are as before.
+    pub(super) async fn commit_new(&mut self, killed_by: u32) -> Result<(), FsError> {
         let frozen = self.contents.freeze(&self.target).await?;
         let mut commit = BlobCommit {
             key: self.target.key.clone(),
-            precondition: self.target.precondition,
+            precondition: self.commit_precondition(),
             blob: BlobId::generate(),
             extents: frozen.extents,
             sealed: None,
@@ -52,7 +54,7 @@ impl<S: BlobStore> SessionState<S> {
             attributes: self.attributes,
             writer_killed_by_signal: killed_by,
         };
-        commit.sealed = self.contents.seal(&commit).await?;
+        commit.sealed = self.contents.seal(&self.target, &commit).await?;
         let (blob, sealed) = (commit.blob, commit.sealed.clone());
         let appends = self.only_grew();
         // What the key points at need not be named.
@@ -61,7 +63,8 @@ impl<S: BlobStore> SessionState<S> {
         match self.store.commit(commit, change).await {
             Ok(entry) => self.stored = Some(entry),
             Err(error) => {
-                if let Some(sealed) = &sealed {
+                // A segment that stayed readable is aborted with the contents.
+                if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
                     self.store.discard(sealed).await;
                 }
                 return Err(error.into());
@@ -69,9 +72,9 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
-        self.contents.committed(blob);
+        self.contents.committed(blob, sealed.as_ref());
         self.committed = Some(blob);
-        self.target.precondition = Precondition::Blob(blob);
+        (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         self.shadows = false;
         self.is_dirty = false;
         Ok(())
@@ -106,10 +109,11 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Opens a segment for what is written next, so that what stands against writing shows now. `layout`: of a
     /// file that has no bytes yet.
-    pub(crate) async fn open_segment(&mut self, layout: Option<Layout>) -> Result<(), FsError> {
+    pub(crate) async fn open_segment(&mut self, layout: Option<Layout>, mode: OpenMode) -> Result<(), FsError> {
         if !self.contents.has_segment() && !self.is_unlinked {
             let layout = self.contents.fixed_layout().or(layout);
-            let begun = self.store.begin(&self.target.key, self.target.further(), layout);
+            let accepts_any_version = mode.truncates || (mode.appends && self.target.only_appends);
+            let begun = self.target.begin(&*self.store, layout, accepts_any_version);
             self.contents.adopt(while_caller_waits(begun).await?);
         }
         Ok(())

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use cairn_codec::Digest;
 
 use super::{
-    AttributeChange, BlobStore, ClientError, ContentChange, FsError, SessionState, touched, without_privileges,
+    AttributeChange, BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState, touched,
+    without_privileges,
 };
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -23,6 +24,7 @@ impl<S: BlobStore> SessionState<S> {
         if data.is_empty() {
             return Ok(());
         }
+        let only_appends = self.target.only_appends && offset.is_none();
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
         self.contents.check_size(offset.saturating_add(data.len() as u64))?;
         self.contents.check_hole(offset)?;
@@ -31,8 +33,13 @@ impl<S: BlobStore> SessionState<S> {
             self.attributes = without_privileges(self.attributes);
         }
         self.note_change(offset);
+        self.target.only_appends = only_appends;
         self.begin_change();
-        let written = self.contents.write(&self.target, offset, data).await;
+        let written = match self.contents.write(&self.target, offset, data.clone()).await {
+            // The last row of the last commit could not be read, so nothing was written yet.
+            Err(FsError::Replaced { .. }) if only_appends => self.append_on_current_version(data).await,
+            written => written,
+        };
         self.end_change(written).await
     }
 
@@ -100,7 +107,12 @@ impl<S: BlobStore> SessionState<S> {
     /// Empties the file, as opening it with `O_TRUNC` does. Waits for nothing, so that it is emptied only for somebody who
     /// gets the handle.
     pub(crate) fn truncate_at_open(&mut self) {
+        self.target.only_appends &= self.committed.is_some();
         if self.contents.size_bytes() > 0 {
+            // Like any open with `O_TRUNC`, it replaces whatever the key has by then.
+            if self.committed.is_some() {
+                self.target.precondition = Precondition::None;
+            }
             self.is_dirty = true;
             self.note_change(0);
             self.attributes = touched(self.attributes);
@@ -180,6 +192,7 @@ impl<S: BlobStore> SessionState<S> {
     fn note_change(&mut self, offset: u64) {
         let size_before = self.contents.size_bytes();
         self.unchanged_bytes = self.unchanged_bytes.min(offset);
+        self.target.only_appends = false;
         self.add_change(ContentChange { from: offset.min(size_before), size_before, overwrites: offset < size_before });
     }
 

@@ -2,11 +2,72 @@
 
 use std::sync::Arc;
 
-use super::{BlobStore, ContentChange, FsError, Precondition, SessionState};
+use bytes::Bytes;
+use cairn_proto::records::Attributes;
+
+use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState};
 use crate::filesystem::blob_store::OpenBlob;
 use crate::filesystem::contents::Contents;
 
+/// How often one commit reapplies its appends. Each conflict means that another writer has committed.
+const REAPPLY_LIMIT: u64 = 1000;
+/// Large appends are reapplied less often, so that all attempts together copy at most this much...
+const REAPPLY_LIMIT_BYTES: u64 = 4 << 30;
+/// ...but at least this often.
+const REAPPLY_MINIMUM: u64 = 3;
+
 impl<S: BlobStore> SessionState<S> {
+    /// Commits. If the session has only appended and another writer was faster, it appends the same bytes to that
+    /// writer's version.
+    pub(super) async fn commit_or_reapply(&mut self, killed_by: u32) -> Result<(), FsError> {
+        let appended_bytes = self.contents.size_bytes() - self.unchanged_bytes;
+        for _ in 0..(REAPPLY_LIMIT_BYTES / appended_bytes.max(1)).clamp(REAPPLY_MINIMUM, REAPPLY_LIMIT) {
+            let is_new = self.commit_precondition() == Precondition::Absent;
+            let error = match self.commit_new(killed_by).await {
+                Err(error) if self.target.only_appends && self.contents.can_read_uncommitted() => error,
+                committed => return committed,
+            };
+            match error {
+                FsError::Replaced { .. } | FsError::Store(ClientError::KeyChanged { .. }) => {}
+                FsError::Store(ClientError::KeyExists { .. }) if is_new => {}
+                error => return Err(error),
+            }
+            // The writer may have been sent a timeout in the meantime.
+            self.failure.get().cloned().map_or(Ok(()), Err)?;
+            self.reapply_appends().await?;
+        }
+        self.commit_new(killed_by).await
+    }
+
+    /// Returns the precondition of the next commit. Appends to a new file must not replace one that another mount has
+    /// created in the meantime.
+    pub(super) fn commit_precondition(&self) -> Precondition {
+        match self.target.precondition {
+            Precondition::None if self.target.only_appends => Precondition::Absent,
+            precondition => precondition,
+        }
+    }
+
+    /// Reapplies the uncommitted appends on the current version, and appends `data`.
+    pub(super) async fn append_on_current_version(&mut self, data: Bytes) -> Result<(), FsError> {
+        self.reapply_appends().await?;
+        self.contents.write(&self.target, self.contents.size_bytes(), data).await
+    }
+
+    /// Replaces the contents with the file that the key has now, followed by the uncommitted appends. A file that was
+    /// deleted is not created again.
+    async fn reapply_appends(&mut self) -> Result<(), FsError> {
+        let current = self.store.open(&self.target.key).await?.filter(|_| !self.is_unlinked);
+        let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
+        let (from, own, stored) = (self.unchanged_bytes, self.attributes, self.stored);
+        let mut old = self.begin_with(Arc::new(blob));
+        let ownership = |attributes: Attributes| (attributes.mode, attributes.uid, attributes.gid);
+        let has_changed_ownership = stored.is_some_and(|stored| ownership(stored.attributes) != ownership(own));
+        let (mode, uid, gid) = ownership(if has_changed_ownership { own } else { self.attributes });
+        self.attributes = Attributes { mode, uid, gid, ..own };
+        self.contents.append_from(&self.target, &mut old, from).await
+    }
+
     /// Continues with the current version of the file, unless the session has uncommitted changes.
     pub(crate) async fn reload(&mut self) -> Result<(), FsError> {
         let Some(stored) = self.stored.filter(|_| self.is_settled()) else { return Ok(()) };
@@ -29,7 +90,7 @@ impl<S: BlobStore> SessionState<S> {
         });
         self.has_overwritten |= kept.is_none();
         (self.stored, self.committed) = (Some(entry), Some(entry.blob));
-        self.target.precondition = Precondition::Blob(entry.blob);
+        (self.target.precondition, self.target.only_appends) = (Precondition::Blob(entry.blob), true);
         (self.attributes, self.unchanged_bytes, self.shadows) = (entry.attributes, entry.size_bytes, false);
         let contents = self.contents.with_blob(blob);
         std::mem::replace(&mut self.contents, contents)

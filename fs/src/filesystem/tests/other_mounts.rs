@@ -36,10 +36,10 @@ async fn s03_of_two_who_replace_the_last_wins() {
 }
 
 #[tokio::test]
-async fn s04_appending_to_a_file_replaced_meanwhile_is_stale() {
+async fn s04_writing_to_a_file_replaced_meanwhile_is_stale() {
     let here = Kernel::new();
     here.store.put("f", &pattern(ROW + 1, 1));
-    let handle = here.open("f", APPEND).await.unwrap();
+    let handle = here.open("f", WRITE).await.unwrap();
     here.write(handle, 0, b"more").await.unwrap();
     here.store.put("f", b"theirs");
     assert_eq!(here.flush(handle).await.unwrap_err().errno(), Errno::ESTALE);

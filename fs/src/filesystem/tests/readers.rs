@@ -178,13 +178,17 @@ async fn s09_open_between_close_and_release_is_pinned_to_the_closed_version() {
 
 /// Before Linux 6.6 no open prefers to bypass the page cache.
 #[tokio::test]
-async fn s09_appender_bypasses_the_pages_of_a_pinned_reader_on_every_kernel() {
+async fn s09_writers_that_could_corrupt_cached_pages_bypass_them_on_every_kernel() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
     let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
-    let alone = kernel.files.open(inode, APPEND).await.unwrap();
-    assert_eq!(alone.pages, Pages::Kept);
-    kernel.close(alone.handle).await.unwrap();
+    for (mode, pages) in [(WRITE, Pages::Kept), (APPEND, Pages::Bypassed)] {
+        let opened = kernel.files.open(inode, mode).await.unwrap();
+        assert_eq!(opened.pages, pages);
+        kernel.close(opened.handle).await.unwrap();
+    }
     kernel.open("f", READ).await.unwrap();
-    assert_eq!(kernel.files.open(inode, APPEND).await.unwrap().pages, Pages::Bypassed);
+    let through_descriptor = OpenMode { caller: CALLER + 1, ..WRITE };
+    assert_eq!(kernel.files.open(inode, through_descriptor).await, Err(FsError::LookAgain));
+    assert_eq!(kernel.files.open(inode, through_descriptor).await.unwrap().pages, Pages::Bypassed);
 }

@@ -1,0 +1,84 @@
+//! Appends of two mounts to one file.
+
+use nix::errno::Errno;
+use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
+
+use super::kernel::{APPEND, Kernel, ROW, TRUNCATE, WRITE, pattern};
+use crate::filesystem::{AttributeChange, FileSystemOptions, OpenMode};
+
+#[tokio::test]
+async fn s67_appends_follow_a_version_that_replaced_the_file() {
+    let here = Kernel::new();
+    here.store.put("f", &pattern(ROW + 1, 1));
+    let handle = here.open("f", APPEND).await.unwrap();
+    here.write(handle, 0, b", more").await.unwrap();
+    here.change("f", AttributeChange { mode: Some(0o600), ..AttributeChange::default() }).await.unwrap();
+    here.store.put("f", b"theirs");
+    here.close(handle).await.unwrap();
+    assert_eq!(here.cat("f").await.unwrap(), b"theirs, more");
+    assert_eq!(here.store.attributes("f").unwrap().mode, 0o600);
+    assert_eq!(here.store.open_segments(), 0);
+}
+
+#[tokio::test]
+async fn s67_session_with_any_other_write_is_not_reapplied() {
+    let here = Kernel::new();
+    here.store.put("f", b"old");
+    let (appender, writer) = (here.open("f", APPEND).await.unwrap(), here.open("f", WRITE).await.unwrap());
+    here.write(writer, 3, b"at the end").await.unwrap();
+    here.write(appender, 0, b"more").await.unwrap();
+    here.store.put("f", b"theirs");
+    assert_eq!(here.flush(appender).await.unwrap_err().errno(), Errno::ESTALE);
+    assert_eq!(here.elsewhere("f").unwrap(), b"theirs");
+}
+
+#[tokio::test]
+async fn s03_truncating_open_replaces_the_key_whatever_it_joins_or_appends() {
+    let here = Kernel::new();
+    let new = here.open("new", OpenMode { appends: true, ..TRUNCATE }).await.unwrap();
+    here.store.put("new", b"theirs");
+    here.write(new, 0, b"ours").await.unwrap();
+    here.close(new).await.unwrap();
+    assert_eq!(here.elsewhere("new").unwrap(), b"ours");
+
+    let logger = here.open("log", APPEND).await.unwrap();
+    here.write(logger, 0, b"line").await.unwrap();
+    here.flush(logger).await.unwrap();
+    here.store.put("log", b"theirs");
+    here.put("log", b"ours").await.unwrap();
+    assert_eq!(here.elsewhere("log").unwrap(), b"ours");
+}
+
+proptest! {
+    /// Each step is a mount, a number of bytes to append, and whether it commits afterwards.
+    #[test]
+    fn s67_file_has_the_appends_of_both_mounts_in_commit_order(
+        steps in proptest::collection::vec((0..2_usize, 1..3 * ROW, any::<bool>()), 1..12),
+        has_memory_for_one_row in any::<bool>(),
+    ) {
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
+            let store = Kernel::new().store;
+            let row_memory_bytes = if has_memory_for_one_row { ROW } else { 1 << 20 };
+            let options = FileSystemOptions { row_memory_bytes, ..FileSystemOptions::default() };
+            let mounts = [(); 2].map(|()| Kernel::on(store.clone(), options.clone()));
+            let handles = [mounts[0].open("f", APPEND).await.unwrap(), mounts[1].open("f", APPEND).await.unwrap()];
+            let (mut committed, mut pending) = (Vec::new(), [Vec::new(), Vec::new()]);
+            for (seed, (mount, length, commits)) in (0..).zip(steps) {
+                let data = pattern(length, seed);
+                mounts[mount].write(handles[mount], 0, &data).await.unwrap();
+                pending[mount].extend(data);
+                if commits {
+                    mounts[mount].flush(handles[mount]).await.unwrap();
+                    committed.append(&mut pending[mount]);
+                }
+            }
+            for mount in 0..2 {
+                mounts[mount].close(handles[mount]).await.unwrap();
+                committed.append(&mut pending[mount]);
+            }
+            prop_assert!(mounts[0].elsewhere("f").unwrap() == committed);
+            prop_assert_eq!(store.open_segments(), 0);
+            Ok(())
+        })?;
+    }
+}
