@@ -14,6 +14,8 @@ pub(crate) struct Outage {
 
 impl Outage {
     pub(crate) fn record_failure(&mut self, started: Instant, now: Instant) {
+        // An attempt takes this long only if the process was paused, which says nothing about the masters.
+        let started = if now.duration_since(started) < GAP { started } else { now };
         self.failures = Some((self.since(now).unwrap_or(started), now));
     }
 
@@ -41,6 +43,14 @@ mod tests {
         assert_eq!(outage.since(start + GAP), Some(start));
         outage.record_success();
         assert_eq!(outage.since(start + GAP), None);
+    }
+
+    #[test]
+    fn pause_of_the_process_is_no_outage() {
+        let (mut outage, start) = (Outage::default(), Instant::now());
+        let resumed = start + 4 * GAP;
+        outage.record_failure(start, resumed);
+        assert_eq!(outage.since(resumed), Some(resumed));
     }
 
     #[test]
