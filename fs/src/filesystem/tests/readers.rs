@@ -110,7 +110,7 @@ async fn s09_reader_keeps_its_version_when_an_appender_truncates_the_file() {
     );
     kernel.write(writer, 0, b"new").await.unwrap();
     assert_eq!(kernel.cat("f").await.unwrap(), b"new");
-    assert_eq!(kernel.files.read(reader, 0, 9).await.unwrap(), b"old bytes");
+    assert_eq!(kernel.files.read(reader, 0, 9).await.unwrap(), "old bytes");
     let past_the_end = kernel.read(reader).await.unwrap_err();
     assert_eq!(past_the_end.errno(), Errno::ESTALE, "the kernel would pad it up to the appender's length");
     kernel.close(writer).await.unwrap();
