@@ -145,3 +145,38 @@ fn s43_umount_names_the_deletions_and_attribute_changes_that_are_lost() {
         }
     }
 }
+
+#[test]
+fn s65_fsync_of_a_file_waits_for_its_attributes_and_reports_their_loss() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let mount = mount_with_cached(&cluster, &["read", "written"]);
+    let reader = File::open(mount.path().join("read")).unwrap();
+    let writer = File::options().append(true).open(mount.path().join("written")).unwrap();
+    // Both syncs can only succeed after the master has resumed.
+    for (file, key) in [(&reader, "read"), (&writer, "written")] {
+        cluster.freeze("master-1");
+        file.set_permissions(Permissions::from_mode(0o600)).unwrap();
+        std::thread::scope(|scope| {
+            let sync = scope.spawn(|| file.sync_all());
+            let early = wait::within(Duration::from_millis(500), || sync.is_finished().then_some(()));
+            cluster.thaw("master-1");
+            assert_eq!(early, None, "fsync of {key} returned without the masters");
+            sync.join().unwrap().unwrap();
+        });
+        assert_eq!(stored_mode(&cluster, key), "0600");
+    }
+
+    // The mount acknowledges this for a file that the masters no longer have under its name.
+    cluster.run(&["mv", "written", "moved"]).expect_success();
+    writer.set_permissions(Permissions::from_mode(0o640)).and_then(|()| writer.sync_all()).unwrap_err();
+    assert_eq!(stored_mode(&cluster, "moved"), "0600");
+}
+
+fn stored_mode(cluster: &DevCluster, key: &str) -> String {
+    let stat: serde_json::Value = cluster.run(&["stat", key, "--json"]).expect_success().json();
+    stat["mode"].as_str().unwrap().to_owned()
+}

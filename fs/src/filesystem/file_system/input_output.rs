@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::FileSystem;
 use crate::filesystem::blob_store::BlobStore;
+use crate::filesystem::caller::while_caller_waits;
 use crate::filesystem::handle_table::Handle;
 use crate::filesystem::inode_table::InodeFile;
 use crate::filesystem::killed_writer::signal_ending;
@@ -68,11 +69,13 @@ impl<S: BlobStore> FileSystem<S> {
         flushed
     }
 
-    /// Commits everything that was written to the file on this mount, through any handle, and also an empty file.
+    /// Commits everything that was written to the file on this mount, through any handle, and also an empty file. Waits
+    /// for the file's deferred attribute changes, and fails if one was lost.
     ///
     /// Success means that it is durable and visible everywhere.
     pub async fn sync(&self, handle: u64) -> Result<(), FsError> {
-        let session = match self.handles.get(handle)?.as_ref() {
+        let handle = self.handles.get(handle)?;
+        let session = match handle.as_ref() {
             Handle::Writer(writer) => Some(Arc::clone(&writer.session)),
             Handle::Reader { session: Some(session), .. } if session.has_failed() => Some(Arc::clone(session)),
             Handle::Reader { inode, .. } => self.session_to_sync(*inode),
@@ -84,7 +87,13 @@ impl<S: BlobStore> FileSystem<S> {
             self.unlock_after_commit(&session, state).await;
             synced?;
         }
-        Ok(())
+        let key = match handle.as_ref() {
+            Handle::Writer(writer) => Some(writer.session.key()),
+            Handle::Reader { inode, .. } => self.inodes.get(*inode).map(|file| file.key()),
+            Handle::Directory(_) => None,
+        };
+        let Some(key) = key else { return Ok(()) };
+        while_caller_waits(self.store.sync_key(&key)).await
     }
 
     /// Returns the session that writes the file of `inode`. One that no writer has opened yet has nothing to commit.
