@@ -1,6 +1,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cairn_proto::records::{Attributes, ChangeTime, KeyEntry};
+use cairn_proto::records::{Attributes, ChangeTime, KeyEntry, StampedEntry};
 
 use super::{FsError, Inode};
 
@@ -20,6 +20,8 @@ pub struct FileAttributes {
     pub size_bytes: u64,
     /// Permissions, owner, group and modification time.
     pub attributes: Attributes,
+    /// When its bytes, attributes or name last changed.
+    pub changed: ChangeTime,
     /// Whether a name leads to it.
     pub has_name: bool,
     /// Whether another mount can see the same under this inode: it may then be cached.
@@ -29,14 +31,20 @@ pub struct FileAttributes {
 }
 
 impl FileAttributes {
-    /// Of a committed file.
+    /// Of a committed file, with the time of its commit as the change time.
     pub(super) fn of_entry(entry: &KeyEntry) -> Result<Self, FsError> {
+        Self::of_stamped(&(*entry).into())
+    }
+
+    /// Of a committed file.
+    pub(super) fn of_stamped(StampedEntry { entry, changed }: &StampedEntry) -> Result<Self, FsError> {
         let inode = Inode::of_file(entry.file)?;
         Ok(Self {
             inode,
             shown_inode: inode,
             size_bytes: entry.size_bytes,
             attributes: entry.attributes,
+            changed: *changed,
             has_name: true,
             is_committed: true,
             is_followed: false,

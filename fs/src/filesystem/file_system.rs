@@ -17,7 +17,7 @@ mod versions;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, Key, StampedEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio_util::task::AbortOnDropHandle;
@@ -119,10 +119,10 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     /// What `key` points at, as far as is known; else the store is asked.
-    async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        match self.store.known_entry(key) {
+    async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
+        match self.store.known_stamped_entry(key) {
             Some(known) => Ok(Some(known)),
-            None => self.store.entry(key).await,
+            None => self.store.stamped_entry(key).await,
         }
     }
 

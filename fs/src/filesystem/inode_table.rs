@@ -13,7 +13,7 @@ mod sessions;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{ChangeTime, Key, KeyEntry};
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -68,6 +68,14 @@ impl<S: BlobStore> InodeTable<S> {
     /// Returns the attributes of the version that `inode` shows.
     pub(super) fn attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
         self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
+    }
+
+    /// Records a change time of the file that `inode` shows, and returns the latest one. Late responses change nothing.
+    pub(super) fn stamp(&self, inode: Inode, changed: ChangeTime) -> ChangeTime {
+        let mut nodes = self.nodes.lock();
+        let Some(record) = nodes.by_inode.get_mut(&inode) else { return changed };
+        record.changed = record.changed.max(changed);
+        record.changed
     }
 
     /// Returns the home of the file, which identifies it for locks.

@@ -12,7 +12,7 @@ use super::inode_table::InodeFile;
 use super::kernel_cache::Stamp;
 use super::page_ahead::PageAhead;
 use super::session_table::SessionTable;
-use crate::client::ListPage;
+use crate::client::StampedPage;
 
 /// Keys fetched at a time.
 const PAGE_KEYS: u32 = 1000;
@@ -113,10 +113,13 @@ impl<S: BlobStore> Listing<S> {
         after: Option<Key>,
     ) -> Result<DirectoryPage<S>, FsError> {
         let (listed, stamp) = self.list(store, sessions, after.as_ref()).await?;
-        let committed = listed.keys.into_iter().map(|(key, entry)| (key.clone(), InodeFile::Committed { key, entry }));
-        let mut files: Vec<(Key, InodeFile<S>)> = committed.collect();
+        let mut files = Vec::with_capacity(listed.keys.len());
+        for (key, stamped) in listed.keys {
+            let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
+            files.push((key, (FileAttributes::of_stamped(&stamped)?, node)));
+        }
         for (key, session) in sessions.between(after.as_ref(), listed.continue_after.as_ref()) {
-            let file = InodeFile::Session(session);
+            let file = (session.file_attributes(), InodeFile::Session(session));
             match files.binary_search_by(|(listed, _)| listed.cmp(&key)) {
                 Ok(at) => files[at].1 = file,
                 Err(at) => files.insert(at, (key, file)),
@@ -124,10 +127,9 @@ impl<S: BlobStore> Listing<S> {
         }
         let mut entries = Vec::with_capacity(files.len());
         let mut next_position = first_position;
-        for (key, node) in files {
+        for (key, (file, node)) in files {
             if let Some(name) = shown_name(store.as_ref(), sessions, &key).await? {
                 next_position += 1;
-                let file = node.file_attributes()?;
                 entries.push(Arc::new(DirectoryEntry { next_position, name, file, node: Some(node), stamp }));
             }
         }
@@ -141,7 +143,7 @@ impl<S: BlobStore> Listing<S> {
         store: &Arc<S>,
         sessions: &SessionTable<S>,
         after: Option<&Key>,
-    ) -> Result<(ListPage, Stamp), FsError> {
+    ) -> Result<(StampedPage, Stamp), FsError> {
         let ahead = match (self.ahead.take(), after) {
             (Some(ahead), Some(after)) => ahead.take(after, || sessions.stamp()).await,
             _ => None,
@@ -150,7 +152,7 @@ impl<S: BlobStore> Listing<S> {
             found
         } else {
             let stamp = sessions.stamp();
-            (store.list(after, PAGE_KEYS).await?, stamp)
+            (store.list_stamped(after, PAGE_KEYS).await?, stamp)
         };
         if let Some(after) = listed.continue_after.clone() {
             self.ahead = Some(PageAhead::ask(store, after, PAGE_KEYS, sessions.stamp()));

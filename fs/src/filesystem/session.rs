@@ -9,11 +9,11 @@ mod rebase;
 use std::sync::{Arc, OnceLock};
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Attributes, Key, KeyEntry};
+use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
-use super::attributes::{AttributeChange, FileAttributes, touched, without_privileges};
+use super::attributes::{AttributeChange, FileAttributes, next_change_time, touched, without_privileges};
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
 use super::{FsError, Inode};
@@ -37,6 +37,7 @@ pub(super) struct WriteSession<S: BlobStore> {
 struct StatSnapshot {
     size_bytes: u64,
     attributes: Attributes,
+    changed: ChangeTime,
     key: Key,
     has_name: bool,
     is_unfinished: bool,
@@ -76,6 +77,10 @@ pub(super) struct SessionState<S: BlobStore> {
     committed: Option<BlobId>,
     /// What the key leads to in the store, as far as the session knows: its last commit, or what it was opened over.
     stored: Option<KeyEntry>,
+    /// The change time of `stored`.
+    stored_changed: ChangeTime,
+    /// The change time that `stat` shows. That of uncommitted changes is never later than their commit's.
+    changed: ChangeTime,
     /// Whether the key led somewhere else in the store when the session was opened, and still does.
     shadows: bool,
     /// Number of the file, should its first commit create it; 0: any.
@@ -110,6 +115,8 @@ pub(super) struct Opening<S: BlobStore> {
     pub(super) new_file: u64,
     /// The committed file that it changes.
     pub(super) stored: Option<KeyEntry>,
+    /// The change time of `stored`.
+    pub(super) stored_changed: ChangeTime,
     pub(super) committed: Option<BlobId>,
     pub(super) shadows: bool,
 }
@@ -125,6 +132,7 @@ impl<S: BlobStore> WriteSession<S> {
             shown_inode,
             new_file,
             stored,
+            stored_changed,
             committed,
             shadows,
         } = opening;
@@ -134,6 +142,8 @@ impl<S: BlobStore> WriteSession<S> {
             unchanged_bytes: contents.size_bytes(),
             has_overwritten: false,
             stored,
+            stored_changed,
+            changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
             new_file,
             contents,
             target: CommitTarget { key, precondition, only_appends: precondition != Precondition::Absent && !shadows },
@@ -197,6 +207,7 @@ impl<S: BlobStore> WriteSession<S> {
             shown_inode: self.shown_inode,
             size_bytes: stored.map_or(snapshot.size_bytes, |entry| entry.size_bytes),
             attributes: snapshot.attributes,
+            changed: snapshot.changed,
             has_name: snapshot.has_name,
             is_committed: false,
             is_followed: false,
@@ -346,6 +357,7 @@ impl<S: BlobStore> SessionState<S> {
         StatSnapshot {
             size_bytes: self.contents.size_bytes(),
             attributes: self.attributes,
+            changed: self.changed,
             key: self.target.key.clone(),
             has_name: !self.is_unlinked,
             is_unfinished: self.is_changing,

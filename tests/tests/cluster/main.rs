@@ -11,6 +11,7 @@ mod backups;
 mod bad_names;
 mod bit_rot;
 mod callers;
+mod change_times;
 mod changed_names;
 mod cluster_settings;
 mod command_line;

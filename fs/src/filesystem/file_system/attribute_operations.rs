@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, StampedEntry};
 
 use super::versions::{Freshness, Refreshed};
 use super::{FileSystem, look_again};
@@ -139,7 +139,7 @@ impl<S: BlobStore> FileSystem<S> {
         &self,
         inode: Inode,
         key: &Key,
-        mut entry: KeyEntry,
+        entry: KeyEntry,
         change: &AttributeChange,
     ) -> Result<FileAttributes, FsError> {
         if let Some(session) = self.sessions.bound(key) {
@@ -150,34 +150,36 @@ impl<S: BlobStore> FileSystem<S> {
             return self.change_session(inode, &session, change).await;
         }
         // All attributes are set together, and those that other clients changed in the meantime must stay.
-        entry = self.entry(key).await?.filter(|now| now.file == entry.file).ok_or(FsError::LookAgain)?;
-        if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != entry.size_bytes) {
-            entry = self.resize_committed(inode, key, size_bytes, entry.size_bytes).await?;
+        let mut current =
+            self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
+        if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
+            let resized = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
+            current = StampedEntry::committed(resized, Some(current.changed));
             if !change.changes_attributes() {
-                return FileAttributes::of_entry(&entry);
+                return FileAttributes::of_stamped(&current);
             }
         }
-        let entry = self.set_attributes(key, entry, change).await?;
-        let is_current = self.show_committed(inode, key, entry).await? == Refreshed::Current;
+        let new = self.set_attributes(key, current, change).await?;
+        let is_current = self.show_committed(inode, key, new).await? == Refreshed::Current;
         self.kernel.entry_changed();
-        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::of_entry(&entry)? })
+        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::of_stamped(&new)? })
     }
 
     /// Changes the attributes of a file, whatever is written to it meanwhile.
     async fn set_attributes(
         &self,
         key: &Key,
-        mut entry: KeyEntry,
+        mut current: StampedEntry,
         change: &AttributeChange,
-    ) -> Result<KeyEntry, FsError> {
+    ) -> Result<StampedEntry, FsError> {
         loop {
-            let attributes = change.applied_to(entry.attributes);
-            let changed = while_caller_waits(self.store.set_attributes(key, &entry, attributes)).await;
+            let attributes = change.applied_to(current.entry.attributes);
+            let changed = while_caller_waits(self.store.set_attributes_stamped(key, &current, attributes)).await;
             if !matches!(changed, Err(FsError::Store(ClientError::KeyChanged { .. }))) {
                 return changed.map_err(look_again);
             }
-            let now = self.store.entry(key).await?.filter(|now| now.file == entry.file);
-            entry = now.ok_or(FsError::LookAgain)?;
+            let now = self.store.stamped_entry(key).await?.filter(|now| now.entry.file == current.entry.file);
+            current = now.ok_or(FsError::LookAgain)?;
         }
     }
 

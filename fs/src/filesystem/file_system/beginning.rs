@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_codec::Layout;
-use cairn_proto::records::{Attributes, Key};
+use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
 
 use super::closing::end_session;
 use super::opening::OpenMode;
@@ -55,6 +55,7 @@ impl<S: BlobStore> FileSystem<S> {
             shown_inode: if new_file == 0 { self.inodes.own() } else { Inode::of_file(new_file)? },
             new_file,
             stored: None,
+            stored_changed: ChangeTime::default(),
             committed: None,
             shadows: false,
         };
@@ -72,7 +73,7 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// A file that takes the place of the one under `key`, with its attributes.
     async fn begin_replacement(&self, key: &Key) -> Result<Begun<S>, FsError> {
-        let entry = self.store.entry(key).await?.ok_or(FsError::LookAgain)?;
+        let StampedEntry { entry, changed } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
         let opening = Opening {
@@ -84,6 +85,7 @@ impl<S: BlobStore> FileSystem<S> {
             precondition: Precondition::None,
             attributes: entry.attributes,
             stored: Some(entry),
+            stored_changed: changed,
             committed: None,
             shadows: true,
         };
@@ -93,7 +95,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// A file that begins with the bytes of the one under `key`.
     async fn begin_successor(&self, key: &Key, writes: bool, overwrites: bool) -> Result<Begun<S>, FsError> {
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
-        let entry = blob.entry();
+        let StampedEntry { entry, changed } = blob.stamped_entry();
         let precondition = Precondition::Blob(entry.blob);
         let mut contents = Contents::of_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
@@ -111,6 +113,7 @@ impl<S: BlobStore> FileSystem<S> {
             precondition,
             attributes: entry.attributes,
             stored: Some(entry),
+            stored_changed: changed,
             committed: Some(entry.blob),
             shadows: false,
         };

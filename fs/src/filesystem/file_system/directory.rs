@@ -1,6 +1,6 @@
 //! The directory itself. It is no key: what is set of it is kept beside the keys.
 
-use cairn_proto::records::Attributes;
+use cairn_proto::records::{Attributes, ChangeTime};
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
@@ -17,6 +17,7 @@ impl<S: BlobStore> FileSystem<S> {
             shown_inode: Inode::ROOT,
             size_bytes: 0,
             attributes,
+            changed: ChangeTime::default(),
             has_name: true,
             is_committed: true,
             is_followed: false,

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::security::Right;
 
 use super::FileSystem;
@@ -54,7 +54,9 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(session) = self.sessions.bound(name) {
             return Ok((self.inodes.count_session(&session)?, None));
         }
-        let (mut found, blob) = self.find(name).await?;
+        let (found, blob) = self.find(name).await?;
+        let (mut found, mut changed) =
+            found.map_or((None, ChangeTime::default()), |(file, changed)| (Some(file), changed));
         let mut blob = blob.map(Arc::new);
         // The second round has a blob, so it is the last.
         loop {
@@ -63,9 +65,10 @@ impl<S: BlobStore> FileSystem<S> {
                 InodeFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
                 InodeFile::Committed { key, entry } => {
                     if let Some(file) = self.inodes.count_committed(&key, entry, blob.as_ref())? {
-                        return Ok((file, blob));
+                        return Ok((FileAttributes { changed: self.inodes.stamp(file.inode, changed), ..file }, blob));
                     }
                     blob = self.store.open(&key).await?.map(Arc::new);
+                    changed = blob.as_ref().map_or(changed, |blob| blob.stamped_entry().changed);
                     found = blob.as_ref().map(|blob| InodeFile::Committed { key, entry: blob.entry() });
                 }
             }
@@ -83,6 +86,10 @@ impl<S: BlobStore> FileSystem<S> {
             Some(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
             Some(InodeFile::Committed { key, entry: found }) => {
                 let file = self.inodes.count_listed(key, *found)?;
+                // An uncached reply may repeat an older version than the listed one.
+                let changed =
+                    if file.is_committed { self.inodes.stamp(file.inode, entry.file.changed) } else { file.changed };
+                let file = FileAttributes { changed, ..file };
                 self.limit_inodes();
                 Ok(FileAttributes { is_followed: file.is_committed && self.kernel.is_told_since(entry.stamp), ..file })
             }
@@ -209,7 +216,25 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(session) = &moved {
             self.sessions.rebind(&from, &to, session);
         }
+        self.forget_if_other_file(&to);
+        if let Some(state) = &mut moved_state {
+            // The response to the rename is cached as a rule.
+            match while_caller_waits(self.entry(&to)).await {
+                Ok(renamed) => state.note_rename(renamed),
+                Err(error) => tracing::debug!(key = %to, %error, "cannot look up the change time of a renamed file"),
+            }
+        }
         Ok(())
+    }
+
+    /// Invalidates the target of a rename if the masters moved another file than the kernel did. That happens if another
+    /// client had just replaced the source, and the watch does not report this mount's own rename.
+    fn forget_if_other_file(&self, key: &Key) {
+        let moved = self.store.known_entry(key).and_then(|entry| Inode::of_file(entry.file).ok());
+        let shown = self.inodes.of_key(key).and_then(|inode| self.inodes.get(inode));
+        if moved.zip(shown).is_some_and(|(moved, shown)| !shown.is_of(moved)) {
+            self.forget_name(key);
+        }
     }
 
     /// The key that the directory shows under `name`: that of the same text, or one that is shown escaped.
@@ -224,19 +249,20 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// What `name` stands for in the store: the key of that text, else the key that is shown under it. With its blob, if it
     /// is likely to be opened next and the store was asked for it.
-    async fn find(&self, name: &Key) -> Result<(Option<InodeFile<S>>, Option<S::Blob>), FsError> {
-        let committed = |key: &Key, entry: KeyEntry| InodeFile::Committed { key: key.clone(), entry };
+    async fn find(&self, name: &Key) -> Result<(Option<(InodeFile<S>, ChangeTime)>, Option<S::Blob>), FsError> {
+        let committed =
+            |key: &Key, StampedEntry { entry, changed }| (InodeFile::Committed { key: key.clone(), entry }, changed);
         let is_asked = self.kernel.is_followed() && self.store.known_entry(name).is_none();
         if is_asked && self.recent.expects_opening() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
             if let Some(blob) = self.store.open(name).await? {
-                return Ok((Some(committed(name, blob.entry())), Some(blob)));
+                return Ok((Some(committed(name, blob.stamped_entry())), Some(blob)));
             }
         } else if let Some(entry) = self.entry(name).await? {
             return Ok((Some(committed(name, entry)), None));
         }
         let Some(key) = escaped_key(name) else { return Ok((None, None)) };
         if let Some(session) = self.sessions.bound(&key) {
-            return Ok((Some(InodeFile::Session(session)), None));
+            return Ok((Some((InodeFile::Session(session), ChangeTime::default())), None));
         }
         Ok((self.entry(&key).await?.map(|entry| committed(&key, entry)), None))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, StampedEntry};
 
 use super::FileSystem;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
@@ -47,9 +47,9 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let entry = match freshness {
             Freshness::Cached => self.entry(&key).await?,
-            Freshness::FromMaster => self.store.entry(&key).await?,
+            Freshness::FromMaster => self.store.stamped_entry(&key).await?,
         };
-        let is_of_file = |entry: &KeyEntry| Inode::of_file(entry.file).is_ok_and(|home| node.is_of(home));
+        let is_of_file = |found: &StampedEntry| Inode::of_file(found.entry.file).is_ok_and(|home| node.is_of(home));
         let Some(entry) = entry.filter(is_of_file) else { return Ok(Refreshed::Nameless) };
         Ok(match self.show_committed(inode, &key, entry).await? {
             Refreshed::Current if written.is_some() => Refreshed::LastCommit,
@@ -57,15 +57,26 @@ impl<S: BlobStore> FileSystem<S> {
         })
     }
 
-    /// Makes `inode` show `entry` or a later version of the same file, unless a pinned reader prevents it.
-    pub(super) async fn show_committed(&self, inode: Inode, key: &Key, entry: KeyEntry) -> Result<Refreshed, FsError> {
+    /// Makes `inode` show `found` or a later version of the same file, unless a pinned reader prevents it.
+    pub(super) async fn show_committed(
+        &self,
+        inode: Inode,
+        key: &Key,
+        found: StampedEntry,
+    ) -> Result<Refreshed, FsError> {
+        let StampedEntry { entry, mut changed } = found;
         let mut switch = self.inodes.show(inode, key, entry, None);
         if switch == VersionSwitch::NeedsBlob {
             let blob = self.store.open(key).await?.filter(|blob| blob.entry().file == entry.file);
             let Some(blob) = blob.map(Arc::new) else { return Ok(Refreshed::Nameless) };
             switch = self.inodes.show(inode, key, blob.entry(), Some(&blob));
+            changed = blob.stamped_entry().changed;
         }
-        Ok(if switch == VersionSwitch::Occupied { Refreshed::Overwritten } else { Refreshed::Current })
+        if switch == VersionSwitch::Occupied {
+            return Ok(Refreshed::Overwritten);
+        }
+        self.inodes.stamp(inode, changed);
+        Ok(Refreshed::Current)
     }
 
     /// Returns the session under `key` if it writes the file of `inode`.

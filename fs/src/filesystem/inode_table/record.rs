@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{ChangeTime, Key, KeyEntry};
 
 use crate::filesystem::attributes::FileAttributes;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
@@ -45,6 +45,8 @@ pub(super) struct InodeRecord<S: BlobStore> {
     /// The key that last led to this inode.
     pub(super) named: Option<Key>,
     pub(super) node: InodeFile<S>,
+    /// The latest change time that the store has reported for the file.
+    pub(super) changed: ChangeTime,
     pub(super) pages: KernelPages<S::Blob>,
     /// Whether a lock was requested through this inode.
     pub(super) was_locked: bool,
@@ -106,11 +108,20 @@ impl<S: BlobStore> InodeFile<S> {
 
 impl<S: BlobStore> InodeRecord<S> {
     pub(super) fn new(home: Inode, node: InodeFile<S>) -> Self {
-        Self { lookups: 0, home, named: None, node, pages: KernelPages::default(), was_locked: false }
+        Self {
+            lookups: 0,
+            home,
+            named: None,
+            node,
+            changed: ChangeTime::default(),
+            pages: KernelPages::default(),
+            was_locked: false,
+        }
     }
 
     pub(super) fn file_attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
-        Ok(FileAttributes { inode, ..self.node.file_attributes()? })
+        let file = self.node.file_attributes()?;
+        Ok(FileAttributes { inode, changed: file.changed.max(self.changed), ..file })
     }
 
     /// Returns attributes that are safe without dropping pages first: a length that the pages agree with.

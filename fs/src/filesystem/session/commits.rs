@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{Key, KeyEntry};
+use cairn_proto::records::{Key, KeyEntry, StampedEntry};
 
 use super::{BlobCommit, BlobStore, FsError, Precondition, SessionState};
 use crate::client::FileChange;
@@ -61,7 +61,7 @@ impl<S: BlobStore> SessionState<S> {
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
         match self.store.commit(commit, change).await {
-            Ok(entry) => self.stored = Some(entry),
+            Ok(entry) => self.set_stored(StampedEntry::committed(entry, Some(self.stored_changed))),
             Err(error) => {
                 // A segment that stayed readable is aborted with the contents.
                 if let Some(sealed) = sealed.as_ref().filter(|_| !self.contents.has_segment()) {
@@ -154,6 +154,18 @@ impl<S: BlobStore> SessionState<S> {
     /// Whether a rename or deletion of the key must be done in the store.
     pub(crate) fn is_in_store(&self) -> bool {
         self.committed.is_some() || self.shadows
+    }
+
+    /// Records the entry that the store has for the file now.
+    pub(super) fn set_stored(&mut self, stored: StampedEntry) {
+        (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);
+    }
+
+    /// Takes the change time from `renamed`, the entry of the new key, if that is still the last commit.
+    pub(crate) fn note_rename(&mut self, renamed: Option<StampedEntry>) {
+        if let Some(renamed) = renamed.filter(|renamed| Some(renamed.entry.blob) == self.committed) {
+            (self.stored_changed, self.changed) = (renamed.changed, renamed.changed);
+        }
     }
 
     /// Makes later commits use `key`, to which the last commit was renamed.

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::Digest;
+use cairn_proto::records::StampedEntry;
 
 use super::{
-    AttributeChange, BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState, touched,
-    without_privileges,
+    AttributeChange, BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState, next_change_time,
+    touched, without_privileges,
 };
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
@@ -115,7 +116,7 @@ impl<S: BlobStore> SessionState<S> {
             }
             self.is_dirty = true;
             self.note_change(0);
-            self.attributes = touched(self.attributes);
+            self.touch();
             // Dropped, an open segment is given up in the background.
             drop(self.contents.drop_all());
         }
@@ -133,8 +134,12 @@ impl<S: BlobStore> SessionState<S> {
         let attributes = change.applied_to(self.attributes);
         let is_committed = self.committed.is_some() && !self.is_dirty && !self.is_unlinked;
         if let Some(entry) = self.stored.filter(|_| is_committed) {
-            let changed = self.store.set_attributes(&self.target.key, &entry, attributes);
-            self.stored = Some(while_caller_waits(changed).await?);
+            let current = StampedEntry { entry, changed: self.stored_changed };
+            let new =
+                while_caller_waits(self.store.set_attributes_stamped(&self.target.key, &current, attributes)).await?;
+            self.set_stored(new);
+        } else {
+            self.changed = next_change_time(self.stored_changed);
         }
         self.is_deliberate = true;
         self.attributes = attributes;
@@ -204,13 +209,19 @@ impl<S: BlobStore> SessionState<S> {
         }));
     }
 
+    /// Sets the modification time and the change time, as a write does.
+    fn touch(&mut self) {
+        self.attributes = touched(self.attributes);
+        self.changed = next_change_time(self.stored_changed);
+    }
+
     pub(super) fn begin_change(&mut self) {
         self.is_changing = true;
         self.is_dirty = true;
     }
 
     async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
-        self.attributes = touched(self.attributes);
+        self.touch();
         self.settle(result).await
     }
 

@@ -89,7 +89,8 @@ impl<S: BlobStore> SessionState<S> {
             overwrites: kept.is_none(),
         });
         self.has_overwritten |= kept.is_none();
-        (self.stored, self.committed) = (Some(entry), Some(entry.blob));
+        self.set_stored(blob.stamped_entry());
+        self.committed = Some(entry.blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(entry.blob), true);
         (self.attributes, self.unchanged_bytes, self.shadows) = (entry.attributes, entry.size_bytes, false);
         let contents = self.contents.with_blob(blob);

@@ -78,15 +78,17 @@ pub(super) fn kind(file: &FileAttributes) -> FileType {
 }
 
 pub(super) fn attributes(file: &FileAttributes) -> FileAttr {
-    let changed = modified(file);
+    let modified = modified(file);
+    // The directory has no change time of its own.
+    let changed = if file.inode == Inode::ROOT { modified } else { UNIX_EPOCH + Duration::from_nanos(file.changed.0) };
     FileAttr {
         ino: INodeNo(file.inode.raw()),
         size: file.size_bytes,
         blocks: file.size_bytes.div_ceil(STAT_BLOCK_BYTES),
-        atime: changed,
-        mtime: changed,
+        atime: modified,
+        mtime: modified,
         ctime: changed,
-        crtime: changed,
+        crtime: modified,
         kind: kind(file),
         perm: u16::try_from(file.attributes.mode & 0o7777).expect("twelve bits"),
         nlink: u32::from(file.has_name),
