@@ -148,7 +148,7 @@ impl Connection {
     ) -> Result<wire::CommitBlobResponse, ClientError> {
         const WHAT: &str = "commit the blob";
         let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Mutation };
-        let slot = session.requests().take().await;
+        let slot = session.requests().take_before(call.deadline, WHAT).await?;
         let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request };
         let answer = self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await;
         if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &answer {
