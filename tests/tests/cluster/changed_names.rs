@@ -122,7 +122,10 @@ fn s65_a_change_whose_response_was_lost_with_the_session_applies_once() {
         return;
     }
     let _machine = Machine::shared();
-    let synced = lose_response_to_chmod(BareCluster::of_masters(1, "1+1", Program::Cairn).with_short_memory(), true);
+    let cluster = BareCluster::of_masters(1, "1+1", Program::Cairn);
+    let timing = ["session_timeout", "open_file_timeout"].map(|key| (key.to_owned(), "5s".into()));
+    cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
+    let synced = lose_response_to_chmod(cluster, true);
     assert_eq!(synced.unwrap_err().kind(), io::ErrorKind::TimedOut, "the mount cannot know the outcome");
 }
 
