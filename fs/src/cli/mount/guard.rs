@@ -3,6 +3,7 @@ use std::fs::File;
 use std::io::{self, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use cairn_proto::ids::SessionId;
 use clap::Args;
@@ -16,11 +17,14 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure};
 use crate::cli::service::StopSignals;
+use crate::client::Client;
 
 /// This program, even if another version lies at its path by now.
 const PROGRAM: &str = "/proc/self/exe";
 /// Says that the thread that started the guard has ended.
 const PARENT_ENDED: Signal = Signal::SIGUSR1;
+/// How long the guard tries to close the session while no master responds at all. Stopping a service waits for it.
+const UNANSWERED_LIMIT: Duration = Duration::from_secs(5);
 
 /// `cairn mount-guard`: waits for the end of the process that serves a mount, and then has the kernel end the connection.
 ///
@@ -104,7 +108,9 @@ impl MountGuardArguments {
         let session = tokio::task::spawn_blocking(read_last_session);
         let aborted = self.abort_after_the_end().await;
         if let Some(session) = session.await.map_err(io::Error::other).flatten().map_err(failed)? {
-            self.cluster.open("mount-guard").await?.close_session_of_dead_process(session).await;
+            let mut options = self.cluster.client_options("mount-guard")?;
+            options.unanswered_limit = UNANSWERED_LIMIT;
+            Client::open(options).await?.close_session_of_dead_process(session).await?;
         }
         aborted.map_err(failed)?;
         Ok(ExitStatus::Done)

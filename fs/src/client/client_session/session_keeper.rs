@@ -87,18 +87,18 @@ impl SessionKeeper {
         self.shared.stop.cancel();
         let Some(session) = self.shared.current.lock().await.take() else { return };
         session.mark_expired();
-        self.close_by_id(session.id()).await;
+        if let Err(error) = self.close_by_id(session.id(), Instant::now() + CLOSE_DEADLINE).await {
+            tracing::debug!(session = %session.id(), %error, "left a session to time out");
+        }
     }
 
     /// Requests the end of a session, which need not be this client's.
-    pub(crate) async fn close_by_id(&self, session: SessionId) {
-        let deadline = Instant::now() + CLOSE_DEADLINE;
-        let call = Call { what: "close the session", deadline, kind: CallKind::Mutation };
+    pub(crate) async fn close_by_id(&self, session: SessionId, deadline: Instant) -> Result<(), ClientError> {
+        const WHAT: &str = "close the session";
+        let call = Call { what: WHAT, deadline, kind: CallKind::Mutation };
         let request = wire::CloseSessionRequest { session: session.0 };
-        let answer = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request);
-        if let Err(error) = answer.await {
-            tracing::debug!(%session, ?error, "left a session to time out");
-        }
+        let answer = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
+        answer.map(drop).map_err(|error| error.into_client_error(WHAT))
     }
 }
 

@@ -51,9 +51,9 @@ impl Client {
         self.connection.sessions.ids()
     }
 
-    /// Ends the session of a process that has died. If no master responds within seconds, the session is left to time out.
-    pub(crate) async fn close_session_of_dead_process(&self, session: SessionId) {
-        self.connection.sessions.close_by_id(session).await;
+    /// Ends the session of a process that has died. Retries until the client's deadline, which outlasts an election.
+    pub(crate) async fn close_session_of_dead_process(&self, session: SessionId) -> Result<(), ClientError> {
+        self.connection.sessions.close_by_id(session, self.connection.deadline()).await
     }
 
     /// Ends the session. Segments still being written are aborted.
