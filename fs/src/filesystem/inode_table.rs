@@ -25,7 +25,7 @@ use super::{FsError, Inode};
 use record::InodeRecord;
 
 pub(super) use readers::ReadSource;
-pub(super) use record::{InodeFile, VersionSwitch};
+pub(super) use record::{Cause, InodeFile, VersionSwitch};
 
 /// The inodes of a mount.
 pub(super) struct InodeTable<S: BlobStore> {
@@ -84,9 +84,16 @@ impl<S: BlobStore> InodeTable<S> {
     }
 
     /// Makes `inode` show `entry`, a version of its file, if no pinned reader prevents it. `blob` is that version.
-    pub(super) fn show(&self, inode: Inode, key: &Key, entry: KeyEntry, blob: Option<&Arc<S::Blob>>) -> VersionSwitch {
+    pub(super) fn show(
+        &self,
+        inode: Inode,
+        key: &Key,
+        entry: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+        cause: Cause,
+    ) -> VersionSwitch {
         let mut nodes = self.nodes.lock();
-        nodes.by_inode.get_mut(&inode).map_or(VersionSwitch::Occupied, |record| record.show(key, entry, blob))
+        nodes.by_inode.get_mut(&inode).map_or(VersionSwitch::Occupied, |record| record.show(key, entry, blob, cause))
     }
 
     /// Chooses the inode for a committed file and counts a lookup of it. Returns `None` if the inode has readers and
@@ -123,7 +130,8 @@ impl<S: BlobStore> InodeTable<S> {
         for inode in nodes.family(named) {
             let record = &nodes.by_inode[&inode];
             let known = record.node.entry().filter(|known| known.file == entry.file);
-            let stays = record.pages.pinned().is_some_and(|pinned| known.is_some() && !extends(entry, &pinned));
+            let is_pinned = record.pages.pinned().is_some_and(|pinned| !extends(entry, &pinned));
+            let stays = known.is_some() && (is_pinned || record.pages.would_move_locker(entry));
             keeps_name |= inode == named && known.is_some() && !stays;
             // A needless invalidation makes the kernel discard a length that is on its way to it.
             if !stays && known != Some(*entry) {
@@ -242,7 +250,7 @@ impl<S: BlobStore> InodeRecords<S> {
         let home = Inode::of_file(entry.file)?;
         let mut shown = None;
         for inode in self.candidates(key, home) {
-            match self.record(inode).show(key, entry, blob) {
+            match self.record(inode).show(key, entry, blob, Cause::Access) {
                 VersionSwitch::Done { .. } => {
                     shown = Some(inode);
                     break;

@@ -93,6 +93,12 @@ impl<B: OpenBlob> KernelPages<B> {
         self.readers.iter().any(|reader| reader.is_pinned()).then(|| blob.entry())
     }
 
+    /// Whether a reader that has taken a lock would lose its version if the pages showed `new`.
+    pub(super) fn would_move_locker(&self, new: &KeyEntry) -> bool {
+        let is_overwritten = self.blob.as_ref().is_some_and(|blob| !extends(new, &blob.entry()));
+        is_overwritten && self.readers.iter().any(|reader| reader.has_locked())
+    }
+
     pub(super) fn readers(&self) -> &[Arc<Reader<B>>] {
         &self.readers
     }

@@ -41,6 +41,8 @@ enum Role {
         /// The last commit when the handle was opened, if the write session had nothing uncommitted.
         opened_at: Option<BlobId>,
     },
+    /// It has requested a lock. It follows the changes of this mount, and those of other clients only at a lock.
+    Locks,
 }
 
 impl<B: OpenBlob> Reader<B> {
@@ -75,6 +77,15 @@ impl<B: OpenBlob> Reader<B> {
     /// Makes the handle follow the file from now on.
     pub(super) fn unpin(&self) {
         self.state.lock().role = Role::Follows { opened_at: None };
+    }
+
+    /// Unpins the handle because it has requested a lock.
+    pub(super) fn unpin_for_lock(&self) {
+        self.state.lock().role = Role::Locks;
+    }
+
+    pub(super) fn has_locked(&self) -> bool {
+        matches!(self.state.lock().role, Role::Locks)
     }
 
     /// Pins the handle if its write session ends with the commit that the handle was opened at. The kernel releases a

@@ -55,6 +55,27 @@ assert read("n") == b"40", read("n")
 }
 
 #[test]
+fn s09_s52_locked_handle_sees_an_overwrite_elsewhere_only_at_its_next_lock() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+put("f", b"1" * 100_000)
+handle = os.open("f", os.O_RDONLY)
+fcntl.flock(handle, fcntl.LOCK_SH)
+seen = os.read(handle, 8192)
+write(f"{there}/f", b"2" * 200_000)
+until(lambda: os.stat("f").st_size == 200_000)
+assert read("f") == b"2" * 200_000 and os.fstat(handle).st_size == 100_000
+seen += b"".join(iter(lambda: os.read(handle, 8192), b""))
+assert seen == b"1" * 100_000
+fcntl.flock(handle, fcntl.LOCK_UN)
+fcntl.flock(handle, fcntl.LOCK_SH)
+assert os.pread(handle, 300_000, 0) == b"2" * 200_000
+"#,
+    );
+}
+
+#[test]
 fn s52_lock_never_changes_the_version_of_another_reader() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

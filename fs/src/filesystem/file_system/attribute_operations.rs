@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use cairn_proto::records::{Key, KeyEntry, StampedEntry};
 
-use super::versions::{Freshness, Refreshed};
+use super::versions::Refreshed;
 use super::{FileSystem, look_again};
 use crate::client::ClientError;
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::InodeFile;
+use crate::filesystem::inode_table::{Cause, InodeFile};
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::{FsError, Inode, extended_attributes};
 
@@ -26,7 +26,7 @@ impl<S: BlobStore> FileSystem<S> {
             return Ok(self.directory());
         }
         let stamp = self.kernel.stamp();
-        let refreshed = self.refresh(inode, Freshness::Cached).await?;
+        let refreshed = self.refresh(inode, Cause::Access).await?;
         // Taken before the pages are dropped, so that the length is never newer than they are.
         let shown = self.inodes.attributes(inode)?;
         let file = match refreshed {
@@ -160,7 +160,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
         }
         let new = self.set_attributes(key, current, change).await?;
-        let is_current = self.show_committed(inode, key, new).await? == Refreshed::Current;
+        let is_current = self.show_committed(inode, key, new, Cause::Access).await? == Refreshed::Current;
         self.kernel.entry_changed();
         Ok(FileAttributes { is_committed: is_current, ..FileAttributes::of_stamped(&new)? })
     }

@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::FileSystem;
-use super::versions::{Freshness, Refreshed};
+use super::versions::Refreshed;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::InodeFile;
+use crate::filesystem::inode_table::{Cause, InodeFile};
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::{FsError, Inode, Lock, LockError, LockFamily, LockOwner, LockRange};
@@ -49,7 +49,7 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(reader) = reader {
             // Before it waits, so that waiters do not keep the holder on an old version.
             let was_pinned = reader.is_pinned();
-            reader.unpin();
+            reader.unpin_for_lock();
             if was_pinned {
                 self.released.notify_waiters();
             }
@@ -184,7 +184,7 @@ impl<S: BlobStore> FileSystem<S> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
             let released = self.released.notified();
-            match self.refresh(inode, Freshness::FromMaster).await {
+            match self.refresh(inode, Cause::Lock).await {
                 Ok(Refreshed::Current | Refreshed::Nameless) => break None,
                 Ok(Refreshed::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
                 Ok(Refreshed::LastCommit | Refreshed::Overwritten) => {}

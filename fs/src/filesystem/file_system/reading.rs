@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::FileSystem;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::{InodeFile, ReadSource, VersionSwitch};
+use crate::filesystem::inode_table::{Cause, InodeFile, ReadSource, VersionSwitch};
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::{FsError, Inode};
@@ -91,7 +91,8 @@ impl<S: BlobStore> FileSystem<S> {
         let is_of_file = |blob: &S::Blob| Inode::of_file(blob.entry().file).is_ok_and(|home| node.is_of(home));
         let replaced = || FsError::Replaced { key: key.to_string() };
         let blob = Arc::new(self.store.open(&key).await?.filter(is_of_file).ok_or_else(replaced)?);
-        let is_occupied = self.inodes.show(inode, &key, blob.entry(), Some(&blob)) == VersionSwitch::Occupied;
+        let is_occupied =
+            self.inodes.show(inode, &key, blob.entry(), Some(&blob), Cause::Access) == VersionSwitch::Occupied;
         // A new session is read in the next attempt. A failed one keeps the inode until its writers close it.
         match self.inodes.get(inode) {
             Some(InodeFile::Session(session)) if is_occupied && session.has_failed() => Err(replaced()),

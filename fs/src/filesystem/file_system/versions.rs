@@ -6,16 +6,9 @@ use cairn_proto::records::{Key, StampedEntry};
 
 use super::FileSystem;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
-use crate::filesystem::inode_table::{InodeFile, VersionSwitch};
+use crate::filesystem::inode_table::{Cause, InodeFile, VersionSwitch};
 use crate::filesystem::session::{Locked, WriteSession};
 use crate::filesystem::{FsError, Inode};
-
-/// Whether a cached key entry is good enough.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Freshness {
-    Cached,
-    FromMaster,
-}
 
 /// What an inode shows after [`FileSystem::refresh`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +26,7 @@ pub(super) enum Refreshed {
 impl<S: BlobStore> FileSystem<S> {
     /// Makes `inode` show the current version of its file, unless a pinned reader prevents it. The caller must drop the stale
     /// pages before the kernel gets the new length.
-    pub(super) async fn refresh(&self, inode: Inode, freshness: Freshness) -> Result<Refreshed, FsError> {
+    pub(super) async fn refresh(&self, inode: Inode, cause: Cause) -> Result<Refreshed, FsError> {
         let node = self.settled_node(inode).await.ok_or(FsError::LookAgain)?;
         let is_final = |session: &WriteSession<S>| !session.file_attributes().has_name;
         let is_live = |session: &WriteSession<S>| !session.has_failed() && !session.is_over();
@@ -45,13 +38,13 @@ impl<S: BlobStore> FileSystem<S> {
         if written.as_ref().is_some_and(|session| self.inodes.attach(inode, session)) {
             return Ok(Refreshed::Current);
         }
-        let entry = match freshness {
-            Freshness::Cached => self.entry(&key).await?,
-            Freshness::FromMaster => self.store.stamped_entry(&key).await?,
+        let entry = match cause {
+            Cause::Access => self.entry(&key).await?,
+            Cause::Lock => self.store.stamped_entry(&key).await?,
         };
         let is_of_file = |found: &StampedEntry| Inode::of_file(found.entry.file).is_ok_and(|home| node.is_of(home));
         let Some(entry) = entry.filter(is_of_file) else { return Ok(Refreshed::Nameless) };
-        Ok(match self.show_committed(inode, &key, entry).await? {
+        Ok(match self.show_committed(inode, &key, entry, cause).await? {
             Refreshed::Current if written.is_some() => Refreshed::LastCommit,
             refreshed => refreshed,
         })
@@ -63,13 +56,14 @@ impl<S: BlobStore> FileSystem<S> {
         inode: Inode,
         key: &Key,
         found: StampedEntry,
+        cause: Cause,
     ) -> Result<Refreshed, FsError> {
         let StampedEntry { entry, mut changed } = found;
-        let mut switch = self.inodes.show(inode, key, entry, None);
+        let mut switch = self.inodes.show(inode, key, entry, None, cause);
         if switch == VersionSwitch::NeedsBlob {
             let blob = self.store.open(key).await?.filter(|blob| blob.entry().file == entry.file);
             let Some(blob) = blob.map(Arc::new) else { return Ok(Refreshed::Nameless) };
-            switch = self.inodes.show(inode, key, blob.entry(), Some(&blob));
+            switch = self.inodes.show(inode, key, blob.entry(), Some(&blob), cause);
             changed = blob.stamped_entry().changed;
         }
         if switch == VersionSwitch::Occupied {

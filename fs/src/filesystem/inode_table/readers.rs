@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cairn_proto::records::Key;
 
-use super::{InodeFile, InodeRecords, InodeTable, VersionSwitch};
+use super::{Cause, InodeFile, InodeRecords, InodeTable, VersionSwitch};
 use crate::filesystem::Inode;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::reader::Reader;
@@ -36,7 +36,7 @@ impl<S: BlobStore> InodeTable<S> {
             // A writer counts itself before it looks for pinned readers, so one of the two sees the other.
             Some(session) if session.is_written() || !record.hold_commit(blob) => VersionSwitch::Occupied,
             Some(_) => VersionSwitch::Done { has_shrunk: false },
-            None => record.show(key, blob.entry(), Some(blob)),
+            None => record.show(key, blob.entry(), Some(blob), Cause::Access),
         };
         if matches!(switch, VersionSwitch::Done { .. }) {
             record.pages.add_reader(Arc::clone(reader));

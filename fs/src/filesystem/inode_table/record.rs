@@ -37,6 +37,15 @@ pub(crate) enum VersionSwitch {
     Occupied,
 }
 
+/// Why an inode is asked to show another version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A lookup, `stat`, open or read.
+    Access,
+    /// A lock was granted. Only this moves readers that have taken locks to a version committed elsewhere.
+    Lock,
+}
+
 pub(super) struct InodeRecord<S: BlobStore> {
     /// Lookups that the kernel has not forgotten.
     pub(super) lookups: u64,
@@ -172,7 +181,13 @@ impl<S: BlobStore> InodeRecord<S> {
     }
 
     /// Shows the committed version `new`, which is open as `blob`.
-    pub(super) fn show(&mut self, key: &Key, new: KeyEntry, blob: Option<&Arc<S::Blob>>) -> VersionSwitch {
+    pub(super) fn show(
+        &mut self,
+        key: &Key,
+        new: KeyEntry,
+        blob: Option<&Arc<S::Blob>>,
+        cause: Cause,
+    ) -> VersionSwitch {
         if let InodeFile::Committed { entry, .. } = &mut self.node {
             let is_same = entry.blob == new.blob;
             // A first reader has no other blob than its own to read from.
@@ -185,7 +200,7 @@ impl<S: BlobStore> InodeRecord<S> {
                 return VersionSwitch::Done { has_shrunk: false };
             }
         }
-        if !self.accepts(Some(&new)) {
+        if !self.accepts(Some(&new)) || (cause == Cause::Access && self.pages.would_move_locker(&new)) {
             return VersionSwitch::Occupied;
         }
         if blob.is_none() && !self.pages.readers().is_empty() {
