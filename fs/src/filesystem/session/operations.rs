@@ -108,8 +108,8 @@ impl<S: BlobStore> SessionState<S> {
     /// Empties the file, as opening it with `O_TRUNC` does. Waits for nothing, so that it is emptied only for somebody who
     /// gets the handle.
     pub(crate) fn truncate_at_open(&mut self) {
-        self.target.only_appends &= self.committed.is_some();
-        if self.contents.size_bytes() > 0 {
+        self.target.only_appends = false;
+        if self.contents.size_bytes() > 0 || self.committed.is_some() {
             // Like any open with `O_TRUNC`, it replaces whatever the key has by then.
             if self.committed.is_some() {
                 self.target.precondition = Precondition::None;

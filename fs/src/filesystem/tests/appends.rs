@@ -47,6 +47,11 @@ async fn s03_truncating_open_replaces_the_key_whatever_it_joins_or_appends() {
     here.store.put("log", b"theirs");
     here.put("log", b"ours").await.unwrap();
     assert_eq!(here.elsewhere("log").unwrap(), b"ours");
+
+    here.put("log", b"").await.unwrap();
+    here.store.put("log", b"theirs");
+    here.put("log", b"over an empty file").await.unwrap();
+    assert_eq!(here.elsewhere("log").unwrap(), b"over an empty file");
 }
 
 proptest! {
