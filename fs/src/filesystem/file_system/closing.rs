@@ -108,7 +108,11 @@ impl<S: BlobStore> FileSystem<S> {
     pub async fn losses(&self) -> Vec<LostFile> {
         let changes = self.store.lost_changes(NAMES_WAIT).await;
         let mut lost = self.lost_files();
-        lost.extend(changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }));
+        for change in changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }) {
+            if !lost.contains(&change) {
+                lost.push(change);
+            }
+        }
         lost
     }
 
