@@ -32,6 +32,7 @@ mod page_ahead;
 mod progress;
 mod reader;
 mod recent_look_ups;
+mod repeated_opens;
 mod row_budget;
 mod row_map;
 mod session;

@@ -32,6 +32,7 @@ use super::kernel_cache::{KernelCache, NameCache};
 use super::lock_table::LockTable;
 use super::options::FileSystemOptions;
 use super::recent_look_ups::RecentLookUps;
+use super::repeated_opens::RepeatedOpens;
 use super::row_budget::RowBudget;
 use super::session_table::SessionTable;
 
@@ -59,6 +60,7 @@ pub struct FileSystem<S: BlobStore> {
     lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookUps<S::Blob>>,
+    repeated_opens: RepeatedOpens,
     locks: Mutex<LockTable>,
     /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
     released: Notify,
@@ -83,6 +85,7 @@ impl<S: BlobStore> FileSystem<S> {
             _relief: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
             _letting_go: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
             recent,
+            repeated_opens: RepeatedOpens::default(),
             locks: Mutex::default(),
             released: Notify::new(),
             sessions,

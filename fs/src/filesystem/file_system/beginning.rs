@@ -1,10 +1,10 @@
 //! Sessions for files that are about to be written.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
+use tokio::time::Instant;
 
 use super::closing::end_session;
 use super::opening::OpenMode;
@@ -13,11 +13,10 @@ use crate::client::{ClientError, Precondition};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, OpenSegment, REPLACE_RIGHTS};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::contents::{CommitTarget, Contents};
+use crate::filesystem::repeated_opens::REPETITION_WAIT;
 use crate::filesystem::session::{Opening, WriteSession};
 use crate::filesystem::{FsError, Inode};
 
-/// How long a session waits for a caller that was told to look again.
-const CALLER_WAIT: Duration = Duration::from_secs(5);
 /// Attempts to keep a session for such a caller, each of which takes another file coming or going in between.
 const EXPECT_ATTEMPTS: usize = 16;
 
@@ -178,10 +177,23 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
+    /// If `caller` looks `key` up to repeat an open, makes sure that a session still expects it there. A rename may have
+    /// taken the name from the session that did.
+    pub(super) async fn keep_expecting(&self, key: &Key, caller: u32) -> Result<(), FsError> {
+        let Some(mode) = self.repeated_opens.find(key, caller, Instant::now()) else { return Ok(()) };
+        let is_expected = || self.sessions.bound(key).is_some_and(|session| session.expects(caller));
+        let expected = if is_expected() { Ok(()) } else { self.expect_caller(key, mode).await };
+        if !is_expected() {
+            // The lookup fails, and no open follows.
+            self.repeated_opens.remove(caller);
+        }
+        expected
+    }
+
     fn stop_expecting_in_time(&self, session: Arc<WriteSession<S>>, ticket: u64) {
         let (sessions, inodes) = (self.sessions.clone(), self.inodes.clone());
         tokio::spawn(async move {
-            tokio::time::sleep(CALLER_WAIT).await;
+            tokio::time::sleep(REPETITION_WAIT).await;
             session.stop_expecting(ticket);
             let mut state = session.lock().await;
             if !session.is_over() && session.end_if_unused() {

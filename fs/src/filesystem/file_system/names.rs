@@ -36,6 +36,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// [`FileSystem::forget`].
     pub async fn look_up(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
         let name = key_of(name)?;
+        self.keep_expecting(&name, caller).await?;
         let stamp = self.kernel.stamp();
         let (file, blob) = self.count_name(&name).await?;
         self.drop_stale_pages_in_use(file.inode).await;

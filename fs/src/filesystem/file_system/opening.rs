@@ -76,6 +76,7 @@ impl<S: BlobStore> FileSystem<S> {
         if inode == Inode::ROOT {
             return Err(FsError::IsDirectory);
         }
+        let is_repeated = self.repeated_opens.remove(mode.caller);
         let (key, opened) = match self.settled_node(inode).await.ok_or(FsError::LookAgain)? {
             InodeFile::Session(session) if mode.changes() => {
                 (session.key(), self.open_session(&session, Some(inode), mode).await)
@@ -86,8 +87,9 @@ impl<S: BlobStore> FileSystem<S> {
                 (key, opened)
             }
         };
-        if opened == Err(FsError::LookAgain) {
+        if opened == Err(FsError::LookAgain) && !is_repeated {
             self.expect_caller(&key, mode).await?;
+            self.repeated_opens.add(key, mode, Instant::now());
             if mode.changes() {
                 // This mount's own commits are not announced, so its readers must not rely on cached attributes.
                 self.have_forgotten(Forgotten::Attributes(inode)).await;
@@ -116,6 +118,7 @@ impl<S: BlobStore> FileSystem<S> {
         mode: OpenMode,
     ) -> Result<Created, FsError> {
         let key = key_of(name)?;
+        self.repeated_opens.remove(mode.caller);
         let session = match self.sessions.bound(&key) {
             Some(_) if mode.is_exclusive => return Err(FsError::Exists),
             Some(session) => session,

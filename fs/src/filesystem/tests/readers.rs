@@ -96,7 +96,7 @@ async fn an_opening_that_writers_overtake_twice_succeeds_at_the_kernels_only_ret
 }
 
 #[tokio::test]
-async fn s09_reader_keeps_its_version_when_an_appender_truncates_the_file() {
+async fn s09_s68_reader_keeps_its_version_when_an_appender_truncates_the_file() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
     let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
@@ -191,4 +191,22 @@ async fn s09_writers_that_could_corrupt_cached_pages_bypass_them_on_every_kernel
     let through_descriptor = OpenMode { caller: CALLER + 1, ..WRITE };
     assert_eq!(kernel.files.open(inode, through_descriptor).await, Err(FsError::LookAgain));
     assert_eq!(kernel.files.open(inode, through_descriptor).await.unwrap().pages, Pages::Bypassed);
+}
+
+#[tokio::test]
+async fn repeated_open_succeeds_although_the_name_is_renamed_over_twice() {
+    let here = Kernel::new();
+    let there = here.other_mount();
+    here.store.put("f", b"first");
+    let inode = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    there.put("new", b"second").await.unwrap();
+    there.rename("new", "f").await.unwrap();
+    assert_eq!(here.files.open(inode, READ).await, Err(FsError::LookAgain));
+    here.store.put("new", b"third");
+    here.rename("new", "f").await.unwrap();
+    let inode = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    there.put("new", b"fourth").await.unwrap();
+    there.rename("new", "f").await.unwrap();
+    let reader = here.files.open(inode, READ).await.unwrap().handle;
+    assert_eq!(here.read(reader).await.unwrap(), b"third");
 }
