@@ -107,6 +107,30 @@ for name, empty in ways.items():
 }
 
 #[test]
+fn s68_reader_gets_an_error_instead_of_zeros_while_a_newer_version_is_appended_to() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+old = os.urandom(8192 + 100)
+put("f", old)
+reader = os.open("f", os.O_RDONLY)
+appender = in_thread(os.open, "f", os.O_WRONLY | os.O_APPEND)
+in_thread(write, "f", b"")
+os.write(appender, b"new" * 10_000)
+assert os.pread(reader, 8192, 0) == old[:8192]
+fails_with(errno.ESTALE, os.pread, reader, 200, 8192)
+os.close(appender)
+def reads_whole():
+    try:
+        return os.pread(reader, 100_000, 0) == old
+    except OSError:
+        return False
+until(reads_whole)
+"#,
+    );
+}
+
+#[test]
 fn s61_writing_through_a_descriptor_leaves_other_programs_their_version() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
