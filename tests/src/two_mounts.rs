@@ -74,7 +74,7 @@ impl TwoMounts {
         Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster, _machine: machine })
     }
 
-    /// Runs a Python script after [`PRELUDE`].
+    /// Runs a Python script after the definitions at the top of this file.
     ///
     /// # Panics
     /// If the script fails.
