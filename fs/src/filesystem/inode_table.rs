@@ -130,8 +130,7 @@ impl<S: BlobStore> InodeTable<S> {
         for inode in nodes.family(named) {
             let record = &nodes.by_inode[&inode];
             let known = record.node.entry().filter(|known| known.file == entry.file);
-            let is_pinned = record.pages.pinned().is_some_and(|pinned| !extends(entry, &pinned));
-            let stays = known.is_some() && (is_pinned || record.pages.would_move_locker(entry));
+            let stays = known.is_some() && record.pages.kept().is_some_and(|kept| !extends(entry, &kept));
             keeps_name |= inode == named && known.is_some() && !stays;
             // A needless invalidation makes the kernel discard a length that is on its way to it.
             if !stays && known != Some(*entry) {

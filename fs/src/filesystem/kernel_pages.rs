@@ -93,10 +93,10 @@ impl<B: OpenBlob> KernelPages<B> {
         self.readers.iter().any(|reader| reader.is_pinned()).then(|| blob.entry())
     }
 
-    /// Whether a reader that has taken a lock would lose its version if the pages showed `new`.
-    pub(super) fn would_move_locker(&self, new: &KeyEntry) -> bool {
-        let is_overwritten = self.blob.as_ref().is_some_and(|blob| !extends(new, &blob.entry()));
-        is_overwritten && self.readers.iter().any(|reader| reader.has_locked())
+    /// Returns the version that a reader keeps when another client overwrites the file.
+    pub(super) fn kept(&self) -> Option<KeyEntry> {
+        let blob = self.blob.as_ref()?;
+        self.readers.iter().any(|reader| !reader.follows_all()).then(|| blob.entry())
     }
 
     pub(super) fn readers(&self) -> &[Arc<Reader<B>>] {

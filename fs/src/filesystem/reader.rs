@@ -13,7 +13,7 @@ const PAGE_BYTES: u64 = 4096;
 /// the program is still far from the end. It does not cause another one before the program has reached the end.
 const FETCHES_OF_A_FOLLOWER: u8 = 2;
 
-/// A read-only handle. It is either *pinned* to one version and its appends, or it *follows* every change of the file.
+/// A read-only handle. It is either *pinned* to one version and its appends, or it *follows* changes of the file.
 pub(super) struct Reader<B> {
     /// The thread that opened the handle, or 0.
     caller: u32,
@@ -37,12 +37,13 @@ enum Role {
         end: u64,
         appends_fetched: u8,
     },
-    Follows {
+    /// It follows this mount's writers. It moves to another client's overwrite only when a lock is taken.
+    FollowsMount {
         /// The last commit when the handle was opened, if the write session had nothing uncommitted.
         opened_at: Option<BlobId>,
     },
-    /// It has requested a lock. It follows the changes of this mount, and those of other clients only at a lock.
-    Locks,
+    /// It has followed appends, and follows every change.
+    FollowsAll,
 }
 
 impl<B: OpenBlob> Reader<B> {
@@ -55,7 +56,7 @@ impl<B: OpenBlob> Reader<B> {
     /// Creates a reader of a file that is being written on this mount. `opened_at` is the last commit, unless there are
     /// uncommitted changes.
     pub(super) fn following(opened_at: Option<BlobId>, caller: u32) -> Arc<Self> {
-        Self::new(None, Role::Follows { opened_at }, caller)
+        Self::new(None, Role::FollowsMount { opened_at }, caller)
     }
 
     fn new(blob: Option<Arc<B>>, role: Role, caller: u32) -> Arc<Self> {
@@ -74,25 +75,21 @@ impl<B: OpenBlob> Reader<B> {
         matches!(self.state.lock().role, Role::Pinned { .. })
     }
 
-    /// Makes the handle follow the file from now on.
+    /// Makes the handle follow this mount's writers from now on.
     pub(super) fn unpin(&self) {
-        self.state.lock().role = Role::Follows { opened_at: None };
+        self.state.lock().role = Role::FollowsMount { opened_at: None };
     }
 
-    /// Unpins the handle because it has requested a lock.
-    pub(super) fn unpin_for_lock(&self) {
-        self.state.lock().role = Role::Locks;
-    }
-
-    pub(super) fn has_locked(&self) -> bool {
-        matches!(self.state.lock().role, Role::Locks)
+    /// Whether the handle moves to a version that another client wrote over its own.
+    pub(super) fn follows_all(&self) -> bool {
+        matches!(self.state.lock().role, Role::FollowsAll)
     }
 
     /// Pins the handle if its write session ends with the commit that the handle was opened at. The kernel releases a
     /// writable handle after `close` has returned, so an open that follows the `close` may still find the session.
     pub(super) fn pin_if_opened_at(&self, last_commit: &B) {
         let (mut state, entry) = (self.state.lock(), last_commit.entry());
-        if matches!(state.role, Role::Follows { opened_at: Some(blob) } if blob == entry.blob) {
+        if matches!(state.role, Role::FollowsMount { opened_at: Some(blob) } if blob == entry.blob) {
             state.role = Role::Pinned { end: entry.size_bytes, appends_fetched: 0 };
         }
     }
@@ -109,7 +106,7 @@ impl<B: OpenBlob> Reader<B> {
         let appends_fetched = appends_fetched + 1;
         // Read-ahead never starts at the first page.
         state.role = if offset == 0 || appends_fetched == FETCHES_OF_A_FOLLOWER {
-            Role::Follows { opened_at: None }
+            Role::FollowsAll
         } else {
             Role::Pinned { end: new_end, appends_fetched }
         };

@@ -49,7 +49,7 @@ impl<S: BlobStore> FileSystem<S> {
         if let Some(reader) = reader {
             // Before it waits, so that waiters do not keep the holder on an old version.
             let was_pinned = reader.is_pinned();
-            reader.unpin_for_lock();
+            reader.unpin();
             if was_pinned {
                 self.released.notify_waiters();
             }

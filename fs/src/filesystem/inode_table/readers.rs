@@ -154,7 +154,8 @@ impl<S: BlobStore> InodeRecords<S> {
         let has_overwritten_version = |member: &Inode| {
             let pages = &self.by_inode[member].pages;
             pages.readers().iter().any(|other| other.is_opened_by(reader.caller()))
-                && pages.pinned().is_some_and(|pinned| !record.node.extends(&pinned))
+                && pages.kept().is_some_and(|kept| !record.node.extends(&kept))
+                && self.by_inode[member].node.entry().is_some()
         };
         let was_locked = family.iter().any(|member| self.by_inode[member].was_locked);
         if !was_locked && family.iter().filter(|member| **member != inode).any(has_overwritten_version) {

@@ -42,7 +42,7 @@ pub(crate) enum VersionSwitch {
 pub(crate) enum Cause {
     /// A lookup, `stat`, open or read.
     Access,
-    /// A lock was granted. Only this moves readers that have taken locks to a version committed elsewhere.
+    /// A lock was granted. Only this moves readers that follow this mount to another client's overwrite.
     Lock,
 }
 
@@ -200,7 +200,8 @@ impl<S: BlobStore> InodeRecord<S> {
                 return VersionSwitch::Done { has_shrunk: false };
             }
         }
-        if !self.accepts(Some(&new)) || (cause == Cause::Access && self.pages.would_move_locker(&new)) {
+        let is_kept = cause == Cause::Access && self.pages.kept().is_some_and(|kept| !extends(&new, &kept));
+        if is_kept || !self.accepts(Some(&new)) {
             return VersionSwitch::Occupied;
         }
         if blob.is_none() && !self.pages.readers().is_empty() {

@@ -176,6 +176,21 @@ async fn s09_open_between_close_and_release_is_pinned_to_the_closed_version() {
     assert_eq!(kernel.read(reader).await.unwrap(), b"closed");
 }
 
+#[tokio::test]
+async fn s09_reader_that_was_opened_during_a_write_keeps_the_result_when_another_mount_overwrites_it() {
+    let kernel = Kernel::new();
+    let writer = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(writer, 0, b"first").await.unwrap();
+    let inode = kernel.stat("f").await.unwrap().inode;
+    let reader = kernel.open("f", READ).await.unwrap();
+    kernel.write(writer, 0, b"ours, whole").await.unwrap();
+    kernel.close(writer).await.unwrap();
+    kernel.store.put("f", b"theirs");
+    assert_eq!(kernel.cat("f").await.unwrap(), b"theirs");
+    assert_eq!(kernel.files.attributes(inode, CALLER).await.unwrap().size_bytes, 11);
+    assert_eq!(kernel.read(reader).await.unwrap(), b"ours, whole");
+}
+
 /// Before Linux 6.6 no open prefers to bypass the page cache.
 #[tokio::test]
 async fn s09_writers_that_could_corrupt_cached_pages_bypass_them_on_every_kernel() {
