@@ -493,7 +493,7 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
 fn open_mode(flags: OpenFlags, bypasses: bool, caller: u32) -> OpenMode {
     OpenMode {
         writes: flags.acc_mode() != OpenAccMode::O_RDONLY,
-        prefers_bypass: bypasses && flags.acc_mode() == OpenAccMode::O_WRONLY,
+        prefers_bypass: bypasses && flags.acc_mode() != OpenAccMode::O_RDWR,
         appends: flags.0 & nix::libc::O_APPEND != 0,
         truncates: flags.0 & nix::libc::O_TRUNC != 0,
         is_exclusive: flags.0 & nix::libc::O_EXCL != 0,

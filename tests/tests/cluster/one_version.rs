@@ -107,6 +107,24 @@ for name, empty in ways.items():
 }
 
 #[test]
+fn s07_reader_gets_no_zeros_while_the_file_is_truncated_and_written_again() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 6):
+    sys.exit()
+writers = [threading.Thread(target=lambda: [write("f", b"1" * 5000) for _ in range(100)]) for _ in range(2)]
+put("f", b"1" * 5000)
+[writer.start() for writer in writers]
+while any(writer.is_alive() for writer in writers):
+    handle = os.open("f", os.O_RDONLY)
+    assert 0 not in os.pread(handle, 10_000, 0)
+    os.close(handle)
+"#,
+    );
+}
+
+#[test]
 fn s68_reader_gets_an_error_instead_of_zeros_while_a_newer_version_is_appended_to() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

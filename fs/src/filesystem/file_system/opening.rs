@@ -28,7 +28,7 @@ use crate::filesystem::{FsError, Inode, Pages};
 pub struct OpenMode {
     /// For writing.
     pub writes: bool,
-    /// The handle gains nothing from the page cache, and the kernel can bypass it without restricting `mmap`.
+    /// The handle does not both read and write, and the kernel can bypass the page cache without restricting `mmap`.
     pub prefers_bypass: bool,
     /// Writes go to the end.
     pub appends: bool,
@@ -81,7 +81,7 @@ impl<S: BlobStore> FileSystem<S> {
             InodeFile::Session(session) if mode.changes() => {
                 (session.key(), self.open_session(&session, Some(inode), mode).await)
             }
-            InodeFile::Session(session) => (session.key(), self.read_session(inode, &session, mode.caller).await),
+            InodeFile::Session(session) => (session.key(), self.read_session(inode, &session, mode).await),
             InodeFile::Committed { key, entry } => {
                 let opened = self.open_committed(inode, &key, &entry, mode).await;
                 (key, opened)
@@ -210,7 +210,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
         let is_attached = self.inodes.attach(inode, session);
         if !mode.changes() {
-            return self.read_session(inode, session, mode.caller).await;
+            return self.read_session(inode, session, mode).await;
         }
         if !is_attached && mode.truncates {
             // The kernel would cut the file short under the pinned readers.
@@ -227,7 +227,13 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Opens `inode`, which showed `session`, for reading. The reader follows the session if a writer has it open, and is
     /// otherwise pinned to its last commit. This may be the caller's repeated open, which has no third attempt.
-    async fn read_session(&self, inode: Inode, session: &Arc<WriteSession<S>>, caller: u32) -> Result<Opened, FsError> {
+    async fn read_session(
+        &self,
+        inode: Inode,
+        session: &Arc<WriteSession<S>>,
+        mode: OpenMode,
+    ) -> Result<Opened, FsError> {
+        let caller = mode.caller;
         let added = self.add_session_reader(inode, session, caller).await;
         let was_expected = session.expects(caller);
         session.arrive(caller);
@@ -235,7 +241,9 @@ impl<S: BlobStore> FileSystem<S> {
             self.finish(session).await;
         }
         let (reader, follows) = added?;
-        self.add_reader_handle(inode, reader, follows.then(|| Arc::clone(session))).await
+        let opened = self.add_reader_handle(inode, reader, follows.then(|| Arc::clone(session))).await?;
+        // The kernel pads a cached read with zeros if the file is truncated and written again during the read.
+        Ok(if follows && mode.prefers_bypass { Opened { pages: Pages::Bypassed, ..opened } } else { opened })
     }
 
     /// Returns the new reader, and whether it follows the session.
