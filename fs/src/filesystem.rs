@@ -27,6 +27,7 @@ mod kernel_pages;
 mod killed_writer;
 mod listing;
 mod lock_table;
+mod name_locks;
 mod options;
 mod page_ahead;
 mod progress;

@@ -30,6 +30,7 @@ use super::handle_table::HandleTable;
 use super::inode_table::InodeTable;
 use super::kernel_cache::{KernelCache, NameCache};
 use super::lock_table::LockTable;
+use super::name_locks::NameLocks;
 use super::options::FileSystemOptions;
 use super::recent_look_ups::RecentLookUps;
 use super::repeated_opens::RepeatedOpens;
@@ -60,6 +61,7 @@ pub struct FileSystem<S: BlobStore> {
     lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookUps<S::Blob>>,
+    name_locks: NameLocks,
     repeated_opens: RepeatedOpens,
     locks: Mutex<LockTable>,
     /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
@@ -85,6 +87,7 @@ impl<S: BlobStore> FileSystem<S> {
             _relief: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
             _letting_go: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
             recent,
+            name_locks: NameLocks::default(),
             repeated_opens: RepeatedOpens::default(),
             locks: Mutex::default(),
             released: Notify::new(),

@@ -148,11 +148,13 @@ impl<S: BlobStore> InodeTable<S> {
         if if_in_use && !pages.are_in_use() { None } else { pages.drop_turn() }
     }
 
-    /// Returns the stale pages of `inode`, and its length if it shows a committed version.
+    /// Returns the stale pages of `inode`, and its length unless a session is overwriting it: a truncation could overtake
+    /// that length on its way to the kernel.
     pub(super) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, Option<u64>)> {
         let nodes = self.nodes.lock();
         let record = nodes.by_inode.get(&inode)?;
-        Some((record.pages.stale()?, record.node.entry().map(|entry| entry.size_bytes)))
+        let is_overwritten = matches!(&record.node, InodeFile::Session(session) if session.extended_commit().is_none());
+        Some((record.pages.stale()?, (!is_overwritten).then(|| record.size_bytes())))
     }
 
     pub(super) fn mark_dropped(&self, inode: Inode, dropped: StalePages) {
@@ -275,7 +277,7 @@ impl<S: BlobStore> InodeRecords<S> {
 
     /// Makes `key` lead to `inode`. The whole family gets the key, so that older versions still find the file.
     fn set_key(&mut self, inode: Inode, key: &Key) {
-        if self.by_key.get(key) == Some(&inode) {
+        if self.by_key.get(key) == Some(&inode) && self.record(inode).has_key(key) {
             return;
         }
         for member in self.family(inode) {

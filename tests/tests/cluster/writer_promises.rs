@@ -73,6 +73,30 @@ assert set(kept.values()) == {b"paid\n" * 3}, kept
 }
 
 #[test]
+fn s28_rotating_a_log_under_its_appenders_loses_no_line() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+from concurrent.futures import ThreadPoolExecutor
+def append(writer):
+    for n in range(100):
+        write("log", b"%d %d\n" % (writer, n), "ab")
+with ThreadPoolExecutor(2) as pool:
+    appenders, rotations = [pool.submit(append, writer) for writer in range(2)], 0
+    while not all(appender.done() for appender in appenders):
+        try:
+            os.rename("log", f"log.{rotations}")
+            rotations += 1
+        except FileNotFoundError:
+            pass
+    [appender.result() for appender in appenders]
+lines = sorted(line for name in os.listdir() for line in read(name).splitlines())
+assert rotations > 0 and lines == sorted(b"%d %d" % (writer, n) for writer in range(2) for n in range(100))
+"#,
+    );
+}
+
+#[test]
 fn s67_two_mounts_that_append_to_one_file_lose_no_line() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

@@ -72,6 +72,10 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// A file that takes the place of the one under `key`, with its attributes.
     async fn begin_replacement(&self, key: &Key) -> Result<Begun<S>, FsError> {
+        let _name = self.name_locks.lock(key).await;
+        if let Some(joined) = self.join_faster_session(key)? {
+            return Ok(joined);
+        }
         let StampedEntry { entry, changed } = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
         self.store.check_rights(key, REPLACE_RIGHTS).await?;
         let segment = self.begin(key, Precondition::None, self.options.layout).await?;
@@ -93,6 +97,10 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// A file that begins with the bytes of the one under `key`.
     async fn begin_successor(&self, key: &Key, writes: bool, overwrites: bool) -> Result<Begun<S>, FsError> {
+        let _name = self.name_locks.lock(key).await;
+        if let Some(joined) = self.join_faster_session(key)? {
+            return Ok(joined);
+        }
         let blob = Arc::new(self.store.open(key).await?.ok_or(FsError::LookAgain)?);
         let StampedEntry { entry, changed } = blob.stamped_entry();
         let precondition = Precondition::Blob(entry.blob);
@@ -126,6 +134,12 @@ impl<S: BlobStore> FileSystem<S> {
         layout: Option<Layout>,
     ) -> Result<S::Segment, FsError> {
         while_caller_waits(self.store.begin(key, precondition, layout)).await.map_err(look_again)
+    }
+
+    /// Returns the session that another open has bound to `key` while this one waited for the name.
+    fn join_faster_session(&self, key: &Key) -> Result<Option<Begun<S>>, FsError> {
+        check_caller()?;
+        Ok(self.sessions.bound(key).map(|session| Begun { session, has_shrunk: false }))
     }
 
     /// Binds a new session to its key and an inode, or returns the session that was faster. `base` is the blob that the

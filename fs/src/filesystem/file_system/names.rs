@@ -140,6 +140,7 @@ impl<S: BlobStore> FileSystem<S> {
     /// Removes a name. A file that is being written under it goes on without a name and is never committed again.
     pub async fn unlink(&self, name: &OsStr) -> Result<(), FsError> {
         let key = self.shown_key(key_of(name)?).await?;
+        let _name = self.name_locks.lock(&key).await;
         if let Some(session) = self.sessions.bound(&key) {
             return self.unlink_session(&key, &session).await;
         }
@@ -182,22 +183,32 @@ impl<S: BlobStore> FileSystem<S> {
         // Before anything is committed for a rename that cannot succeed.
         self.store.check_rights(&from, &[Right::Read, Right::Delete]).await?;
         self.store.check_rights(&to, &[Right::Write]).await?;
+        let _names = self.name_locks.lock_both(&from, &to).await;
         let (moved, replaced) = (self.sessions.bound(&from), self.sessions.bound(&to));
         if no_replace && replaced.is_some() {
             return Err(FsError::Exists);
         }
         let (mut moved_state, mut replaced_state) = lock_both(moved.as_deref(), replaced.as_deref()).await;
-        // Its last handle may have been released while this waited: then the name is that of a committed file.
-        if moved.as_ref().is_some_and(|session| session.is_over() || session.key() != from) {
-            return Err(FsError::LookAgain);
+        if let (Some(session), Some(state)) = (&moved, &mut moved_state)
+            && !session.was_opened()
+            && !state.is_settled()
+        {
+            // It waits for an open with `O_TRUNC` that may now go to another file, so its emptiness must not be committed.
+            state.fail(FsError::LookAgain).await;
         }
+        // If the session has ended or failed while this waited, the name is that of a committed file.
+        let moved = moved.as_ref().filter(|session| !session.is_over() && !session.has_failed());
+        let mut moved_state = moved_state.filter(|_| moved.is_some());
         if let Some(state) = &mut replaced_state {
             state.outlive_name().await;
         }
-        if let Some(state) = &mut moved_state {
+        if let (Some(session), Some(state)) = (moved, &mut moved_state) {
             // The masters can only rename what is committed, and the new name must never show older bytes.
             check_caller()?;
-            state.commit(0).await?;
+            let committed = state.commit(0).await;
+            // Reapplied appends have moved. Their pages are dropped when a reader next requests the attributes.
+            self.publish(session, state, None);
+            committed?;
         }
         let renamed = while_caller_waits(self.store.rename(&from, &to, no_replace)).await.map_err(of_name);
         // Also after a failure: the response may have been lost.

@@ -162,6 +162,10 @@ impl<S: BlobStore> InodeRecord<S> {
         self.lookups == 0 && !self.pages.has_handles() && !is_written
     }
 
+    pub(super) fn has_key(&self, expected: &Key) -> bool {
+        !matches!(&self.node, InodeFile::Committed { key, .. } if key != expected)
+    }
+
     /// Sets the key of a committed version. Returns the key that last led to this inode, if that is another.
     pub(super) fn set_key(&mut self, new: &Key) -> Option<Key> {
         if let InodeFile::Committed { key, .. } = &mut self.node {

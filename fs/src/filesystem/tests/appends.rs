@@ -1,10 +1,13 @@
-//! Appends of two mounts to one file.
+//! Appends that race with other mounts, truncations and renames.
 
+use std::ffi::OsStr;
+
+use futures_util::poll;
 use nix::errno::Errno;
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
-use super::kernel::{APPEND, Kernel, ROW, TRUNCATE, WRITE, pattern};
-use crate::filesystem::{AttributeChange, FileSystemOptions, OpenMode};
+use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
+use crate::filesystem::{AttributeChange, FileSystemOptions, FsError, OpenMode};
 
 #[tokio::test]
 async fn s67_appends_follow_a_version_that_replaced_the_file() {
@@ -52,6 +55,33 @@ async fn s03_truncating_open_replaces_the_key_whatever_it_joins_or_appends() {
     here.store.put("log", b"theirs");
     here.put("log", b"over an empty file").await.unwrap();
     assert_eq!(here.elsewhere("log").unwrap(), b"over an empty file");
+}
+
+#[tokio::test]
+async fn s28_rename_waits_for_an_open_that_is_binding_its_session() {
+    let here = Kernel::new();
+    here.store.put("log", b"old");
+    let inode = here.files.look_up(OsStr::new("log"), CALLER).await.unwrap().inode;
+    let mut opening = Box::pin(here.files.open(inode, APPEND));
+    assert!(poll!(opening.as_mut()).is_pending());
+    let mut renaming = Box::pin(here.rename("log", "rotated"));
+    assert!(poll!(renaming.as_mut()).is_pending());
+    let handle = opening.await.unwrap().handle;
+    renaming.await.unwrap();
+    here.write(handle, 3, b", new").await.unwrap();
+    here.close(handle).await.unwrap();
+    assert_eq!(here.cat("rotated").await.unwrap(), b"old, new");
+}
+
+#[tokio::test]
+async fn s28_rename_does_not_commit_the_truncation_of_an_open_that_has_not_happened() {
+    let here = Kernel::new();
+    here.store.put("log", b"old");
+    let inode = here.files.look_up(OsStr::new("log"), CALLER).await.unwrap().inode;
+    here.open("log", READ).await.unwrap();
+    assert_eq!(here.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
+    here.rename("log", "rotated").await.unwrap();
+    assert_eq!(here.cat("rotated").await.unwrap(), b"old");
 }
 
 proptest! {
