@@ -49,8 +49,9 @@ impl SmallDisk {
     /// # Panics
     /// When less is free.
     pub fn fill_up_to(&self, left_bytes: u64) {
-        let filler = File::create(self.filler()).expect("the disk can be written");
-        let (mut taken, mut free) = (0, self.free_bytes());
+        let filler = File::options().create(true).append(true).open(self.filler()).expect("the disk can be written");
+        let taken = filler.metadata().expect("the file is open").len();
+        let (mut taken, mut free) = (i64::try_from(taken).expect("a small disk"), self.free_bytes());
         assert!(free >= left_bytes, "{free} bytes are free");
         while free > left_bytes {
             let more = i64::try_from(free - left_bytes).expect("a small disk");

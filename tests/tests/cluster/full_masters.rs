@@ -154,12 +154,17 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
     let mount = Mount::start(&folder, &scene.cluster.addresses().join(","), &[], &log);
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), mount.path(), DEADLINE);
     run("for name in kept deleted renamed; do echo $name > $name; done").expect_success();
-    for disk in &scene.disks {
-        disk.fill_up_to(30 << 20);
+    for (disk, name) in scene.disks.iter().zip(scene.cluster.names()) {
+        // A master that takes its reserve while the disk is being filled finds it completely full for a moment.
+        disk.fill_up_to(160 << 20);
+        let reserve = scene.cluster.data(&name).join("reserve");
+        let is_taken = || fs::metadata(&reserve).is_ok_and(|reserve| reserve.len() > 0);
+        wait::until_true("the master has taken its reserve", DEADLINE, is_taken);
+        disk.fill_up_to(50 << 20);
     }
     let is_refused = || scene.cairn(&["kv", "put", "key", "value"]).stderr.contains("no space left");
     wait::until_true("the masters are full", DEADLINE, is_refused);
-    for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer; sync ."] {
+    for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer"] {
         let refused = run(growth);
         assert!(refused.stderr.contains("No space left on device"), "{refused}");
     }
