@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::FileSystem;
@@ -183,15 +183,19 @@ impl<S: BlobStore> FileSystem<S> {
     async fn move_reader(&self, inode: Inode, reader: &Reader<S::Blob>, waits: bool) -> Result<(), LockError> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
-            let released = self.released.notified();
+            let (released, is_last_attempt) = (self.released.notified(), Instant::now() >= deadline);
             match self.refresh(inode, Cause::Lock).await {
                 Ok(Refreshed::Current | Refreshed::Nameless) => break None,
                 Ok(Refreshed::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
                 Ok(Refreshed::LastCommit | Refreshed::Overwritten) => {}
                 Err(error) => break Some(error.to_string()),
             }
-            if timeout_at(deadline, released).await.is_err() {
+            if is_last_attempt {
                 break Some("another handle still reads the overwritten version; reopen the file".to_owned());
+            }
+            tokio::select! {
+                () = released => {}
+                () = sleep_until(deadline) => {}
             }
         };
         let Some(reason) = reason else {

@@ -46,6 +46,10 @@ impl<S: BlobStore> FileSystem<S> {
         let Some(entry) = entry.filter(is_of_file) else { return Ok(Refreshed::Nameless) };
         Ok(match self.show_committed(inode, &key, entry, cause).await? {
             Refreshed::Current if written.is_some() => Refreshed::LastCommit,
+            // A session has begun under this inode while the store was asked.
+            Refreshed::Overwritten if matches!(self.inodes.get(inode), Some(InodeFile::Session(new)) if is_live(&new)) => {
+                Refreshed::Current
+            }
             refreshed => refreshed,
         })
     }

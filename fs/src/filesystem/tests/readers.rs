@@ -9,11 +9,15 @@ use futures_util::future::BoxFuture;
 use futures_util::poll;
 use nix::errno::Errno;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::client::ClientError;
 use crate::filesystem::fake_store::Call;
-use crate::filesystem::{AttributeChange, Forgotten, FsError, Inode, NameCache, OpenMode, Pages};
+use crate::filesystem::{
+    AttributeChange, Forgotten, FsError, Inode, Lock, LockFamily, LockKind, LockOwner, LockRange, NameCache, OpenMode,
+    Pages,
+};
 
 #[tokio::test]
 async fn a_reader_gets_what_was_added_while_its_writer_is_just_ending() {
@@ -224,4 +228,22 @@ async fn repeated_open_succeeds_although_the_name_is_renamed_over_twice() {
     there.rename("new", "f").await.unwrap();
     let reader = here.files.open(inode, READ).await.unwrap().handle;
     assert_eq!(here.read(reader).await.unwrap(), b"third");
+}
+
+#[tokio::test]
+async fn s52_lock_of_a_reader_succeeds_when_a_writer_opens_the_file_meanwhile() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"old");
+    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let handle = kernel.open("f", READ).await.unwrap();
+    let owner = LockOwner { family: LockFamily::Flock, id: 1 };
+    let lock = Lock { owner, kind: LockKind::Shared, range: LockRange::WHOLE_FILE, pid: 1, handle };
+    kernel.store.halt_after(0);
+    let mut locking = Box::pin(kernel.files.lock(lock, false, CancellationToken::new()));
+    assert!(poll!(locking.as_mut()).is_pending());
+    kernel.store.go_on();
+    let writer = kernel.files.open(inode, WRITE).await.unwrap().handle;
+    kernel.write(writer, 0, b"new").await.unwrap();
+    assert_eq!(locking.await, Ok(()));
+    assert_eq!(kernel.read(handle).await.unwrap(), b"new");
 }
