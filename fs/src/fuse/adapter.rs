@@ -18,7 +18,7 @@ use fuser::{
     BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig, LockOwner,
     OpenAccMode, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId, StatxMask, TimeOrNow, WriteFlags,
 };
 use nix::libc::FALLOC_FL_KEEP_SIZE;
 use tokio::sync::watch;
@@ -116,6 +116,15 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         let found = async move { files.attributes(Inode::from_raw(inode.0), caller).await };
         let operation = async move { found.await.map(|file| shown.of(file)) };
         self.runner.run(Self::on_inode("getattr", inode), operation, move |found| answer_attributes(found, reply));
+    }
+
+    fn statx(&self, _: &Request, _: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
+        // The kernel falls back to GETATTR. The library's default does the same, but logs a warning.
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
+        reply.error(Errno::ENOSYS);
     }
 
     fn setattr(
