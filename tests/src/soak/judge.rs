@@ -22,7 +22,7 @@ pub(super) struct Verdict {
     pub(super) checked_reads: usize,
     /// Observations that match no version, by handles that may see a file while it changes (S9).
     pub(super) unchecked_reads: usize,
-    /// Failed calls, by the name of the fault that permits the failure.
+    /// Failed calls, by the name of the fault or limit that permits the failure.
     pub(super) excused_failures: BTreeMap<&'static str, usize>,
 }
 
@@ -50,6 +50,9 @@ pub(super) fn judge(events: &[Event]) -> Verdict {
             }
             Event::Lock(lock) => locks.push(lock),
             Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
+            Event::Failure(failure) if exclusion::is_held_back_locker(failure, events) => {
+                *verdict.excused_failures.entry("lock-beside-pinned-reader").or_default() += 1;
+            }
             Event::Failure(failure) => check_failure(failure, &timeline, &mut verdict),
             Event::Operation { .. } | Event::Barrier { .. } | Event::Fault(_) => {}
         }

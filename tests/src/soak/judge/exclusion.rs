@@ -1,7 +1,10 @@
 //! Checks mutual exclusion: locks within a mount, and races between mounts.
 
+use nix::libc;
+
 use super::timeline::Timeline;
-use crate::soak::event::{Lock, Race};
+use crate::soak::clock::Span;
+use crate::soak::event::{ErrorCode, Event, Failure, Lock, Race};
 use crate::soak::finding::{Finding, FindingKind};
 
 pub(super) fn check_locks(mut locks: Vec<&Lock>, timeline: &Timeline) -> Vec<Finding> {
@@ -29,4 +32,23 @@ pub(super) fn check_race(race: &Race) -> Option<Finding> {
     let seen = format!("{} winners", race.winners);
     (race.winners > 1 || race.winners + race.errors == 0)
         .then(|| Finding::new(FindingKind::RaceWithoutSingleWinner, &race.key, race.span, "one winner", seen))
+}
+
+/// Whether `failure` is the ESTALE that S52 gives a locking reader: the file was overwritten after its open, and another
+/// handle on that mount was open from before the overwrite until after the failure.
+pub(super) fn is_held_back_locker(failure: &Failure, events: &[Event]) -> bool {
+    let is_same_file = |key: &String, place| *key == failure.key && place == failure.place;
+    let is_pinned_since = |overwritten: Span| {
+        events.iter().any(|event| {
+            matches!(event, Event::Read(read) if is_same_file(&read.key, read.place)
+                && read.span.start <= overwritten.end && failure.span.end <= read.span.end)
+        })
+    };
+    failure.call == "read"
+        && failure.code == ErrorCode::Errno(libc::ESTALE)
+        && events.iter().any(|event| matches!(event, Event::Lock(lock) if is_same_file(&lock.key, lock.place)))
+        && events.iter().any(|event| {
+            matches!(event, Event::Change(change) if change.key == failure.key
+                && change.span.overlaps(failure.in_use()) && is_pinned_since(change.span))
+        })
 }

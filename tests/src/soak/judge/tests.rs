@@ -218,3 +218,16 @@ fn a_log_is_exempt_only_on_the_mount_and_during_the_time_of_an_append() {
     assert_findings(&history, &[read(MountA, (13, 14), &[1, 1])], &[DuplicateRecord]);
     assert_findings(&history, &[read(MountB, (11, 14), &[1, 1])], &[DuplicateRecord]);
 }
+
+#[test]
+fn locking_reader_may_get_estale_only_beside_a_pinned_reader() {
+    let (key, call, code) = (KEY.to_owned(), "read".to_owned(), ErrorCode::Errno(nix::libc::ESTALE));
+    let lock = Event::Lock(Lock { key: key.clone(), place: MountA, span: span((49, 52)), exclusive: true });
+    let (opened, span, access) = (span((48, 48)).start, span((54, 55)), Access::Read);
+    let stale =
+        Event::Failure(Failure { key, place: MountA, span, opened, access, call, code, message: String::new() });
+    let history = [&overwritten()[..], &[lock, stale]].concat();
+    assert_findings(&history, &[], &[FailedOperation]);
+    assert_findings(&history, &[read(MountA, (10, 20), &[1])], &[FailedOperation]);
+    assert_findings(&history, &[read(MountA, (10, 60), &[1])], &[]);
+}
