@@ -217,8 +217,7 @@ async fn a_name_that_is_given_while_its_file_is_released_can_be_written() {
     assert!(poll!(renamed.as_mut()).is_pending());
     kernel.store.go_on();
     released.await.unwrap();
-    assert_eq!(renamed.await, Err(FsError::LookAgain), "the kernel asks again");
-    kernel.rename("a", "b").await.unwrap();
+    assert_eq!(renamed.await, Ok(()));
     kernel.put("b", b"new").await.unwrap();
     assert_eq!(kernel.elsewhere("b").unwrap(), b"new");
 }
