@@ -1,5 +1,7 @@
-//! The store cut off at each step of a seal or of a repair, and opened again. Failpoints are global to a process, so
-//! these tests have one of their own and take turns.
+//! Interrupts the store at each step of a seal or a repair, and opens it again.
+//!
+//! Failpoints are global to a process. Each test holds a `FailScenario`, which is a lock, for as long as it uses a store:
+//! otherwise it could hit the failpoint of another test.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -28,14 +30,13 @@ async fn written(store: &Store) -> Chunk {
 
 /// Seals a chunk with `failpoint` on, and opens the store again.
 async fn cut_off_at(failpoint: &str, dir: &std::path::Path) -> (Chunk, Store) {
-    let scenario = FailScenario::setup();
     let store = open(dir);
     let chunk = written(&store).await;
     fail::cfg(failpoint, "return").unwrap();
     let outcome = chunk.seal(&store).await;
     assert!(matches!(outcome, Err(StoreError::WriteFailed { .. })), "{outcome:?}");
     drop(store);
-    scenario.teardown();
+    fail::remove(failpoint);
     (chunk, open(dir))
 }
 
@@ -62,6 +63,7 @@ async fn assert_gone(chunk: Chunk, store: &Store, dir: &std::path::Path) {
 #[tokio::test]
 async fn a_table_that_is_finished_and_not_ingested_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
     let (chunk, store) = cut_off_at("staging-finished", dir.path()).await;
     assert_gone(chunk, &store, dir.path()).await;
 }
@@ -69,6 +71,7 @@ async fn a_table_that_is_finished_and_not_ingested_is_dropped() {
 #[tokio::test]
 async fn a_table_that_is_ingested_without_a_record_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
     let (chunk, store) = cut_off_at("staging-ingested", dir.path()).await;
     assert_gone(chunk, &store, dir.path()).await;
 }
@@ -76,6 +79,7 @@ async fn a_table_that_is_ingested_without_a_record_is_dropped() {
 #[tokio::test]
 async fn a_chunk_whose_record_is_written_is_sealed_though_nobody_heard() {
     let dir = tempfile::tempdir().unwrap();
+    let _scenario = FailScenario::setup();
     let (chunk, store) = cut_off_at("chunk-sealed", dir.path()).await;
     assert_eq!(chunk.seal(&store).await.unwrap(), chunk.tally());
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
@@ -84,12 +88,12 @@ async fn a_chunk_whose_record_is_written_is_sealed_though_nobody_heard() {
 #[tokio::test]
 async fn a_segment_whose_write_failed_takes_nothing_more() {
     let dir = tempfile::tempdir().unwrap();
-    let scenario = FailScenario::setup();
+    let _scenario = FailScenario::setup();
     let store = open(dir.path());
     let mut chunk = written(&store).await;
     fail::cfg("staging-finished", "return").unwrap();
     assert!(store.unsealed_cells(&chunk.target).await.is_err());
-    scenario.teardown();
+    fail::remove("staging-finished");
     let frame = chunk.cell(at(1, 0), b"late");
     assert!(matches!(chunk.put(&store, vec![frame]).await, Err(StoreError::Broken { .. })));
     assert!(matches!(chunk.seal(&store).await, Err(StoreError::Broken { .. })));
@@ -101,7 +105,7 @@ async fn a_segment_whose_write_failed_takes_nothing_more() {
 async fn a_chunk_that_moves_away_from_a_damaged_table_goes_on_wherever_it_was_cut_off() {
     for failpoint in ["cells-mended", "chunk-mended"] {
         let dir = tempfile::tempdir().unwrap();
-        let scenario = FailScenario::setup();
+        let _scenario = FailScenario::setup();
         let store = open(dir.path());
         let chunk = written(&store).await;
         chunk.seal(&store).await.unwrap();
@@ -110,7 +114,7 @@ async fn a_chunk_that_moves_away_from_a_damaged_table_goes_on_wherever_it_was_cu
         let moved = store.move_logged(chunk.target.segment).await;
         assert!(matches!(moved, Err(StoreError::WriteFailed { .. })), "{moved:?}");
         drop(store);
-        scenario.teardown();
+        fail::remove(failpoint);
         let store = open(dir.path());
         assert_eq!(store.generations(), [0, 1], "{failpoint}");
         chunk.assert_reads(&chunk.sealed(&store).unwrap());
@@ -127,7 +131,7 @@ async fn records_that_are_made_anew_are_there_wherever_that_was_cut_off() {
     for failpoint in ["records-dropped", "records-empty"] {
         for copy in [RecordCopy::Chunks, RecordCopy::ChunksAgain, RecordCopy::System] {
             let dir = tempfile::tempdir().unwrap();
-            let scenario = FailScenario::setup();
+            let _scenario = FailScenario::setup();
             let store = open(dir.path());
             let chunk = written(&store).await;
             chunk.seal(&store).await.unwrap();
@@ -136,7 +140,7 @@ async fn records_that_are_made_anew_are_there_wherever_that_was_cut_off() {
             assert!(matches!(renewed, Err(StoreError::WriteFailed { .. })), "{renewed:?}");
             chunk.assert_reads(&chunk.sealed(&store).unwrap());
             drop(store);
-            scenario.teardown();
+            fail::remove(failpoint);
             let store = open(dir.path());
             chunk.assert_reads(&chunk.sealed(&store).unwrap());
             assert_eq!(store.scan_records(), []);
@@ -152,10 +156,10 @@ fn devices_whose_forming_is_cut_off_are_formed_to_their_end() {
         let devices = [device("fast"), device("slow")];
         let open =
             || Home::open(&dir.path().join("home"), "node-1", &Places { devices: &devices, ..Places::default() });
-        let scenario = FailScenario::setup();
+        let _scenario = FailScenario::setup();
         fail::cfg("device-formed", failpoint).unwrap();
         assert!(matches!(open(), Err(IdentityError::Device(DeviceError::Io { .. }))));
-        scenario.teardown();
+        fail::remove("device-formed");
         let formed = std::fs::read_to_string(dir.path().join("fast/device.toml")).unwrap();
         let home = open().unwrap();
         assert_eq!(home.devices().len(), 2);
