@@ -73,7 +73,7 @@ enum Command {
     Heal(maintenance::HealArguments),
     /// Compare the masters' records with what nodes keep
     Fsck(maintenance::FsckArguments),
-    /// Have files back that nodes keep and the masters do not know
+    /// List, recover or delete files that are missing from restored metadata
     Orphans(maintenance::OrphansArguments),
     /// Verify what nodes keep, and show what was found
     Scrub(maintenance::ScrubArguments),

@@ -1,225 +1,179 @@
-//! Files whose chunks nodes keep although no record names them: told to an administrator, and had back.
+//! Lists and recovers files whose chunks are on the nodes although the metadata has lost them.
 //!
-//! Nodes keep with each chunk the commit that its writer was about to send. It is repeated here, with the places where the
-//! chunks are found.
+//! Nodes store with each chunk the commit that its writer was about to send. Adoption repeats that commit with the places
+//! where the chunks are now.
 
-use std::collections::BTreeMap;
+mod found_segment;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use cairn_codec::Layout;
-use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{Chunk, ChunkPlace, Node};
+use cairn_proto::ids::{BlobId, NodeId, SegmentId};
+use cairn_proto::records::{ChunkPlace, Key, Node};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
-use prost::Message;
+use parking_lot::Mutex;
 
-use crate::blobs::{CommitContext, CommitRequest, Origin, Retired, plan_commit};
+use found_segment::FoundSegment;
+use plan::{AdoptedFile, plan_adoption};
+
+use crate::blobs::{CommitContext, Origin};
 use crate::clock::Clock;
-use crate::failure::{Failure, StateError};
-use crate::garbage::garbage_of;
-use crate::inventory::before;
-use crate::jobs::rebuilt_at;
-use crate::keys;
+use crate::failure::Failure;
+use crate::inventory::{ListedChunk, before, is_unknown};
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;
 use crate::serials::Serials;
 use crate::state::State;
 use crate::store::StoreSession;
-use crate::transactions::TransactionTable;
 
-/// Chunks asked of each node for one page.
+/// Chunks requested from each node for one page.
 const CHUNKS_PER_PAGE: u32 = 1024;
 
-/// Finds such files and commits them again.
+/// Finds orphaned files and commits them again.
 pub struct Adoption {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     serials: Arc<Serials>,
-    transactions: Arc<TransactionTable>,
     nodes: Arc<Nodes>,
+    /// The nodes that the previous listing of this election covered.
+    last_listed: Mutex<Option<HashSet<NodeId>>>,
 }
 
-/// The chunks of one segment, as nodes list them.
+/// The chunks of a range of segments on all nodes that responded.
 #[derive(Debug, Default)]
-struct SegmentChunks {
-    transaction: Option<TransactionId>,
-    /// By their place in every row.
-    chunks: BTreeMap<usize, Chunk>,
-    /// Empty where no node knows it.
-    commit: bytes::Bytes,
-}
-
-/// What nodes list, as far as each of them that answers has told.
-#[derive(Debug, Default)]
-struct ListedSegments {
-    found: BTreeMap<SegmentId, SegmentChunks>,
+struct InventoryPage {
+    segments: BTreeMap<SegmentId, FoundSegment>,
     continue_after: Option<SegmentId>,
+    listed: Vec<Node>,
 }
 
 impl Adoption {
     /// For the state of one election.
-    pub(crate) fn new(
-        ledger: Ledger,
-        clock: Arc<dyn Clock>,
-        serials: Arc<Serials>,
-        transactions: Arc<TransactionTable>,
-        nodes: Arc<Nodes>,
-    ) -> Self {
-        Self { ledger, clock, serials, transactions, nodes }
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, serials: Arc<Serials>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, serials, nodes, last_listed: Mutex::default() }
     }
 
-    /// Segments behind one that nodes keep and no record names, in order of their ids: one page.
+    /// Lists one page of orphaned segments after `start_after`, in order of their ids.
     pub async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
         self.nodes.first_round().await;
-        let page = self.look(start_after, CHUNKS_PER_PAGE).await?;
+        let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
         let view = self.ledger.view()?;
-        let state = State(view.as_ref());
         let mut orphans = Vec::new();
-        for (segment, found) in page.found {
-            if self.is_unknown(&state, segment, &found)? {
-                orphans.push(found.tell(segment));
+        for found in page.segments.values() {
+            for (place, chunk) in found.chunks() {
+                if is_unknown(&State(view.as_ref()), &self.nodes, *place, chunk)? {
+                    orphans.push(found.describe());
+                    break;
+                }
             }
         }
-        let continue_after = page.continue_after.map(SegmentId::to_wire).unwrap_or_default();
-        Ok(wire::ListOrphansResponse { orphans, continue_after })
+        let ids: HashSet<NodeId> = page.listed.iter().map(|node| node.id).collect();
+        let silent = self.nodes.expected().into_iter().filter(|node| !ids.contains(&node.id));
+        let silent_nodes = silent.map(|node| node.name).collect();
+        let previous = if start_after.is_none() { self.last_listed.lock().replace(ids) } else { None };
+        let is_new = |node: &&Node| previous.as_ref().is_some_and(|previous| !previous.contains(&node.id));
+        Ok(wire::ListOrphansResponse {
+            orphans,
+            continue_after: page.continue_after.map(SegmentId::to_wire).unwrap_or_default(),
+            listed_nodes: page.listed.iter().map(|node| node.id.to_wire()).collect(),
+            silent_nodes,
+            new_nodes: page.listed.iter().filter(is_new).map(|node| node.name.clone()).collect(),
+        })
     }
 
-    /// Commits a segment as its writer was about to. Refused if its key has been written since.
-    pub async fn adopt(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, Failure> {
+    /// Repeats the commit of a segment. If its key has a newer file, fails with `KeyExists` unless `keep_both` is set.
+    pub async fn adopt(&self, segment: SegmentId, keep_both: bool) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.first_round().await;
-        let found = self.look(before(segment), 1).await?.found.remove(&segment).unwrap_or_default();
-        let request = found.request(segment)?;
+        let (own, _) = self.find(segment).await?;
+        let commit = own.commit()?;
+        let mut earlier = Vec::new();
+        for id in commit.segments().into_iter().filter(|id| *id != segment) {
+            if State(self.ledger.view()?.as_ref()).segment(id)?.is_none() {
+                earlier.push(self.find(id).await?.0);
+            }
+        }
+        let unreadable = self.unreadable_blob(&commit.key).await?;
         let context = CommitContext {
             origin: Origin::default(),
-            client: found.transaction.map_or(SessionId(0), |transaction| transaction.session),
+            client: own.writer()?,
             serial: self.serials.next().await?,
             now_ms: self.clock.unix_ms(),
             written_to: Vec::new(),
             allowed_holes: Layout::code,
         };
+        let file = AdoptedFile { own, earlier, unreadable, keep_both };
         let plan = |session: &mut StoreSession| {
             self.ledger.check_room()?;
-            check_order(&State(session), &request)?;
-            Retired::by(session, context.now_ms, |session, retired| plan_commit(session, &request, &context, retired))
+            plan_adoption(session, &file, &context)
         };
-        self.ledger.transact(plan).await?;
-        tracing::info!(key = %request.key, %segment, "a file that no record named is back");
-        Ok(wire::AdoptOrphanResponse { key: request.key.to_string() })
+        let adopted = self.ledger.transact(plan).await?.result;
+        tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
+        Ok(adopted)
     }
 
-    /// At most `limit` chunks of each node that answers, by segment.
-    async fn look(&self, start_after: Option<SegmentId>, limit: u32) -> Result<ListedSegments, Failure> {
+    /// Returns the blob under `key` if the nodes prove that too few of its chunks are left.
+    async fn unreadable_blob(&self, key: &Key) -> Result<Option<BlobId>, Failure> {
+        let (blob, segments) = {
+            let view = self.ledger.view()?;
+            let state = State(view.as_ref());
+            let Some(entry) = state.entry(key)? else { return Ok(None) };
+            let Some(blob) = state.blob(entry.record.blob)? else { return Ok(None) };
+            let segments = blob.record.extents.iter().filter_map(|extent| state.segment(extent.segment).transpose());
+            (entry.record.blob, segments.collect::<Result<Vec<_>, _>>()?)
+        };
+        for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
+            let (found, listed) = self.find(segment.id).await?;
+            let is_silent = |place: ChunkPlace| {
+                self.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
+            };
+            if !found.may_be_readable(&segment, is_silent) {
+                return Ok(Some(blob));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the chunks of one segment, and the nodes that responded.
+    async fn find(&self, segment: SegmentId) -> Result<(FoundSegment, Vec<Node>), Failure> {
+        let mut page = self.inventory(before(segment), 1).await?;
+        Ok((page.segments.remove(&segment).unwrap_or_else(|| FoundSegment::new(segment)), page.listed))
+    }
+
+    /// Lists at most `limit` chunks of each responding node. The page ends where the first node's list does.
+    async fn inventory(&self, start_after: Option<SegmentId>, limit: u32) -> Result<InventoryPage, Failure> {
         let nodes = self.nodes.answering();
         let lists = nodes.iter().map(|node| self.nodes.orders().list_with_commits(node, start_after, limit));
-        let (mut page, mut listed) = (ListedSegments::default(), Vec::new());
-        for (node, list) in nodes.iter().zip(join_all(lists).await) {
+        let lists = join_all(lists).await;
+        let mut page = InventoryPage::default();
+        for (node, list) in nodes.into_iter().zip(lists) {
             let list = match list {
                 Ok(list) => list,
                 Err(error) => {
-                    tracing::warn!(node = %node.name, %error, "what the node keeps is left out");
+                    tracing::warn!(node = %node.name, %error, "cannot list the chunks of a node");
                     continue;
                 }
             };
-            let end = list
-                .chunks
-                .last()
-                .map(|chunk| SegmentId::from_wire(&chunk.segment))
-                .transpose()
-                .map_err(Refusal::from)?;
-            if let Some(end) = end.filter(|_| list.more) {
-                page.continue_after = Some(page.continue_after.map_or(end, |through| through.min(end)));
+            let (place, mut last) = (ChunkPlace { node: node.id, incarnation: node.incarnation }, None);
+            for listed in list.chunks {
+                let commit = listed.commit.clone();
+                let chunk = ListedChunk::try_from(listed)?;
+                last = Some(chunk.segment);
+                let found = page.segments.entry(chunk.segment).or_insert_with(|| FoundSegment::new(chunk.segment));
+                found.add(place, chunk, commit);
             }
-            listed.extend(list.chunks.into_iter().map(|chunk| (node, chunk)));
+            page.continue_after = page.continue_after.into_iter().chain(last.filter(|_| list.more)).min();
+            page.listed.push(node);
         }
-        for (node, chunk) in listed {
-            let segment = SegmentId::from_wire(&chunk.segment).map_err(Refusal::from)?;
-            if page.continue_after.is_none_or(|through| segment <= through) {
-                page.found.entry(segment).or_default().add(node, chunk)?;
-            }
+        if let Some(through) = page.continue_after {
+            page.segments.retain(|segment, _| *segment <= through);
         }
         Ok(page)
     }
-
-    /// Whether no record names, or is about to name, any chunk of a segment, and nobody gave it up.
-    fn is_unknown(&self, state: &State<'_>, segment: SegmentId, found: &SegmentChunks) -> Result<bool, StateError> {
-        let Some(transaction) = found.transaction else { return Ok(false) };
-        let is_claimed = state.exists(&keys::segment(segment))?
-            || state.exists(&keys::aborted(transaction.session, segment))?
-            || rebuilt_at(state, segment)?.is_some()
-            || !garbage_of(state, segment)?.is_empty();
-        Ok(!is_claimed && self.transactions.get(transaction).is_none())
-    }
-}
-
-impl SegmentChunks {
-    fn add(&mut self, node: &Node, listed: wire::ListedChunk) -> Result<(), Refusal> {
-        let missing = || Refusal::InvalidRequest { why: "transaction of a listed chunk is missing".to_owned() };
-        let transaction = TransactionId::from(listed.transaction.ok_or_else(missing)?);
-        let place = ChunkPlace { node: node.id, incarnation: node.incarnation };
-        let chunk = wire::Chunk {
-            node: place.node.to_wire(),
-            incarnation: place.incarnation.to_wire(),
-            cells: listed.cells,
-            length_bytes: listed.length_bytes,
-            digest: listed.digest,
-        };
-        self.chunks.insert(listed.chunk_index as usize, chunk.try_into()?);
-        if !listed.commit.is_empty() {
-            // What a rebuilt chunk says of its writer is not the writer's.
-            (self.transaction, self.commit) = (Some(transaction), listed.commit);
-        }
-        self.transaction.get_or_insert(transaction);
-        Ok(())
-    }
-
-    /// The commit as its writer would have sent it, with the places where its chunks are now.
-    fn request(&self, segment: SegmentId) -> Result<CommitRequest, Refusal> {
-        if self.chunks.is_empty() {
-            return Err(Refusal::ChunkNotFound { segment: segment.to_string() });
-        }
-        let unknown = || refused(format!("what segment {segment} was written for is not known"));
-        if self.commit.is_empty() {
-            return Err(unknown());
-        }
-        let commit = wire::CommitBlobRequest::decode(self.commit.clone()).map_err(|_| unknown())?;
-        let mut request = CommitRequest::try_from(commit)?;
-        let (sealed, _) = request.sealed.as_mut().filter(|(sealed, _)| sealed.id == segment).ok_or_else(unknown)?;
-        for (index, chunk) in sealed.chunks.iter_mut().enumerate() {
-            let is_same = |found: &&Chunk| (found.cells, found.digest) == (chunk.cells, chunk.digest);
-            chunk.place = self.chunks.get(&index).filter(is_same).and_then(|found| found.place);
-        }
-        Ok(request)
-    }
-
-    fn tell(&self, segment: SegmentId) -> wire::Orphan {
-        let request = self.request(segment).ok();
-        let sealed = request.as_ref().and_then(|request| request.sealed.as_ref());
-        wire::Orphan {
-            segment: segment.to_wire(),
-            key: request.as_ref().map(|request| request.key.to_string()).unwrap_or_default(),
-            size_bytes: request.as_ref().map_or(0, |request| request.size_bytes),
-            modified_at_s: request.as_ref().map_or(0, |request| request.attributes.mtime_seconds),
-            chunks: self.chunks.len() as u64,
-            needed_chunks: sealed.map_or(0, |(_, layout)| layout.data() as u64),
-            stored_bytes: self.chunks.values().map(|chunk| chunk.length_bytes).sum(),
-        }
-    }
-}
-
-/// Refuses what is older than the file that its key leads to, and what rests on a segment that is not on record.
-fn check_order(state: &State<'_>, request: &CommitRequest) -> Result<(), Failure> {
-    let own = request.sealed.as_ref().map(|(sealed, _)| sealed.id);
-    for segment in request.segments() {
-        if Some(segment) != own && !state.exists(&keys::segment(segment))? {
-            return Err(refused(format!("a part of {:?} is not there: segment {segment}", request.key.as_str())).into());
-        }
-    }
-    let Some(entry) = state.entry(&request.key)?.filter(|entry| entry.record.blob != request.blob) else {
-        return Ok(());
-    };
-    let current = state.blob(entry.record.blob)?.map(|found| found.record);
-    let latest = current.and_then(|blob| blob.extents.iter().map(|extent| extent.segment).max());
-    if latest > own { Err(Refusal::KeyExists { key: request.key.to_string() }.into()) } else { Ok(()) }
 }
 
 fn refused(why: String) -> Refusal {

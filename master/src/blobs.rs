@@ -18,7 +18,7 @@ mod set_attributes;
 mod tests;
 
 pub use change_names::{NameChange, plan_change_names};
-pub use commit::{CommitContext, Origin, plan_commit};
+pub use commit::{CommitContext, Origin, plan_commit, plan_unused_segment};
 pub use commit_request::CommitRequest;
 pub use delete::plan_delete;
 pub(crate) use extents::{Extended, check_extents};

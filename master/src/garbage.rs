@@ -28,6 +28,22 @@ pub(crate) fn add_garbage(
     Ok(())
 }
 
+/// Removes places from what is to be deleted of a segment.
+pub(crate) fn remove_garbage(
+    session: &mut StoreSession,
+    segment: SegmentId,
+    places: &[ChunkPlace],
+) -> Result<(), StateError> {
+    let all = garbage_of(&State(session), segment)?;
+    let left: Vec<ChunkPlace> = all.iter().filter(|place| !places.contains(place)).copied().collect();
+    match left.len() {
+        count if count == all.len() => {}
+        0 => session.delete(keys::garbage(segment)),
+        _ => session.put(keys::garbage(segment), encode(&garbage_record(left))),
+    }
+    Ok(())
+}
+
 /// Where chunks of a segment are to be deleted.
 pub(crate) fn garbage_of(state: &State<'_>, segment: SegmentId) -> Result<Vec<ChunkPlace>, StateError> {
     let key = keys::garbage(segment);

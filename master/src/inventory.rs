@@ -3,8 +3,10 @@
 mod claim;
 mod listed_chunk;
 mod listing;
+mod probe;
 
-pub use claim::{Claim, claim_on};
+pub use claim::{Claim, claim_on, is_unknown};
 pub use listed_chunk::ListedChunk;
 pub(crate) use listing::before;
 pub use listing::{ListError, ListedPage, list_page, list_range};
+pub use probe::{probe, stored_commit};

@@ -8,6 +8,7 @@ mod grace;
 mod orphans;
 mod rebalancing;
 mod reconstruction;
+mod relocation;
 mod revocation;
 #[cfg(test)]
 mod tests;

@@ -41,6 +41,8 @@ pub const SETTINGS: &[u8] = b"settings";
 pub const LINEAGE: &[u8] = b"lineage";
 /// `older-state`: what shows that the state was put back; absent once that is decided.
 pub const OLDER_STATE: &[u8] = b"older-state";
+/// `reviewed-nodes`: the nodes that have no orphans left to review; absent until an older state is accepted.
+pub const REVIEWED_NODES: &[u8] = b"reviewed-nodes";
 
 /// `token-keys`: what storage nodes check the tokens of readers with.
 pub const TOKEN_KEYS: &[u8] = b"token-keys";

@@ -1,9 +1,10 @@
 //! Everything that one election brings to life: managers, derived state and jobs, gone together when it is over.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::ids::{ClusterId, SessionId};
+use cairn_proto::ids::{ClusterId, NodeId, SessionId};
 use cairn_proto::records::wire_layout;
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
@@ -172,13 +173,7 @@ impl LeaderState {
                 Arc::clone(&transactions),
                 Arc::clone(&nodes),
             ),
-            adoption: Adoption::new(
-                ledger.clone(),
-                Arc::clone(&clock),
-                Arc::clone(&serials),
-                Arc::clone(&transactions),
-                Arc::clone(&nodes),
-            ),
+            adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
             values: Values::new(ledger.clone()),
             watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
             opener: Opener::new(
@@ -422,9 +417,12 @@ impl LeaderState {
         &self.adoption
     }
 
-    /// Has this state count, whatever nodes were told; what it does not know is looked for and deleted at once.
-    pub async fn accept_older_state(&self) -> Result<(), Failure> {
-        self.guard.accept().await?;
+    /// Accepts this state although nodes know a newer one, and gives up the orphans of the `reviewed` nodes, by default
+    /// those that respond. Starts the orphan sweep.
+    pub async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
+        let mut reviewed = reviewed.unwrap_or_else(|| self.nodes.answering().iter().map(|node| node.id).collect());
+        reviewed.retain(|node| self.nodes.is_registered(*node));
+        self.guard.accept(&reviewed).await?;
         self.sweep_wanted.notify_one();
         Ok(())
     }
@@ -460,6 +458,7 @@ impl LeaderState {
         // Counted first: a session that reports in between is then in one of the counts.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * HEARTBEATS_TO_REPORT);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
+        let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
             masters: Vec::new(),
@@ -497,6 +496,8 @@ impl LeaderState {
             restoring_writes: writes.restoring,
             degraded_writes: writes.stuck,
             unreported_sessions: unreported as u64,
+            comparing_nodes: review.comparing,
+            unreviewed_nodes: review.unreviewed,
         })
     }
 }

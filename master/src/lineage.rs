@@ -5,6 +5,7 @@
 
 mod guard;
 mod outdated;
+mod reviewed;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use cairn_proto::wire::StateMark;
 
 pub use guard::StateGuard;
 pub use outdated::consequences;
+pub use reviewed::{add_reviewed, reviewed_nodes};
 
 use crate::records::{ElectionRecord, LineageRecord};
 

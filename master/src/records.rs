@@ -173,6 +173,14 @@ pub struct LineageRecord {
     pub elections: Vec<ElectionRecord>,
 }
 
+/// The nodes whose orphans may be deleted after an older state was accepted.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ReviewedNodesRecord {
+    /// Their ids.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub nodes: Vec<Bytes>,
+}
+
 /// An election.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ElectionRecord {

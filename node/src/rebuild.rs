@@ -48,6 +48,8 @@ pub(crate) struct Rebuild {
     pub(crate) ordered_at: u64,
     /// The masters' token for the segment, for its sources.
     pub(crate) token: Bytes,
+    /// The writer's commit, which adoption needs; empty if it is unknown.
+    pub(crate) commit: Bytes,
 }
 
 /// How far it is.
@@ -121,7 +123,7 @@ impl Rebuild {
             }
             join(pace.wait(done.read_bytes), background.spend(made_bytes)).await;
         }
-        Ok(stores.seal(target, Vec::new(), expected, Bytes::new(), || Ok(())).await?)
+        Ok(stores.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
     }
 
     fn target(&self) -> Target {

@@ -2,6 +2,7 @@
 
 mod disk_space;
 mod ready;
+mod recovery;
 mod settings;
 mod status;
 

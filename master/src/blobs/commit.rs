@@ -77,7 +77,7 @@ pub fn plan_commit(
     add_uses(session, request)?;
     if let Some((segment, layout)) = &request.sealed {
         check_sealed(session, context.client, segment, layout, (context.allowed_holes)(layout))?;
-        put_sealed(session, segment, context);
+        put_sealed(session, segment, 1, context);
     }
     let key = keys::key(&request.key);
     if let Some(old) = &entry {
@@ -96,6 +96,19 @@ pub fn plan_commit(
     session.put(keys::blob(request.blob), encode(&wire::Blob::from(&blob_of(request, context))));
     session.put(key, encode(&new));
     Ok(wire::CommitBlobResponse { entry: Some(new), ..wire::CommitBlobResponse::default() })
+}
+
+/// Records a segment that an earlier, lost commit sealed. The caller must commit a blob that uses it in the same
+/// command, because a segment without uses is never collected.
+pub fn plan_unused_segment(
+    session: &mut StoreSession,
+    segment: &Segment,
+    layout: &Layout,
+    context: &CommitContext,
+) -> Result<(), Failure> {
+    check_sealed(session, segment.transaction.session, segment, layout, (context.allowed_holes)(layout))?;
+    put_sealed(session, segment, 0, context);
+    Ok(())
 }
 
 /// The number of the file, and since when it has only grown.
@@ -187,8 +200,8 @@ fn gone(request: &CommitRequest, id: SegmentId) -> Refusal {
 }
 
 /// The segment's record, the order to fill its holes, and the order to clear places that it does not name.
-fn put_sealed(session: &mut StoreSession, segment: &Segment, context: &CommitContext) {
-    let sealed = Segment { uses: 1, version: 1, ..segment.clone() };
+fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context: &CommitContext) {
+    let sealed = Segment { uses, version: 1, ..segment.clone() };
     session.put(keys::segment(segment.id), encode(&wire::Segment::from(&sealed)));
     let holes: Vec<u32> =
         (0..).zip(&segment.chunks).filter(|(_, chunk)| chunk.is_hole()).map(|(index, _)| index).collect();

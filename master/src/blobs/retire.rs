@@ -36,7 +36,7 @@ impl Retired {
     ///
     /// The index of the command is not known yet, so the record keeps 0; whoever reads it takes the version of the record,
     /// which nothing writes again until it is dropped.
-    pub(super) fn add(&mut self, session: &mut StoreSession, id: BlobId, pointed_from: &Bytes) -> Result<(), Failure> {
+    pub(crate) fn add(&mut self, session: &mut StoreSession, id: BlobId, pointed_from: &Bytes) -> Result<(), Failure> {
         let found = State(session).blob(id)?;
         let Some(stored) = found.filter(|found| found.record.state == BlobState::Live) else {
             let why = format!("it points at {id}, which is no live blob");

@@ -113,6 +113,29 @@ impl FakeNodes {
         }
     }
 
+    /// Stores the commit with every chunk of the segment that it seals, as a writer does.
+    pub(crate) fn note_commit(&self, commit: &wire::CommitBlobRequest) {
+        let segment = SegmentId::from_wire(&commit.sealed.as_ref().unwrap().id).unwrap();
+        for chunk in self.0.lock().values_mut().filter_map(|node| node.listed.get_mut(&segment)) {
+            chunk.commit = prost::Message::encode_to_vec(commit).into();
+        }
+    }
+
+    /// Copies a node's chunk of a segment to another node, without the masters' knowledge.
+    pub(crate) fn copy_chunk(&self, segment: SegmentId, from: u8, to: u8) {
+        let chunk = self.with(from, |node| node.listed[&segment].clone());
+        self.with(to, |node| {
+            node.sealed.insert(segment, SessionId(u64::MAX));
+            node.listed.insert(segment, chunk);
+        });
+    }
+
+    /// Moves a node's chunk of a segment to another node, without the masters' knowledge.
+    pub(crate) fn move_chunk(&self, segment: SegmentId, from: u8, to: u8) {
+        self.copy_chunk(segment, from, to);
+        self.with(from, |node| node.sealed.remove(&segment));
+    }
+
     /// Nodes that hold a segment.
     pub(crate) fn holders(&self, segment: SegmentId) -> usize {
         self.0.lock().values().filter(|node| node.sealed.contains_key(&segment)).count()
@@ -289,7 +312,9 @@ impl NodeClient for FakeNodes {
             node.damaged.remove(&id);
             if node.sealed.insert(id, rebuilder).is_none() {
                 let made = &segment.chunks[request.chunk_index as usize];
-                node.listed.insert(id, listed(id, rebuilder, request.chunk_index, made));
+                let commit = request.commit.clone();
+                node.listed
+                    .insert(id, wire::ListedChunk { commit, ..listed(id, rebuilder, request.chunk_index, made) });
             }
             let chunk = segment.chunks[request.chunk_index as usize].clone();
             Ok(wire::Chunk { node: node.id.to_wire(), incarnation: node.incarnation.to_wire(), ..chunk })

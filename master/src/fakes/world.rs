@@ -111,6 +111,19 @@ impl World {
         self.leader.nodes().round().await;
     }
 
+    /// Runs the orphan sweep over every node that is due, and then one round of garbage collection.
+    pub(crate) async fn sweep(&self) {
+        let mut sweep = self.leader.orphan_sweep().unwrap();
+        while sweep.round().await.unwrap() {}
+        self.leader.collection().round().await.unwrap();
+    }
+
+    /// Puts on record that the state is older than what the nodes know.
+    pub(crate) async fn become_older(&self) {
+        self.leader.state_guard().notice("node-1", 1);
+        self.leader.state_guard().write_records().await.unwrap();
+    }
+
     /// Opens a session.
     pub(crate) async fn session(&self) -> SessionId {
         let response = self.leader.open_session(wire::OpenSessionRequest::default(), Peer::Stranger).await.unwrap();

@@ -1,3 +1,4 @@
+use cairn_proto::ids::TransactionId;
 use cairn_proto::records::ChunkPlace;
 
 use super::ListedChunk;
@@ -5,13 +6,16 @@ use crate::failure::StateError;
 use crate::garbage::garbage_of;
 use crate::jobs::rebuilt_at;
 use crate::keys;
+use crate::nodes::Nodes;
 use crate::state::State;
 
 /// What the records say of a chunk that a node lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// Its segment has a chunk at this place.
+    /// Its segment names this chunk at this place.
     Named,
+    /// Its segment names another chunk at this place.
+    Mismatched,
     /// It is being rebuilt there: its segment may soon name it.
     Rebuilt,
     /// Its session lives and may still commit it.
@@ -29,8 +33,10 @@ pub enum Claim {
 /// record before anything lies there.
 pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Result<Claim, StateError> {
     let segment = state.segment(chunk.segment)?;
-    if segment.as_ref().is_some_and(|found| found.record.chunks.iter().any(|chunk| chunk.place == Some(place))) {
-        return Ok(Claim::Named);
+    if let Some(found) = &segment
+        && let Some(index) = found.record.chunks.iter().position(|chunk| chunk.place == Some(place))
+    {
+        return Ok(if chunk.is_chunk(&found.record, index) { Claim::Named } else { Claim::Mismatched });
     }
     if rebuilt_at(state, chunk.segment)? == Some(place) {
         return Ok(Claim::Rebuilt);
@@ -47,4 +53,18 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
     // What an ended session left is cleared before its revocation goes.
     let revoked = state.exists(&keys::revocation(chunk.session))?;
     Ok(if revoked { Claim::Condemned } else { Claim::Orphan })
+}
+
+/// Whether a chunk listed at `place` may belong to a commit that the state has lost: its segment has no record, no
+/// client is writing it, and it was not aborted or condemned.
+pub fn is_unknown(
+    state: &State<'_>,
+    nodes: &Nodes,
+    place: ChunkPlace,
+    chunk: &ListedChunk,
+) -> Result<bool, StateError> {
+    let is_claimed = state.exists(&keys::segment(chunk.segment))?
+        || state.exists(&keys::aborted(chunk.session, chunk.segment))?
+        || garbage_of(state, chunk.segment)?.contains(&place);
+    Ok(!is_claimed && !nodes.is_open(TransactionId { session: chunk.session, sequence: chunk.sequence }))
 }

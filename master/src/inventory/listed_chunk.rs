@@ -1,4 +1,5 @@
 use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::records::Segment;
 use cairn_proto::{Refusal, wire};
 
 /// A sealed chunk as its node lists it.
@@ -8,6 +9,8 @@ pub struct ListedChunk {
     pub segment: SegmentId,
     /// Whose transaction wrote it; no client's for a chunk that was rebuilt.
     pub session: SessionId,
+    /// The number of that transaction in its session.
+    pub sequence: u64,
     /// Its place in every row.
     pub chunk_index: u32,
     /// Its cells.
@@ -16,6 +19,14 @@ pub struct ListedChunk {
     pub length_bytes: u64,
     /// Sum of the cells' digests.
     pub digest: [u8; 32],
+}
+
+impl ListedChunk {
+    /// Whether this is chunk `index` of `segment`, with the recorded contents.
+    pub fn is_chunk(&self, segment: &Segment, index: usize) -> bool {
+        let recorded = segment.chunks.get(index).map(|chunk| (chunk.cells, chunk.length_bytes, chunk.digest));
+        self.chunk_index as usize == index && recorded == Some((self.cells, self.length_bytes, self.digest))
+    }
 }
 
 impl TryFrom<wire::ListedChunk> for ListedChunk {
@@ -28,6 +39,7 @@ impl TryFrom<wire::ListedChunk> for ListedChunk {
         Ok(Self {
             segment: SegmentId::from_wire(&listed.segment)?,
             session: SessionId(transaction.session),
+            sequence: transaction.sequence,
             chunk_index: listed.chunk_index,
             cells: listed.cells,
             length_bytes: listed.length_bytes,

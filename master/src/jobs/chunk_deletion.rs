@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::records::ChunkPlace;
+use cairn_proto::records::{ChunkPlace, Segment};
 use fail::fail_point;
 use futures_util::StreamExt;
 use futures_util::stream;
 
 use super::dropping::places_of;
+use super::relocation::{CONCURRENT_SEGMENTS, Relocation};
 use crate::failure::{Failure, StateError};
 use crate::garbage::garbage_record;
 use crate::keys;
@@ -37,6 +38,8 @@ struct Garbage {
     /// Places whose chunks are still to go.
     places: Vec<ChunkPlace>,
     recorded: usize,
+    /// The record of the segment, if it has one.
+    kept: Option<Segment>,
 }
 
 /// What a round found, as it was at one log index.
@@ -61,7 +64,8 @@ pub(super) async fn delete_chunks(
     if !garbage.is_empty() {
         fail_point!("garbage-found");
     }
-    let done = order(nodes, &garbage, read_at).await;
+    let surplus = surplus(Relocation { ledger, nodes }, &garbage).await;
+    let done = order(nodes, &surplus, read_at).await;
     if !done.is_empty() {
         fail_point!("garbage-deleted");
     }
@@ -101,12 +105,12 @@ fn open(state: &State<'_>, nodes: &Nodes, key: &Bytes, found: &Stored<Bytes>) ->
     if recorded > 0 && places.iter().all(|place| holds_data(nodes, place) && !nodes.answers(place.node)) {
         return Ok(None);
     }
-    let kept = state.segment(segment)?;
+    let kept = state.segment(segment)?.map(|found| found.record);
     let named = |place: &ChunkPlace| {
-        kept.as_ref().is_some_and(|kept| kept.record.chunks.iter().any(|chunk| chunk.place == Some(*place)))
+        kept.as_ref().is_some_and(|kept| kept.chunks.iter().any(|chunk| chunk.place == Some(*place)))
     };
     places.retain(|place| holds_data(nodes, place) && !named(place));
-    Ok(Some(Garbage { segment, version: found.version, places, recorded }))
+    Ok(Some(Garbage { segment, version: found.version, places, recorded, kept }))
 }
 
 /// Whether that life of the node's data is the current one.
@@ -114,13 +118,30 @@ fn holds_data(nodes: &Nodes, place: &ChunkPlace) -> bool {
     nodes.is_registered(place.node) && nodes.table().look(place.node, Member::place) == Some(*place)
 }
 
-/// Sends each node that answers its share; answers what is deleted.
-async fn order(nodes: &Nodes, garbage: &[Garbage], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
-    let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
-    for record in garbage {
-        for place in record.places.iter().filter(|place| nodes.answers(place.node)) {
-            shares.entry(place.node).or_default().push(record.segment);
+/// Returns the chunks that may be deleted now. Those of a recorded segment stay while it may need them.
+async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(SegmentId, NodeId)> {
+    let check = |Garbage { segment, places, kept, .. }: &'_ Garbage| {
+        let (segment, places, kept) = (*segment, places.clone(), kept.clone());
+        async move {
+            let surplus = match kept {
+                None => places,
+                Some(kept) => relocation.surplus(&kept, &places).await.unwrap_or_else(|error| {
+                    tracing::warn!(%segment, %error, "cannot correct the record of a segment; keeping its garbage");
+                    Vec::new()
+                }),
+            };
+            surplus.into_iter().map(|place| (segment, place.node)).collect::<Vec<_>>()
         }
+    };
+    let checks: Vec<_> = garbage.iter().map(check).collect();
+    stream::iter(checks).buffer_unordered(CONCURRENT_SEGMENTS).concat().await
+}
+
+/// Sends each responding node its share of the deletions, and returns those that succeeded.
+async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
+    let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
+    for (segment, node) in chunks.iter().filter(|(_, node)| nodes.answers(*node)) {
+        shares.entry(*node).or_default().push(*segment);
     }
     let orders = shares.into_iter().map(|(node, segments)| async move {
         let member = nodes.table().get(node)?;

@@ -1,19 +1,21 @@
-//! Deletes chunks that nodes keep and nothing names, and has those made that they do not keep although records name them:
-//! the orphan sweep. It rests on no clock. A node lists first; what is
-//! then named by nothing, in a state that was opened after the list ended, is garbage, and the command that says so applies
-//! only if all that was read is still so.
+//! The orphan sweep compares the nodes' inventories with the records. It corrects the places of chunks that have moved,
+//! reports absent chunks to the repair job, and makes orphans garbage.
+//!
+//! No clock decides what is an orphan: the records are read after the node has listed, and the command applies only if
+//! they are unchanged. While the state is older, the sweep compares without pause and condemns nothing.
 
 mod absentees;
+mod findings;
 #[cfg(test)]
 mod model;
 mod sweep_plan;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{ChunkPlace, Node};
 use fail::fail_point;
@@ -31,6 +33,7 @@ use crate::garbage::add_garbage;
 use crate::inventory::{Claim, ListedChunk, ListedPage, claim_on, list_page};
 use crate::keys;
 use crate::ledger::Ledger;
+use crate::lineage::add_reviewed;
 use crate::nodes::Nodes;
 use crate::records::SweepRecord;
 use crate::state::{State, damaged, encode};
@@ -42,6 +45,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const CHUNKS_PER_ROUND: u32 = 8_192;
 /// Orphans that one command condemns.
 const ORPHANS_PER_COMMAND: usize = 128;
+/// The pause between passes over an unreviewed node that has orphans. They may have been adopted meanwhile.
+const REVIEW_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The orphan sweep of one election. Nodes that are due go through the segments side by side, a range in each round, so
 /// that the records of a range are read once for all of them.
@@ -52,6 +57,12 @@ pub struct OrphanSweep {
     reconstruction: Arc<Reconstruction>,
     wanted: Arc<Notify>,
     plan: SweepPlan,
+    /// Whether the state was older in the previous round.
+    was_older: bool,
+    /// Whether an orphan was spared because of an unreviewed node.
+    has_spared: bool,
+    /// Nodes whose current pass has found a chunk that may be adopted.
+    with_unknown: HashSet<NodeId>,
 }
 
 /// What a node has of the segments of one round.
@@ -89,14 +100,19 @@ impl OrphanSweep {
         period: Duration,
         wanted: Arc<Notify>,
     ) -> Result<Self, StateError> {
-        let recorded = {
-            let view = ledger.view()?;
-            State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?
-        };
-        let plan = SweepPlan::new(period);
-        let mut sweep = Self { ledger, clock, nodes, reconstruction, wanted, plan };
+        let view = ledger.view()?;
+        let recorded = State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
+        let unreviewed = nodes.unreviewed(&State(view.as_ref()))?;
+        let (plan, with_unknown) = (SweepPlan::new(period), HashSet::new());
+        let (was_older, has_spared) = (false, false);
+        let mut sweep =
+            Self { ledger, clock, nodes, reconstruction, wanted, plan, was_older, has_spared, with_unknown };
         if let Some(recorded) = recorded {
             sweep.go_on_at(&recorded.record)?;
+        }
+        // A node counts as reviewed only after one election has seen its whole inventory.
+        for node in unreviewed {
+            sweep.plan.again(node.id);
         }
         Ok(sweep)
     }
@@ -129,29 +145,46 @@ impl OrphanSweep {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = wanted.notified() => self.sweep_now().await,
-                _ = ticks.tick() => {
-                    if let Err(error) = self.round().await {
-                        tracing::warn!(%error, "the orphan sweep goes on in the next round");
-                    }
+                () = wanted.notified() => {
+                    self.begin_anew();
+                    self.sweep(|_| true, &stop).await;
+                }
+                _ = ticks.tick() => self.sweep(|sweep| sweep.was_older, &stop).await,
+            }
+        }
+    }
+
+    /// Runs one round, and further ones without pause while a node is due and the sweep `is_urgent`.
+    async fn sweep(&mut self, is_urgent: impl Fn(&Self) -> bool, stop: &CancellationToken) {
+        loop {
+            match self.round().await {
+                Ok(true) if is_urgent(self) && !stop.is_cancelled() => {}
+                Ok(_) => return,
+                Err(error) => {
+                    tracing::warn!(%error, "a round of the orphan sweep failed; retrying");
+                    return;
                 }
             }
         }
     }
 
-    /// Looks through every node that answers, without a pause.
-    async fn sweep_now(&mut self) {
+    fn begin_anew(&mut self) {
         self.plan.begin_anew();
-        loop {
-            match self.round().await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "the orphan sweep goes on in the next round");
-                    return;
-                }
-            }
+        self.has_spared = false;
+    }
+
+    /// Restarts the sweep when the state turns out to be older, and when spared orphans may be deleted.
+    fn follow_recovery(&mut self) -> Result<(), StateError> {
+        let is_older = self.nodes.orders().guard().is_older();
+        if is_older && !self.was_older {
+            self.nodes.forget_compared();
+            self.begin_anew();
         }
+        self.was_older = is_older;
+        if self.has_spared && !self.nodes.keeps_orphans(&State(self.ledger.view()?.as_ref()))? {
+            self.begin_anew();
+        }
+        Ok(())
     }
 
     /// One range of segments, at all nodes of a pass. `false`: no node is due.
@@ -161,29 +194,55 @@ impl OrphanSweep {
         for node in left_out {
             self.plan.again(node);
         }
-        let Some(pass) = self.next_pass().filter(|_| !self.nodes.are_held()) else { return Ok(false) };
+        self.follow_recovery()?;
+        let Some(pass) = self.next_pass().filter(|_| self.nodes.is_first_round_done()) else { return Ok(false) };
         let (range, listed) = self.list(pass).await;
         if listed.is_empty() {
             return Ok(true);
         }
+        let findings = self.examine(&listed).await?;
+        self.relocate(&findings).await?;
         self.look_for_absent(range, &listed).await?;
-        let mut nodes = Vec::new();
-        for listed in listed {
-            let place = listed.place();
-            let orphans = self.orphans(place, listed.chunks).await?;
-            if !orphans.is_empty() {
+        for (listed, found) in listed.iter().zip(&findings) {
+            if range.after.is_none() {
+                self.with_unknown.remove(&listed.node.id);
+            }
+            if found.has_unknown {
+                self.with_unknown.insert(listed.node.id);
+            }
+            if !found.orphans.is_empty() {
                 fail_point!("orphans-found");
-                self.condemn(&listed.node, place, &orphans).await?;
+                self.has_spared |= self.condemn(listed, &found.orphans).await?;
                 fail_point!("orphans-condemned");
             }
-            nodes.push(listed.node);
         }
+        let nodes: Vec<Node> = listed.into_iter().map(|listed| listed.node).collect();
         match range.through {
             Some(_) => self.plan.reached(Pass { nodes, after: range.through }),
-            None => nodes.iter().for_each(|node| self.plan.done(node, self.clock.now())),
+            None => self.finish(&nodes).await?,
         }
         self.record().await?;
         Ok(true)
+    }
+
+    /// Ends the pass over `nodes`. An unreviewed node without anything to adopt needs no administrator.
+    async fn finish(&mut self, nodes: &[Node]) -> Result<(), Failure> {
+        let unreviewed = self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?;
+        let is_unreviewed = |id: &NodeId| !self.was_older && unreviewed.iter().any(|node| node.id == *id);
+        let (pending, clean): (BTreeSet<NodeId>, _) =
+            nodes.iter().map(|node| node.id).filter(is_unreviewed).partition(|id| self.with_unknown.contains(id));
+        if !clean.is_empty() {
+            self.ledger.transact(|session| Ok(add_reviewed(session, &clean)?)).await?;
+        }
+        let now = self.clock.now();
+        for node in nodes {
+            self.plan.done(node, now);
+            if pending.contains(&node.id) {
+                self.plan.due_by(node.id, now + REVIEW_INTERVAL);
+            }
+            self.nodes.note_compared(node);
+        }
+        Ok(())
     }
 
     fn next_pass(&self) -> Option<Pass> {
@@ -206,41 +265,34 @@ impl OrphanSweep {
                 Err(error) => {
                     tracing::warn!(node = %node.name, %error, "no inventory: its orphans are swept later");
                     self.plan.failed(node.id, self.clock.now());
+                    self.nodes.note_compared(&node);
                 }
             }
         }
         (range, listed)
     }
 
-    /// What nothing names of chunks that were listed, in a state opened now. Apart from the threads that serve requests.
-    async fn orphans(&self, place: ChunkPlace, listed: Vec<ListedChunk>) -> Result<Vec<ListedChunk>, Failure> {
-        let view = self.ledger.view()?;
-        let looking = tokio::task::spawn_blocking(move || {
-            let state = State(view.as_ref());
-            let mut orphans = Vec::new();
-            for chunk in listed {
-                if claim_on(&state, place, &chunk)? == Claim::Orphan {
-                    orphans.push(chunk);
-                }
-            }
-            Ok::<_, StateError>(orphans)
-        });
-        Ok(looking.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??)
-    }
-
-    /// Makes orphans garbage, unless something claims them by now.
-    async fn condemn(&self, node: &Node, place: ChunkPlace, orphans: &[ListedChunk]) -> Result<(), Failure> {
+    /// Makes orphans garbage, unless something claims them by now. Returns true if it spared one for a later review.
+    async fn condemn(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
+        let mut has_spared = false;
         for batch in orphans.chunks(ORPHANS_PER_COMMAND) {
-            let condemned = self.ledger.transact(|session| plan_condemning(session, place, batch)).await?.result;
-            tracing::info!(node = %node.name, chunks = condemned, "chunks that nothing names are deleted");
+            let plan = |session: &mut StoreSession| {
+                let keeps_orphans = self.nodes.keeps_orphans(&State(session))?;
+                has_spared |= keeps_orphans;
+                plan_condemning(session, listed.place(), batch, keeps_orphans)
+            };
+            let chunks = self.ledger.transact(plan).await?.result;
+            if chunks > 0 {
+                tracing::info!(node = %listed.node.name, chunks, "marked orphaned chunks for deletion");
+            }
         }
-        Ok(())
+        Ok(has_spared)
     }
 
     /// Writes down how far the sweep is; nothing once every node is done, nor while chunks are absent: an election
     /// forgets them, and the next master is to find them again.
     async fn record(&self) -> Result<(), Failure> {
-        let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty());
+        let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty() && !self.was_older);
         let record = next.and_then(|Pass { nodes, after }| {
             let mut ids = nodes.iter().map(|node| node.id.to_wire());
             let after = after.map(SegmentId::to_wire).unwrap_or_default();
@@ -258,10 +310,18 @@ impl OrphanSweep {
 
 /// Makes the chunks listed at `place` garbage as far as nothing claims them; answers how many. What was read is a condition
 /// of the command: a repair that is begun there meanwhile, say, has it planned anew.
-fn plan_condemning(session: &mut StoreSession, place: ChunkPlace, listed: &[ListedChunk]) -> Result<usize, Failure> {
+/// With `keeps_orphans`, condemns only surplus chunks of recorded segments.
+fn plan_condemning(
+    session: &mut StoreSession,
+    place: ChunkPlace,
+    listed: &[ListedChunk],
+    keeps_orphans: bool,
+) -> Result<usize, Failure> {
     let mut condemned = 0;
     for chunk in listed {
-        if claim_on(&State(session), place, chunk)? == Claim::Orphan {
+        let state = State(session);
+        let is_kept = keeps_orphans && !state.exists(&keys::segment(chunk.segment))?;
+        if !is_kept && claim_on(&state, place, chunk)? == Claim::Orphan {
             add_garbage(session, chunk.segment, [place])?;
             condemned += 1;
         }

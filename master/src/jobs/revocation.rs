@@ -154,7 +154,7 @@ async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) 
         let listed =
             page.chunks.iter().map(|chunk| SegmentId::from_wire(&chunk.segment)).collect::<Result<Vec<_>, _>>();
         let listed = listed.map_err(|_| NotDone::Answer)?;
-        let (orphans, read_at) = without_record(ledger, &listed)?;
+        let (orphans, read_at) = without_record(ledger, nodes, &listed)?;
         if !orphans.is_empty() {
             nodes.orders().delete(node, &orphans, read_at).await?;
         }
@@ -166,8 +166,9 @@ async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) 
     }
 }
 
-/// Those that have no record, and the log index at which they have none.
-fn without_record(ledger: &Ledger, listed: &[SegmentId]) -> Result<(Vec<SegmentId>, u64), StateError> {
+/// Returns the segments that have no record, and the log index of that state. Returns none while orphans are kept: a
+/// restored session may have committed them after the backup. The orphan sweep deletes them later.
+fn without_record(ledger: &Ledger, nodes: &Nodes, listed: &[SegmentId]) -> Result<(Vec<SegmentId>, u64), StateError> {
     let view = ledger.view()?;
     let state = State(view.as_ref());
     let mut orphans = Vec::new();
@@ -175,6 +176,9 @@ fn without_record(ledger: &Ledger, listed: &[SegmentId]) -> Result<(Vec<SegmentI
         if !state.exists(&keys::segment(*segment))? {
             orphans.push(*segment);
         }
+    }
+    if !orphans.is_empty() && nodes.keeps_orphans(&state)? {
+        orphans.clear();
     }
     Ok((orphans, view.applied_index()))
 }

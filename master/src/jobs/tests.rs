@@ -286,7 +286,7 @@ async fn marks_of_aborted_segments_go_with_their_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_sealed_too_late_for_the_commit_is_cleared() {
+async fn a_chunk_that_was_sealed_too_late_for_the_commit_fills_its_hole() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -295,5 +295,6 @@ async fn a_node_that_sealed_too_late_for_the_commit_is_cleared() {
     (chunk.node, chunk.incarnation) = (bytes::Bytes::new(), bytes::Bytes::new());
     world.leader.blobs().commit(request.clone()).await.unwrap();
     world.leader.collection().round().await.unwrap();
-    assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (5, 0));
+    assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (6, 0));
+    assert!(world.look_up("a").await.unwrap().segments[0].chunks.iter().all(|chunk| !chunk.node.is_empty()));
 }

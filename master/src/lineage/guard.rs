@@ -1,14 +1,16 @@
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_proto::ids::BootId;
+use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::wire::{OlderState, StateMark};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::Lineage;
+use super::reviewed::{add_reviewed, set_reviewed};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -144,7 +146,7 @@ impl StateGuard {
         }
     }
 
-    pub(super) async fn write_records(&self) -> Result<(), Failure> {
+    pub(crate) async fn write_records(&self) -> Result<(), Failure> {
         if !self.is_own_recorded.load(Ordering::SeqCst) {
             self.ledger.transact(|session| plan_election(session, &self.own)).await?;
             self.is_own_recorded.store(true, Ordering::SeqCst);
@@ -173,9 +175,11 @@ impl StateGuard {
         Ok(())
     }
 
-    /// Has this state count from now on, whatever nodes were told. On record when this returns. Asked again, it is a success.
-    pub async fn accept(&self) -> Result<(), Failure> {
+    /// Accepts this state although nodes know a newer one, and gives up the orphans of the `reviewed` nodes. If the
+    /// state is accepted already, only adds those nodes. The decision is on record when this returns.
+    pub async fn accept(&self, reviewed: &BTreeSet<NodeId>) -> Result<(), Failure> {
         if !self.is_older() {
+            self.ledger.transact(|session| Ok(add_reviewed(session, reviewed)?)).await?;
             return Ok(());
         }
         let plan = |session: &mut StoreSession| {
@@ -183,6 +187,7 @@ impl StateGuard {
             let next = recorded.max(self.told_cluster_epoch.load(Ordering::SeqCst)) + 1;
             session.put(keys::CLUSTER_EPOCH, encode(&NumberRecord { value: next }));
             session.delete(keys::OLDER_STATE);
+            set_reviewed(session, reviewed);
             Ok(next)
         };
         let cluster_epoch = self.ledger.transact(plan).await?.result;

@@ -94,14 +94,13 @@ async fn masters_that_were_put_back_delete_and_write_nothing_until_that_is_accep
     let older = older.elect_again_unheard();
     assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the next master knows it at once");
     tell(&older).await;
-    assert!(!older.leader.orphan_sweep().unwrap().round().await.unwrap());
-    older.leader.collection().round().await.unwrap();
+    older.sweep().await;
     assert_eq!((older.nodes.holders(segment), older.nodes.with(1, |node| node.told.clone())), (6, told));
     let other = older.session().await;
     let refused = refusal(older.open(other, 1, "b", false).await);
     assert!(matches!(&refused, Refusal::TooFewNodes { missing, .. } if missing.contains("older copy")), "{refused}");
 
-    older.leader.state_guard().accept().await.unwrap();
+    older.leader.accept_older_state(None).await.unwrap();
     let status: wire::GetStatusResponse = older.leader.status().await.unwrap();
     assert_eq!(status.older_state, None);
     older.open(other, 2, "b", false).await.unwrap();

@@ -1,8 +1,10 @@
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_proto::ids::{BootId, NodeId, SessionId};
-use cairn_proto::records::Node;
+use cairn_proto::ids::{BootId, NodeId, SessionId, TransactionId};
+use cairn_proto::records::{ChunkPlace, Node};
 use cairn_proto::wire::NodeState;
 use cairn_proto::{Refusal, wire};
 use parking_lot::MutexGuard;
@@ -40,6 +42,10 @@ pub struct Nodes {
     pub(super) transactions: Arc<TransactionTable>,
     admissions: Admissions,
     absent_chunks: parking_lot::Mutex<AbsentChunks>,
+    /// For each node, the boot whose inventory the orphan sweep has compared with the records, or failed to list.
+    pub(super) compared: parking_lot::Mutex<HashMap<NodeId, BootId>>,
+    /// Counts the segments whose places were corrected outside the repair job, which then scans the records again.
+    relocations: AtomicU64,
     /// Held while a node's record is changed.
     pub(super) writing: Mutex<()>,
 }
@@ -67,6 +73,8 @@ impl Nodes {
             transactions,
             admissions: Admissions::default(),
             absent_chunks: parking_lot::Mutex::default(),
+            compared: parking_lot::Mutex::default(),
+            relocations: AtomicU64::new(0),
             writing: Mutex::new(()),
         }
     }
@@ -79,6 +87,16 @@ impl Nodes {
     /// Chunks that records name at nodes which do not have them.
     pub fn absent_chunks(&self) -> MutexGuard<'_, AbsentChunks> {
         self.absent_chunks.lock()
+    }
+
+    /// Counts a segment whose recorded places were corrected.
+    pub fn count_relocation(&self) {
+        self.relocations.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns the number of such corrections in this election.
+    pub fn relocations(&self) -> u64 {
+        self.relocations.load(Ordering::SeqCst)
     }
 
     /// Orders to them.
@@ -225,6 +243,13 @@ impl Nodes {
         members.pick(|member| can_be_ordered(member.state(now, &self.timing)).then(|| member.node.clone()))
     }
 
+    /// Returns the node of `place` if it responds and still has that incarnation.
+    pub fn answering_at(&self, place: ChunkPlace) -> Option<Node> {
+        let now = self.clock.now();
+        let answers = |member: &Member| member.place() == place && can_be_ordered(member.state(now, &self.timing));
+        self.table.look(place.node, |member| answers(member).then(|| member.node.clone())).flatten()
+    }
+
     /// Whether a node is registered and not removed.
     pub fn is_registered(&self, id: NodeId) -> bool {
         self.table.look(id, |member| member.node.intended_state != NodeState::Removed).unwrap_or(false)
@@ -255,7 +280,17 @@ impl Nodes {
     /// Whether nothing may be deleted, rebuilt or moved: some node found at the election has not been asked yet what it was told of
     /// the masters' state, or was told of a newer one.
     pub fn are_held(&self) -> bool {
-        !*self.first_round_done.borrow() || self.orders.guard().is_older()
+        !self.is_first_round_done() || self.orders.guard().is_older()
+    }
+
+    /// Whether every node found at the election has been polled once.
+    pub fn is_first_round_done(&self) -> bool {
+        *self.first_round_done.borrow()
+    }
+
+    /// Whether a client has reported the transaction as open.
+    pub fn is_open(&self, transaction: TransactionId) -> bool {
+        self.transactions.get(transaction).is_some()
     }
 
     /// Waits until every node found at the election has been asked once.

@@ -107,8 +107,10 @@ impl NodeAdmin for NodeAdminService {
         request: Request<wire::AcceptOlderStateRequest>,
     ) -> Answer<wire::AcceptOlderStateResponse> {
         Caller::of(&request).commands("accept older state", "masters");
+        let reviewed = request.into_inner().reviewed;
+        let reviewed = reviewed.map(|reviewed| reviewed.nodes.iter().map(|id| node(id)).collect()).transpose()?;
         let accept = |leader: Arc<LeaderState>| async move {
-            leader.accept_older_state().await?;
+            leader.accept_older_state(reviewed).await?;
             Ok(wire::AcceptOlderStateResponse {})
         };
         self.0.change(accept).await
@@ -121,9 +123,11 @@ impl NodeAdmin for NodeAdminService {
 
     async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> Answer<wire::AdoptOrphanResponse> {
         let caller = Caller::of(&request);
-        let segment = SegmentId::from_wire(&request.into_inner().segment).map_err(Refusal::from)?;
+        let wire::AdoptOrphanRequest { segment, keep_both } = request.into_inner();
+        let segment = SegmentId::from_wire(&segment).map_err(Refusal::from)?;
         caller.commands("adopt", segment);
-        self.0.change(move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment).await }).await
+        let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, keep_both).await };
+        self.0.change(adopt).await
     }
 
     async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> Answer<wire::RemoveNodeResponse> {

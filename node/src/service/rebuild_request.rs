@@ -37,6 +37,7 @@ impl Rebuild {
             sources: others.into_iter().map(source).collect::<Result<_, _>>()?,
             bytes_per_second: request.bytes_per_second,
             token: request.token,
+            commit: request.commit,
             chunks: segment.chunks,
         })
     }

@@ -6,6 +6,7 @@ use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::disk_space::{shortage, warnings};
+use super::recovery::recovery_warnings;
 use crate::cli::cluster::{ClusterArguments, active_and_needed_nodes};
 use crate::cli::output::{ExitStatus, Failure, console};
 
@@ -89,7 +90,7 @@ impl ReadyArguments {
             return Err(Failure::NotReady(why));
         }
         let short = [what_is_short(&status), restoring(&status), degraded(&status)];
-        Ok(short.into_iter().flatten().chain(warnings(&status.masters)).collect())
+        Ok(short.into_iter().flatten().chain(warnings(&status.masters)).chain(recovery_warnings(&status)).collect())
     }
 }
 

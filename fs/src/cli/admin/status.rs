@@ -7,6 +7,7 @@ use cairn_proto::wire::{
 use serde::Serialize;
 
 use super::disk_space::{shortage, warnings};
+use super::recovery::recovery_warnings;
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{ExitStatus, Failure, by_name, locality, master_state, node_state, number, plain_table, size};
 
@@ -112,7 +113,7 @@ impl From<GetStatusResponse> for ClusterStatus {
             cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
             layout: status.default_layout.map(layout_text),
             shortage: shortage(&status),
-            warnings: warnings(&status.masters),
+            warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
             masters: by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
             nodes: by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
@@ -157,9 +158,9 @@ impl OlderStateLine {
         };
         format!(
             "The masters' data is an older copy: {why}.\n\
-             Files are read; nothing is written to nodes or deleted there until you decide:\n\
-             start the masters with their latest data, if it is still there; or have back what this copy does not know\n\
-             (cairn orphans list, cairn orphans adopt --all), and give up the rest: cairn master accept-older-state --yes"
+             Files can be read, but nothing is written to nodes or deleted there until you decide.\n\
+             Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
+             cairn orphans adopt --all) and give up the rest: cairn master accept-older-state --yes"
         )
     }
 }

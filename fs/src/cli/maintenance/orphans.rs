@@ -1,13 +1,20 @@
-use cairn_proto::ids::SegmentId;
-use cairn_proto::wire::Orphan;
+//! `cairn orphans`: files whose chunks are on the nodes although the metadata has lost them.
+
+mod adopt;
+mod delete;
+mod listing;
+
 use clap::{Args, Subcommand};
-use serde::Serialize;
+
+use adopt::AdoptArguments;
+pub(crate) use delete::{DeletionArguments, OrphanReview};
+use listing::OrphanListing;
 
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, size};
-use crate::client::{Client, ClientError};
+use crate::cli::output::{ExitStatus, Failure, console};
+use crate::client::Client;
 
-/// `cairn orphans`: files whose chunks nodes keep although the masters do not know them.
+/// The arguments of `cairn orphans`.
 #[derive(Debug, Args)]
 pub(crate) struct OrphansArguments {
     #[command(subcommand)]
@@ -16,12 +23,14 @@ pub(crate) struct OrphansArguments {
 
 #[derive(Debug, Subcommand)]
 enum OrphansCommand {
-    /// Show them
+    /// List the files that nodes have and the metadata lacks
     List(ListArguments),
-    /// Have them back under their keys
+    /// Recover orphaned files under the keys that they were written to
+    ///
+    /// If two files claim one key, the newer gets the key and the older is kept as KEY.recovered-ID.
     Adopt(AdoptArguments),
-    /// Delete them, and go on with what the masters know
-    Delete(DeleteArguments),
+    /// Permanently delete orphaned data and accept the restored metadata
+    Delete(DeletionArguments),
 }
 
 #[derive(Debug, Args)]
@@ -32,60 +41,6 @@ struct ListArguments {
 
     #[command(flatten)]
     cluster: ClusterArguments,
-}
-
-#[derive(Debug, Args)]
-struct AdoptArguments {
-    /// Keys to have back
-    #[arg(required_unless_present = "all", conflicts_with = "all")]
-    keys: Vec<String>,
-
-    /// Have all back that can be read
-    #[arg(long)]
-    all: bool,
-
-    #[command(flatten)]
-    cluster: ClusterArguments,
-}
-
-#[derive(Debug, Args)]
-struct DeleteArguments {
-    /// Do it; otherwise only what it would mean is shown
-    #[arg(long)]
-    yes: bool,
-
-    #[command(flatten)]
-    cluster: ClusterArguments,
-}
-
-/// What `orphans list --json` prints for each.
-#[derive(Debug, Serialize)]
-struct OrphanLine {
-    /// Absent where no node knows what it was written for.
-    key: Option<String>,
-    segment: String,
-    size: u64,
-    /// Seconds since 1970.
-    mtime_s: i64,
-    chunks: u64,
-    /// Whether enough chunks are there to read it.
-    readable: bool,
-    stored_bytes: u64,
-}
-
-impl From<Orphan> for OrphanLine {
-    fn from(orphan: Orphan) -> Self {
-        let key = (!orphan.key.is_empty()).then_some(orphan.key);
-        Self {
-            readable: key.is_some() && orphan.chunks >= orphan.needed_chunks,
-            key,
-            segment: SegmentId::from_wire(&orphan.segment).map_or_else(|error| error.to_string(), |id| id.to_string()),
-            size: orphan.size_bytes,
-            mtime_s: orphan.modified_at_s,
-            chunks: orphan.chunks,
-            stored_bytes: orphan.stored_bytes,
-        }
-    }
 }
 
 impl OrphansArguments {
@@ -115,107 +70,15 @@ impl OrphansArguments {
 
 impl ListArguments {
     async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        let orphans = all(client).await?;
+        let listing = OrphanListing::read(client).await?;
         if self.json {
-            orphans.into_iter().map(OrphanLine::from).try_for_each(|orphan| console::json(&orphan))?;
-        } else if orphans.is_empty() {
-            console::line("nodes keep nothing that the masters do not know")?;
+            listing.orphans.iter().try_for_each(console::json)?;
+        } else if listing.orphans.is_empty() {
+            console::line("The responding nodes have no orphaned files.")?;
         } else {
-            console::line(table(orphans.into_iter().map(OrphanLine::from)))?;
+            console::line(listing.table())?;
         }
+        listing.warn_of_silent_nodes("orphans list");
         Ok(ExitStatus::Done)
-    }
-}
-
-impl AdoptArguments {
-    /// Goes on after one that cannot be had back; the last failure decides the exit code. The oldest come first, since what
-    /// was appended later rests on them.
-    async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        let (mut status, mut adopted) = (ExitStatus::Done, 0_u64);
-        let orphans = all(client).await?;
-        for key in self.keys.iter().filter(|key| !orphans.iter().any(|orphan| orphan.key == **key)) {
-            let failure = Failure::from(ClientError::KeyNotFound { key: key.clone() });
-            console::message(format_args!(
-                "cairn: orphans adopt {key}: nodes keep nothing of it that the masters lack"
-            ));
-            status = failure.exit_status();
-        }
-        let is_wanted =
-            |orphan: &Orphan| if self.all { !orphan.key.is_empty() } else { self.keys.contains(&orphan.key) };
-        for orphan in orphans.into_iter().filter(is_wanted) {
-            let segment =
-                SegmentId::from_wire(&orphan.segment).map_err(|error| ClientError::protocol("master", error))?;
-            match client.adopt_orphan(segment).await {
-                Ok(_) => adopted += 1,
-                // Written again since: the latest counts.
-                Err(ClientError::KeyExists { .. }) => {}
-                Err(error) => {
-                    let failure = Failure::from(error);
-                    console::message(failure.report(&format!("orphans adopt {}", orphan.key)));
-                    status = failure.exit_status();
-                }
-            }
-        }
-        console::line(format_args!("{adopted} had back"))?;
-        Ok(status)
-    }
-}
-
-impl DeleteArguments {
-    async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
-        if self.yes {
-            client.accept_older_state().await?;
-            console::line("what the masters do not know is deleted from now on")?;
-            return Ok(ExitStatus::Done);
-        }
-        let orphans = all(client).await?;
-        let (count, bytes) = (orphans.len(), orphans.iter().map(|orphan| orphan.stored_bytes).sum());
-        console::line(format_args!(
-            "{count} segments with {} on nodes would be deleted for ever: cairn orphans list shows them\n\
-             Nothing is changed yet; do it with --yes",
-            size(bytes)
-        ))?;
-        Ok(ExitStatus::Done)
-    }
-}
-
-async fn all(client: &Client) -> Result<Vec<Orphan>, ClientError> {
-    let (mut found, mut after) = (Vec::new(), None);
-    loop {
-        let (page, next) = client.orphans(after).await?;
-        found.extend(page);
-        after = next;
-        if after.is_none() {
-            return Ok(found);
-        }
-    }
-}
-
-fn table(orphans: impl Iterator<Item = OrphanLine>) -> String {
-    let mut table = plain_table(&["KEY", "SIZE", "CHUNKS", "READABLE"]);
-    for orphan in orphans {
-        let key = orphan.key.unwrap_or_else(|| format!("unknown ({})", orphan.segment));
-        let readable = if orphan.readable { "yes" } else { "no" };
-        table.add_row([key.into(), number(size(orphan.size)), number(orphan.chunks), readable.into()]);
-    }
-    table.trim_fmt()
-}
-
-#[cfg(test)]
-mod tests {
-    use cairn_proto::ids::SegmentId;
-    use cairn_proto::wire::Orphan;
-
-    use super::OrphanLine;
-
-    #[test]
-    fn only_what_has_a_key_and_enough_chunks_is_readable() {
-        let orphan = |key: &str, chunks| {
-            let segment = SegmentId::from_bytes([1; 16]).to_wire();
-            let orphan = Orphan { segment, key: key.to_owned(), chunks, needed_chunks: 4, ..Orphan::default() };
-            OrphanLine::from(orphan)
-        };
-        assert!(orphan("k", 4).readable && !orphan("k", 3).readable && !orphan("", 6).readable);
-        assert_eq!(orphan("", 6).key, None);
     }
 }

@@ -2,75 +2,42 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cli::admin::OlderStateLine;
-use crate::cli::cluster::ClusterArguments;
+use crate::cli::maintenance::{DeletionArguments, OrphanReview};
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn master accept-older-state`: has nodes go by masters that were put back to an older copy of their data.
+/// `cairn master accept-older-state`: `cairn orphans delete`, but only if a decision is pending.
 #[derive(Debug, Args)]
 pub(crate) struct AcceptOlderStateArguments {
-    /// Do it; otherwise only what was noticed is shown
-    #[arg(long)]
-    yes: bool,
-
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    cluster: ClusterArguments,
+    deletion: DeletionArguments,
 }
 
 /// What `master accept-older-state --json` prints.
 #[derive(Debug, Serialize)]
-struct Decision {
-    /// Absent where there is nothing to decide.
+struct Decision<R> {
+    /// Absent if the state is not older.
     older_state: Option<OlderStateLine>,
-    accepted: bool,
+    #[serde(flatten)]
+    review: R,
 }
 
 impl AcceptOlderStateArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let decide = async |client: &Client| {
-            let older_state = client.status().await?.older_state.map(OlderStateLine::from);
-            let accepted = self.yes && older_state.is_some();
-            if accepted {
-                client.accept_older_state().await?;
-            }
-            Ok::<_, Failure>(Decision { older_state, accepted })
-        };
-        let decision = self.cluster.with_client("master accept-older-state", decide).await?;
-        console::answer(self.json, &decision, || decision.text())
+        self.deletion.cluster.with_client("master accept-older-state", async |client| self.decide(client).await).await
     }
-}
 
-impl Decision {
-    fn text(&self) -> String {
-        match &self.older_state {
-            None => "the masters' data is not older than what nodes were told: there is nothing to accept".to_owned(),
-            Some(_) if self.accepted => {
-                "the masters' older data counts from now on; chunks that it does not know are deleted".to_owned()
-            }
-            Some(older) => format!("{}\nNothing is changed yet", older.text()),
+    async fn decide(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let DeletionArguments { yes, json, .. } = self.deletion;
+        let review = OrphanReview::read(client).await?;
+        let older_state = review.status.older_state.clone().map(OlderStateLine::from);
+        if !review.awaits_decision() {
+            let text = || "The masters' data is current: there is nothing to accept.";
+            return console::answer(json, &Decision { older_state, review: review.report(false) }, text);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cairn_proto::wire::OlderState;
-
-    use super::{Decision, OlderStateLine};
-
-    #[test]
-    fn text_states_the_consequences_before_and_after() {
-        let older = || Some(OlderStateLine::from(OlderState { node: "node-1".to_owned(), ..OlderState::default() }));
-        let texts = [(None, false), (older(), false), (older(), true)]
-            .map(|(older_state, accepted)| Decision { older_state, accepted }.text());
-        assert!(texts[0].contains("nothing to accept") && texts[2].contains("are deleted"), "{texts:?}");
-        assert!(
-            texts[1].contains("accept-older-state --yes") && texts[1].contains("Nothing is changed yet"),
-            "{texts:?}"
-        );
+        if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {
+            console::line(format_args!("{}\n", older_state.text()))?;
+        }
+        self.deletion.decide(client, &review, |review| console::json(&Decision { older_state, review })).await
     }
 }

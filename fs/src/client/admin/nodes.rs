@@ -87,13 +87,25 @@ impl Client {
         answer.await
     }
 
-    /// Makes nodes accept the masters' state although they have seen a newer one.
+    /// Accepts the masters' state although nodes have seen a newer one, and gives up the orphans of the nodes that respond.
+    /// No orphan is deleted while another node is unreviewed.
     pub async fn accept_older_state(&self) -> Result<(), ClientError> {
+        self.send_acceptance(None).await
+    }
+
+    /// As [`Self::accept_older_state`], but gives up only the orphans of the `reviewed` nodes: those that every page of
+    /// [`Self::orphans_page`] has listed.
+    pub async fn accept_older_state_of(&self, reviewed: &[NodeId]) -> Result<(), ClientError> {
+        let nodes = reviewed.iter().map(|node| node.to_wire()).collect();
+        self.send_acceptance(Some(wire::ReviewedNodes { nodes })).await
+    }
+
+    async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
         let answer = self.connection.ask_as(
             CallKind::Idempotent,
             "accept the older state",
             NodeAdminClient::ACCEPT_OLDER_STATE,
-            wire::AcceptOlderStateRequest {},
+            wire::AcceptOlderStateRequest { reviewed },
         );
         answer.await.map(drop)
     }

@@ -71,6 +71,13 @@ impl SweepPlan {
         self.leave_pass(node.id);
     }
 
+    /// Brings the next pass over a swept node forward to `due`.
+    pub(super) fn due_by(&mut self, node: NodeId, due: Instant) {
+        if let Some(swept) = self.swept.get_mut(&node) {
+            swept.due = swept.due.min(due);
+        }
+    }
+
     /// The node does not list what it has.
     pub(super) fn failed(&mut self, node: NodeId, now: Instant) {
         self.put_off.insert(node, now + RETRY_AFTER);

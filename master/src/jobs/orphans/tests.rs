@@ -13,13 +13,6 @@ use crate::records::{RepairRecord, SweepRecord};
 use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
-/// Every page of every node that is due, then a round of the collection, which deletes what was condemned.
-async fn sweep(world: &World) {
-    let mut sweep = world.leader.orphan_sweep().unwrap();
-    while sweep.round().await.unwrap() {}
-    world.leader.collection().round().await.unwrap();
-}
-
 /// Puts a sealed chunk on a node that no master knows of.
 fn plant(world: &World, number: u8, session: SessionId) -> SegmentId {
     let id = SegmentId::generate();
@@ -44,7 +37,7 @@ async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
     let orphans: Vec<SegmentId> = (1..=6).map(|node| plant(&world, node, SessionId(999))).collect();
-    sweep(&world).await;
+    world.sweep().await;
     assert!(orphans.iter().all(|orphan| world.nodes.holders(*orphan) == 0));
     assert_eq!((world.nodes.holders(named), world.count(keys::GARBAGE)), (6, 0));
     assert_eq!(world.count(b"job/"), 0, "the round is over");
@@ -61,7 +54,7 @@ async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
     for (lost, node) in [(ids[0], 2), (ids[3], 2), (ids[4], 5)] {
         world.nodes.with(node, |node| node.sealed.remove(&lost));
     }
-    sweep(&world).await;
+    world.sweep().await;
     world.leader.reconstruction().round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
     assert_eq!(world.leader.reconstruction().report().rebuilt_chunks, 3);
@@ -77,10 +70,10 @@ async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
     let mut command = Command::new();
     command.put(keys::aborted(session, aborted), encode(&crate::records::GarbageRecord::default()));
     world.store.commit(Epoch(1), command).await.unwrap();
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!((world.nodes.holders(open), world.nodes.holders(aborted)), (6, 0));
     world.leader.blobs().commit(request).await.unwrap();
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(world.nodes.holders(open), 6);
 }
 
@@ -93,7 +86,7 @@ async fn a_chunk_that_was_committed_without_this_node_goes_though_its_session_li
         (1..=7).filter(|number| world.nodes.with(*number, |node| node.sealed.contains_key(&named))).collect();
     let stray = (1..=7).find(|number| !holders.contains(number)).unwrap();
     world.nodes.seal(named, session, &[NodeId::from_bytes([stray; 16])]);
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(world.nodes.holders(named), 6);
     assert!(!world.nodes.with(stray, |node| node.sealed.contains_key(&named)));
 }
@@ -108,12 +101,12 @@ async fn a_chunk_that_is_being_rebuilt_stays() {
     let mut command = Command::new();
     command.put(keys::repair(rebuilt), encode(&record));
     world.store.commit(Epoch(1), command).await.unwrap();
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(world.nodes.holders(rebuilt), 1);
     let mut command = Command::new();
     command.delete(keys::repair(rebuilt));
     world.store.commit(Epoch(1), command).await.unwrap();
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(world.nodes.holders(rebuilt), 0);
 }
 
@@ -138,7 +131,7 @@ async fn a_node_that_has_lost_its_last_chunks_stays_in_the_pass() {
         ids.push(segment(&world.put(session, sequence, &format!("key {sequence}")).await));
     }
     world.nodes.with(3, |node| node.sealed.clear());
-    sweep(&world).await;
+    world.sweep().await;
     world.leader.reconstruction().round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
 }
@@ -152,7 +145,7 @@ async fn the_next_master_goes_on_where_the_sweep_was() {
     assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 3));
     let world = world.elect_again().await;
     let passed = [1, 2, 3].map(|node| plant_at(&world, node, node));
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [0; 5]);
     assert_eq!(passed.map(|orphan| world.nodes.holders(orphan)), [1; 3], "no node began anew");
     assert_eq!(world.count(b"job/"), 0);
@@ -166,7 +159,7 @@ async fn a_record_of_one_node_leaves_the_nodes_behind_it_due() {
     let mut command = Command::new();
     command.put(keys::ORPHAN_SWEEP, encode(&SweepRecord { node, after, further_nodes: Vec::new() }));
     world.store.commit(Epoch(1), command).await.unwrap();
-    sweep(&world).await;
+    world.sweep().await;
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [1, 1, 0, 0]);
 }
 

@@ -23,10 +23,12 @@ const PAUSE_PER_COST: u32 = 4;
 pub(super) struct Surveys {
     /// As they were then; `None` before the first.
     place_states: Option<PlaceStates>,
-    /// Not before then is it repeated for the sake of leaving nodes.
+    /// The earliest time at which it is repeated because of leaving nodes or relocated segments.
     repeat_at: Option<Instant>,
     /// The leaving nodes that no record named any more.
     unnamed: HashSet<ChunkPlace>,
+    /// The count of relocated segments when it started.
+    relocations: u64,
 }
 
 impl Surveys {
@@ -38,7 +40,11 @@ impl Surveys {
         }
         let mut leaving = place_states.places.iter().filter(|(_, place_state)| *place_state == PlaceState::Leaving);
         let is_named = leaving.any(|(place, _)| !self.unnamed.contains(place));
-        is_idle && is_named && self.repeat_at.is_none_or(|at| at <= now)
+        is_idle && is_named && self.may_repeat(now)
+    }
+
+    fn may_repeat(&self, now: Instant) -> bool {
+        self.repeat_at.is_none_or(|at| at <= now)
     }
 }
 
@@ -59,12 +65,14 @@ impl Reconstruction {
             let queue = self.queue.lock();
             (queue.overflowed() && queue.is_empty(), queue.is_idle())
         };
-        overflowed || self.surveys.lock().is_due(place_states, is_idle, self.clock.now())
+        let (surveys, now) = (self.surveys.lock(), self.clock.now());
+        let is_outdated = surveys.relocations != self.nodes.relocations() && surveys.may_repeat(now);
+        overflowed || is_outdated || surveys.is_due(place_states, is_idle, now)
     }
 
     /// Looks at every segment, apart from the threads that serve requests.
     pub(super) async fn survey(&self, place_states: PlaceStates) -> Result<(), Failure> {
-        let start = self.clock.now();
+        let (start, relocations) = (self.clock.now(), self.nodes.relocations());
         self.nodes_changed.send_replace(());
         let leaving = place_states.places.iter().filter(|(_, place_state)| *place_state == PlaceState::Leaving);
         let mut unnamed: HashSet<ChunkPlace> = leaving.map(|(place, _)| *place).collect();
@@ -84,7 +92,8 @@ impl Reconstruction {
             }
         }
         let pause = REPEAT_AFTER.max(now.saturating_duration_since(start) * PAUSE_PER_COST);
-        *self.surveys.lock() = Surveys { place_states: Some(place_states), repeat_at: Some(now + pause), unnamed };
+        *self.surveys.lock() =
+            Surveys { place_states: Some(place_states), repeat_at: Some(now + pause), unnamed, relocations };
         Ok(())
     }
 
@@ -118,7 +127,6 @@ fn look_at_all(view: &dyn View, place_states: &HashMap<ChunkPlace, PlaceState>) 
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
     use std::time::Duration;
 
     use cairn_proto::ids::{IncarnationId, NodeId};
@@ -137,7 +145,7 @@ mod tests {
             [Present, Leaving].map(|place_state| PlaceStates { places: vec![(place, place_state)], intents: 0 });
         assert!(Surveys::default().is_due(&here, true, now));
         let later = now + Duration::from_secs(1);
-        let mut surveys = Surveys { place_states: Some(here.clone()), repeat_at: Some(later), unnamed: HashSet::new() };
+        let mut surveys = Surveys { place_states: Some(here.clone()), repeat_at: Some(later), ..Surveys::default() };
         assert!(!surveys.is_due(&here, true, later), "nothing has changed");
         assert!(surveys.is_due(&leaving, false, now), "a place has changed");
         surveys.place_states = Some(leaving.clone());

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::records::{Chunk, ChunkPlace, Segment};
+use cairn_proto::records::{Chunk, ChunkPlace, Node, Segment};
 use cairn_proto::wire;
 use fail::fail_point;
 use rand::seq::SliceRandom;
@@ -12,6 +12,7 @@ use rand::seq::SliceRandom;
 use super::planning::{Need, Rebuilding, plan_giving_up, plan_rebuilding, plan_repointing};
 use super::{Damage, Reconstruction, RepairItem};
 use crate::failure::Failure;
+use crate::inventory::stored_commit;
 use crate::nodes::{Member, PlaceState};
 use crate::scheduler::place_beside;
 use crate::store::StoreSession;
@@ -145,7 +146,7 @@ impl Reconstruction {
             under_way.advance(answer.cells, self.clock.now());
             read.store(answer.read_bytes, Ordering::Relaxed);
         };
-        let request = self.request(rebuilding, in_place);
+        let request = self.request(rebuilding, in_place).await;
         let made = self.nodes.orders().rebuild(&member.node, request, planned_at, &progress).await;
         let made = made.map_err(|error| error.to_string())?;
         under_way.advance(expected.cells, self.clock.now());
@@ -157,13 +158,14 @@ impl Reconstruction {
         }
     }
 
-    fn request(&self, rebuilding: &Rebuilding, in_place: bool) -> wire::RebuildChunkRequest {
+    async fn request(&self, rebuilding: &Rebuilding, in_place: bool) -> wire::RebuildChunkRequest {
         let narrow = |chunk: usize| u32::try_from(chunk).expect("a layout has at most 255 chunks");
-        let sources = self
-            .sources(rebuilding)
-            .into_iter()
-            .filter(|(chunk, _)| !in_place || *chunk != rebuilding.chunk)
-            .map(|(chunk, address)| wire::RebuildSource { chunk_index: narrow(chunk), address });
+        let mut sources = self.sources(rebuilding);
+        sources.retain(|(chunk, _)| !in_place || *chunk != rebuilding.chunk);
+        let holders: Vec<&Node> = sources.iter().map(|(_, node)| node).collect();
+        let commit = stored_commit(self.nodes.orders(), &holders, rebuilding.segment.id).await;
+        let sources = (sources.into_iter())
+            .map(|(chunk, node)| wire::RebuildSource { chunk_index: narrow(chunk), address: node.address });
         wire::RebuildChunkRequest {
             order: None,
             segment: Some(wire::Segment::from(&rebuilding.segment)),
@@ -172,6 +174,7 @@ impl Reconstruction {
             bytes_per_second: self.share_bytes_per_second(),
             in_place,
             token: self.nodes.orders().tokens().token(rebuilding.segment.id),
+            commit,
         }
     }
 
@@ -188,7 +191,7 @@ impl Reconstruction {
 
     /// Where the chunk itself is, if it is to be moved, and the others: at nodes near the target first, in random order
     /// among equals, so that no node is read from by all.
-    fn sources(&self, rebuilding: &Rebuilding) -> Vec<(usize, String)> {
+    fn sources(&self, rebuilding: &Rebuilding) -> Vec<(usize, Node)> {
         let target = self.nodes.table().get(rebuilding.target.node).map(|member| member.locality()).unwrap_or_default();
         let mut sources: Vec<(usize, Member)> = (rebuilding.segment.chunks.iter().enumerate())
             .filter(|(_, chunk)| chunk.cells > 0)
@@ -203,7 +206,7 @@ impl Reconstruction {
             pairs.iter().zip(&target).take_while(|(own, wanted)| own == wanted).count()
         };
         sources.sort_by_key(|(chunk, member)| (*chunk != rebuilding.chunk, std::cmp::Reverse(shared(member))));
-        sources.into_iter().map(|(index, member)| (index, member.node.address)).collect()
+        sources.into_iter().map(|(index, member)| (index, member.node)).collect()
     }
 
     pub(super) fn place_state(&self, place: ChunkPlace) -> PlaceState {

@@ -1,0 +1,121 @@
+use std::collections::{HashMap, HashSet};
+
+use cairn_proto::ids::SegmentId;
+use clap::Args;
+use serde::Serialize;
+
+use super::listing::{OrphanLine, OrphanListing};
+use crate::cli::cluster::ClusterArguments;
+use crate::cli::output::{ExitStatus, Failure, console};
+use crate::client::Client;
+
+/// Listings that one run adopts from. A node that starts during the run adds orphans to the next listing.
+const LISTINGS_LIMIT: usize = 8;
+
+#[derive(Debug, Args)]
+pub(super) struct AdoptArguments {
+    /// Keys of the files to recover
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    keys: Vec<String>,
+
+    /// Recover every readable file
+    #[arg(long)]
+    all: bool,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    pub(super) cluster: ClusterArguments,
+}
+
+/// The result, as `orphans adopt --json` prints it.
+#[derive(Debug, Default, Serialize)]
+struct AdoptionReport {
+    /// Commits that were repeated. A file has one for each `fsync`.
+    adopted: u64,
+    kept: Vec<KeptFile>,
+    /// Keys of the orphans that could not be adopted.
+    failed: Vec<String>,
+}
+
+/// The older of two files that claimed one key.
+#[derive(Debug, Serialize)]
+struct KeptFile {
+    key: String,
+    kept_as: String,
+}
+
+impl AdoptArguments {
+    /// Adopts the oldest first, because appended data depends on earlier commits. Continues after a failure; the last
+    /// one decides the exit code.
+    pub(super) async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
+        let mut listing = OrphanListing::read(client).await?;
+        let mut status = self.report_unknown_keys(&listing);
+        let (mut report, mut failures) = (AdoptionReport::default(), HashMap::new());
+        let mut adopted = HashSet::new();
+        for _ in 0..LISTINGS_LIMIT {
+            let is_retry = !listing.new_nodes.is_empty();
+            let is_due = |id: &SegmentId| !adopted.contains(id) && (is_retry || !failures.contains_key(id));
+            let due: Vec<_> = self.wanted(&listing).filter(|(_, orphan)| is_due(&orphan.segment)).collect();
+            if due.is_empty() {
+                break;
+            }
+            for (key, orphan) in due {
+                match report.adopt(client, key, orphan.segment).await {
+                    Ok(()) => drop(adopted.insert(orphan.segment)),
+                    Err(failure) if failure.exit_status() == ExitStatus::Unreachable => return Err(failure),
+                    Err(failure) => drop(failures.insert(orphan.segment, failure)),
+                }
+            }
+            listing = OrphanListing::read(client).await?;
+        }
+        // A version that failed is no loss if a later one has taken over its segment.
+        for (key, orphan) in self.wanted(&listing) {
+            let unfinished = || Failure::NotReady("new orphans keep appearing; run this command again".to_owned());
+            let failure = failures.remove(&orphan.segment).unwrap_or_else(unfinished);
+            console::message(failure.report(&format!("orphans adopt {key}")));
+            report.failed.push(key.to_owned());
+            status = failure.exit_status();
+        }
+        console::answer(self.json, &report, || report.text())?;
+        listing.warn_of_silent_nodes("orphans adopt");
+        Ok(status)
+    }
+
+    fn wanted<'a>(&'a self, listing: &'a OrphanListing) -> impl Iterator<Item = (&'a str, &'a OrphanLine)> {
+        let named = listing.orphans.iter().filter_map(|orphan| Some((orphan.key.as_deref()?, orphan)));
+        named.filter(|(key, _)| self.all || self.keys.iter().any(|wanted| wanted == key))
+    }
+
+    fn report_unknown_keys(&self, listing: &OrphanListing) -> ExitStatus {
+        let listed: HashSet<&str> = self.wanted(listing).map(|(key, _)| key).collect();
+        let mut status = ExitStatus::Done;
+        for key in self.keys.iter().filter(|key| !listed.contains(key.as_str())) {
+            console::message(format_args!(
+                "cairn: orphans adopt {key}: no orphan has this key; see cairn orphans list"
+            ));
+            status = ExitStatus::NotFound;
+        }
+        status
+    }
+}
+
+impl AdoptionReport {
+    async fn adopt(&mut self, client: &Client, key: &str, segment: SegmentId) -> Result<(), Failure> {
+        let adopted = client.recover_orphan(segment).await?;
+        self.adopted += 1;
+        let recovery_keys = [adopted.key, adopted.displaced_to].into_iter();
+        let recovery_keys = recovery_keys.filter(|kept_as| !kept_as.is_empty() && kept_as != key);
+        self.kept.extend(recovery_keys.map(|kept_as| KeptFile { key: key.to_owned(), kept_as }));
+        Ok(())
+    }
+
+    fn text(&self) -> String {
+        let kept = self.kept.iter().map(|KeptFile { key, kept_as }| {
+            format!("An older file with the key {key:?} was renamed or overwritten; it is kept as {kept_as:?}.")
+        });
+        kept.chain([format!("Orphans adopted: {}", self.adopted)]).collect::<Vec<_>>().join("\n")
+    }
+}

@@ -1,0 +1,124 @@
+use std::collections::BTreeSet;
+
+use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::wire::Orphan;
+use serde::{Serialize, Serializer};
+
+use crate::cli::output::{console, number, plain_table, size};
+use crate::client::{Client, ClientError};
+
+/// All orphans, oldest first, and the nodes that they were listed from.
+#[derive(Debug, Default)]
+pub(super) struct OrphanListing {
+    pub(super) orphans: Vec<OrphanLine>,
+    /// The nodes that every page covers.
+    pub(super) listed_nodes: BTreeSet<NodeId>,
+    /// Names of the registered nodes that some page lacks.
+    pub(super) silent_nodes: BTreeSet<String>,
+    /// Names of the nodes that the previous listing lacked.
+    pub(super) new_nodes: Vec<String>,
+}
+
+/// One orphan, as `orphans list --json` prints it.
+#[derive(Debug, Serialize)]
+pub(super) struct OrphanLine {
+    /// Absent if no chunk records its file.
+    pub(super) key: Option<String>,
+    #[serde(serialize_with = "as_text")]
+    pub(super) segment: SegmentId,
+    size: u64,
+    /// Seconds since 1970.
+    mtime_s: i64,
+    chunks: u64,
+    /// Whether its key is known and enough chunks were found.
+    pub(super) readable: bool,
+    pub(super) stored_bytes: u64,
+}
+
+fn as_text<S: Serializer>(segment: &SegmentId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(segment)
+}
+
+fn malformed(error: impl std::fmt::Display) -> ClientError {
+    ClientError::protocol("master", error)
+}
+
+impl TryFrom<Orphan> for OrphanLine {
+    type Error = ClientError;
+
+    fn try_from(orphan: Orphan) -> Result<Self, ClientError> {
+        let key = (!orphan.key.is_empty()).then_some(orphan.key);
+        Ok(Self {
+            readable: key.is_some() && orphan.chunks >= orphan.needed_chunks,
+            key,
+            segment: SegmentId::from_wire(&orphan.segment).map_err(malformed)?,
+            size: orphan.size_bytes,
+            mtime_s: orphan.modified_at_s,
+            chunks: orphan.chunks,
+            stored_bytes: orphan.stored_bytes,
+        })
+    }
+}
+
+impl OrphanListing {
+    pub(super) async fn read(client: &Client) -> Result<Self, ClientError> {
+        let (mut listing, mut after) = (Self::default(), None);
+        loop {
+            let page = client.orphans_page(after).await?;
+            let nodes = page.listed_nodes.iter().map(|id| NodeId::from_wire(id));
+            let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>().map_err(malformed)?;
+            listing.listed_nodes = if after.is_none() { nodes } else { &listing.listed_nodes & &nodes };
+            listing.silent_nodes.extend(page.silent_nodes);
+            listing.new_nodes.extend(page.new_nodes);
+            for orphan in page.orphans {
+                listing.orphans.push(orphan.try_into()?);
+            }
+            after = SegmentId::from_wire_opt(&page.continue_after).map_err(malformed)?;
+            if after.is_none() {
+                return Ok(listing);
+            }
+        }
+    }
+
+    pub(super) fn table(&self) -> String {
+        let mut table = plain_table(&["KEY", "SIZE", "CHUNKS", "READABLE"]);
+        for orphan in &self.orphans {
+            let key = orphan.key.clone().unwrap_or_else(|| format!("unknown ({})", orphan.segment));
+            let readable = if orphan.readable { "yes" } else { "no" };
+            table.add_row([key.into(), number(size(orphan.size)), number(orphan.chunks), readable.into()]);
+        }
+        table.trim_fmt()
+    }
+
+    /// Returns the names of the silent nodes as one list, if there are any.
+    pub(super) fn silent_names(&self) -> Option<String> {
+        let names: Vec<&str> = self.silent_nodes.iter().map(String::as_str).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(super) fn warn_of_silent_nodes(&self, subject: &str) {
+        if let Some(names) = self.silent_names() {
+            console::message(format_args!(
+                "cairn: {subject}: no response from {names}; files on these nodes are not included. Start them and run \
+                 this command again"
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) fn orphan_line(key: &str, chunks: u64) -> OrphanLine {
+    let segment = SegmentId::from_bytes([1; 16]).to_wire();
+    Orphan { segment, key: key.to_owned(), chunks, needed_chunks: 4, ..Orphan::default() }.try_into().unwrap()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::orphan_line;
+
+    #[test]
+    fn only_an_orphan_with_a_key_and_enough_chunks_is_readable() {
+        assert!(orphan_line("k", 4).readable && !orphan_line("k", 3).readable && !orphan_line("", 6).readable);
+        assert_eq!(orphan_line("", 6).key, None);
+    }
+}

@@ -1,0 +1,128 @@
+//! Adoption of lost commits, and the review that protects them.
+
+use std::collections::BTreeSet;
+
+use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId};
+use cairn_proto::records::{KEY_LIMIT_BYTES, Key, Precondition};
+use cairn_proto::{Refusal, wire};
+
+use super::plan::recovery_key;
+use crate::fakes::{World, refusal};
+
+/// Seals a file on the nodes, and returns the commit that the masters never record.
+async fn lose_commit(world: &World, key: &str, precondition: Precondition) -> wire::CommitBlobRequest {
+    let session = world.session().await;
+    let opened = world.open(session, 1, key, false).await.unwrap();
+    let commit = world.written(session, 1, key, &opened, 20_000);
+    let commit = wire::CommitBlobRequest { precondition: precondition.to_wire(), ..commit };
+    world.nodes.note_commit(&commit);
+    world.leader.close_session(session).await.unwrap();
+    commit
+}
+
+fn segment(commit: &wire::CommitBlobRequest) -> SegmentId {
+    SegmentId::from_wire(&commit.sealed.as_ref().unwrap().id).unwrap()
+}
+
+async fn blob_of(world: &World, key: &str) -> bytes::Bytes {
+    world.look_up(key).await.unwrap().entry.unwrap().blob
+}
+
+fn ids(numbers: impl IntoIterator<Item = u8>) -> Option<BTreeSet<NodeId>> {
+    Some(numbers.into_iter().map(|number| NodeId::from_bytes([number; 16])).collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_readable_file_under_the_key_is_kept_whatever_precondition_the_writer_had() {
+    for precondition in [Precondition::None, Precondition::Absent, Precondition::Blob(BlobId::generate())] {
+        let world = World::new(6).await;
+        let old = world.put(world.session().await, 1, "a").await;
+        let new = lose_commit(&world, "a", precondition).await;
+        let adopted = world.leader.adoption().adopt(segment(&new), false).await.unwrap();
+        assert_eq!(
+            (blob_of(&world, "a").await, blob_of(&world, &adopted.displaced_to).await),
+            (new.blob.clone(), old.blob)
+        );
+        assert_eq!(world.leader.adoption().adopt(segment(&new), false).await.unwrap().key, "a", "it is idempotent");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_is_replaced_if_the_writer_named_it_or_its_chunks_are_gone() {
+    for is_named in [true, false] {
+        let world = World::new(6).await;
+        let old = world.put(world.session().await, 1, "a").await;
+        let named = Precondition::Blob(BlobId::from_wire(&old.blob).unwrap());
+        let new = lose_commit(&world, "a", if is_named { named } else { Precondition::Absent }).await;
+        for node in (1..=3).filter(|_| !is_named) {
+            world.nodes.with(node, |node| node.sealed.remove(&segment(&old)));
+        }
+        let adopted = world.leader.adoption().adopt(segment(&new), false).await.unwrap();
+        assert_eq!((adopted.displaced_to.as_str(), blob_of(&world, "a").await), ("", new.blob));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orphan_never_takes_the_key_of_a_newer_file() {
+    let world = World::new(6).await;
+    let old = lose_commit(&world, "a", Precondition::None).await;
+    let new = world.put(world.session().await, 1, "a").await;
+    assert!(matches!(refusal(world.leader.adoption().adopt(segment(&old), false).await), Refusal::KeyExists { .. }));
+    let adopted = world.leader.adoption().adopt(segment(&old), true).await.unwrap();
+    assert_eq!((blob_of(&world, "a").await, blob_of(&world, &adopted.key).await), (new.blob, old.blob));
+}
+
+#[test]
+fn a_recovery_key_is_as_usable_as_its_key() {
+    for (length, limit) in [(1, 20), (254, 255), (256, 275), (KEY_LIMIT_BYTES, KEY_LIMIT_BYTES)] {
+        let key = Key::try_from("é".repeat(length / 2) + &"k".repeat(length % 2)).unwrap();
+        let recovered = recovery_key(&key, BlobId::generate()).unwrap();
+        assert!((limit - 1..=limit).contains(&recovered.as_str().len()), "{recovered}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
+    let world = World::new(6).await;
+    let lost = segment(&lose_commit(&world, "a", Precondition::None).await);
+    world.become_older().await;
+    world.leader.accept_older_state(ids(1..=5)).await.unwrap();
+    let world = world.elect_again().await;
+    for _ in 0..2 {
+        world.sweep().await;
+    }
+    assert_eq!(world.nodes.holders(lost), 6, "neither the revocation nor the sweep deletes it");
+    assert_eq!(world.leader.status().await.unwrap().unreviewed_nodes, ["node-6"]);
+    world.leader.accept_older_state(ids([6])).await.unwrap();
+    world.sweep().await;
+    assert_eq!((world.nodes.holders(lost), world.leader.status().await.unwrap().unreviewed_nodes.len()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_joins_after_the_acceptance_needs_a_review_only_if_it_has_orphans() {
+    let world = World::new(6).await;
+    world.become_older().await;
+    world.leader.accept_older_state(None).await.unwrap();
+    let orphan = SegmentId::generate();
+    for number in [7, 8] {
+        world.leader.nodes().join(None, world.nodes.add(number)).await.unwrap();
+    }
+    world.nodes.with(8, |node| node.sealed.insert(orphan, SessionId(999)));
+    world.hear_nodes().await;
+    world.sweep().await;
+    assert_eq!(world.leader.status().await.unwrap().unreviewed_nodes, ["node-8"]);
+    assert_eq!(world.nodes.holders(orphan), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listing_names_silent_nodes_and_those_that_the_previous_one_lacked() {
+    let world = World::new(3).await;
+    let mut seen = Vec::new();
+    for up in [false, true, true] {
+        world.nodes.with(2, |node| node.up = up);
+        let page = world.leader.adoption().list(None).await.unwrap();
+        seen.push((page.listed_nodes.len(), page.silent_nodes.join(","), page.new_nodes.join(",")));
+    }
+    let expected = [(2, "node-2", ""), (3, "", "node-2"), (3, "", "")];
+    assert_eq!(seen, expected.map(|(listed, silent, new)| (listed, silent.to_owned(), new.to_owned())));
+}

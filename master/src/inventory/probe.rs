@@ -1,0 +1,40 @@
+//! Queries nodes for their chunk of one segment.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::Node;
+use tokio::time::timeout;
+
+use super::{ListError, ListedChunk, before, list_page};
+use crate::nodes::Orders;
+
+/// The longest that one node delays a repair when it is queried for a commit.
+const COMMIT_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Returns the sealed chunk that `node` has of `segment`. A node has at most one.
+pub async fn probe(orders: &Orders, node: &Node, segment: SegmentId) -> Result<Option<ListedChunk>, ListError> {
+    let page = list_page(orders, node, before(segment), 1).await?;
+    Ok(page.chunks.into_iter().find(|chunk| chunk.segment == segment))
+}
+
+/// Returns the commit that the first of `holders` stores with its chunk of `segment`, or nothing if none reports one.
+/// A repair continues without it, because redundancy matters more than a later adoption.
+pub async fn stored_commit(orders: &Orders, holders: &[&Node], segment: SegmentId) -> Bytes {
+    for node in holders {
+        let error = match timeout(COMMIT_DEADLINE, orders.list_with_commits(node, before(segment), 1)).await {
+            Ok(Ok(page)) => {
+                let mut chunks = page.chunks.into_iter();
+                match chunks.find(|chunk| chunk.segment == segment.to_wire() && !chunk.commit.is_empty()) {
+                    Some(chunk) => return chunk.commit,
+                    None => continue,
+                }
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        tracing::debug!(node = %node.name, %segment, error, "cannot read the commit of a chunk");
+    }
+    Bytes::new()
+}

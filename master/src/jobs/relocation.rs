@@ -1,0 +1,156 @@
+//! Compares the record of a segment with the chunks that nodes have of it.
+//!
+//! A restored record may name places that its chunks have left, and a recorded node may fail while a copy of its chunk
+//! waits to be deleted. So the masters query the nodes before they delete any chunk of a recorded segment, and point the
+//! record at a copy that is the only one.
+
+mod holdings;
+#[cfg(test)]
+mod tests;
+
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::{ChunkPlace, Segment};
+use cairn_proto::wire::{self, NodeState};
+use futures_util::future::join_all;
+
+use holdings::{Holding, Holdings};
+
+use super::rebuilt_at;
+use crate::failure::Failure;
+use crate::garbage::{add_garbage, remove_garbage};
+use crate::inventory::probe;
+use crate::keys;
+use crate::ledger::Ledger;
+use crate::nodes::{Member, Nodes};
+use crate::state::{State, encode};
+use crate::store::StoreSession;
+
+/// Segments that are compared concurrently.
+pub(super) const CONCURRENT_SEGMENTS: usize = 16;
+
+/// Compares segments with the nodes' inventories.
+#[derive(Clone, Copy)]
+pub(super) struct Relocation<'a> {
+    pub(super) ledger: &'a Ledger,
+    pub(super) nodes: &'a Nodes,
+}
+
+impl Relocation<'_> {
+    /// Points the record of a segment at its chunks, which are at the recorded places or at `candidates`.
+    pub(super) async fn relocate(self, id: SegmentId, candidates: &[ChunkPlace]) -> Result<(), Failure> {
+        let Some(segment) = self.recorded(id)? else { return Ok(()) };
+        let mut holdings = Holdings::default();
+        self.query(id, candidates.iter().copied().chain(places(&segment)), &mut holdings).await;
+        self.correct(&segment, &holdings).await.map(drop)
+    }
+
+    /// Returns those of the `garbage` places of a recorded segment that may be cleared now. If one has a chunk that the
+    /// segment lacks, corrects the record and returns none.
+    pub(super) async fn surplus(self, segment: &Segment, garbage: &[ChunkPlace]) -> Result<Vec<ChunkPlace>, Failure> {
+        let mut holdings = Holdings::default();
+        self.query(segment.id, garbage.iter().copied(), &mut holdings).await;
+        if holdings.has_copy(segment) {
+            self.query(segment.id, places(segment), &mut holdings).await;
+            if self.correct(segment, &holdings).await? {
+                return Ok(Vec::new());
+            }
+        }
+        let is_surplus =
+            |place: &ChunkPlace| holdings.is_surplus(segment, *place, || self.blocks_repair(segment, garbage, *place));
+        Ok(garbage.iter().copied().filter(is_surplus).collect())
+    }
+
+    fn recorded(self, id: SegmentId) -> Result<Option<Segment>, Failure> {
+        Ok(State(self.ledger.view()?.as_ref()).segment(id)?.map(|found| found.record))
+    }
+
+    /// Adds what the responding nodes of `places` have of a segment.
+    async fn query(self, id: SegmentId, places: impl Iterator<Item = ChunkPlace>, holdings: &mut Holdings) {
+        let mut wanted: Vec<ChunkPlace> = places.filter(|place| !holdings.knows(*place)).collect();
+        wanted.sort_by_key(|place| (place.node, place.incarnation));
+        wanted.dedup();
+        let query = |place: ChunkPlace| async move {
+            let node = self.nodes.answering_at(place)?;
+            let chunk = probe(self.nodes.orders(), &node, id).await;
+            let chunk = chunk.inspect_err(|error| {
+                tracing::warn!(node = %node.name, segment = %id, %error, "cannot query a node for its chunk");
+            });
+            Some(Holding { place, chunk: chunk.ok()?, is_damaged: self.reports_damage(place, id) })
+        };
+        holdings.extend(join_all(wanted.into_iter().map(query)).await.into_iter().flatten());
+    }
+
+    fn reports_damage(self, place: ChunkPlace, id: SegmentId) -> bool {
+        let reports = |member: &Member| {
+            let stats = member.health.stats();
+            stats.is_some_and(|stats| stats.damaged_chunks.iter().any(|damaged| damaged.segment == id))
+        };
+        self.nodes.table().look(place.node, reports).unwrap_or(false)
+    }
+
+    /// Whether a silent node keeps its place in a record. One that is not dead yet does, so that a restart undoes no
+    /// move. After a restore the record itself is in doubt, and a copy that can be read takes precedence.
+    fn is_awaited(self, place: ChunkPlace) -> bool {
+        let is_alive = |member: &Member| {
+            member.place() == place && !matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed)
+        };
+        !self.nodes.orders().guard().is_older() && self.nodes.table().get(place.node).as_ref().is_some_and(is_alive)
+    }
+
+    /// Whether a repair of the segment has no target until `place` is cleared.
+    fn blocks_repair(self, segment: &Segment, garbage: &[ChunkPlace], place: ChunkPlace) -> bool {
+        let length_bytes = segment.chunks.iter().map(|chunk| chunk.length_bytes).max().unwrap_or(0);
+        let is_taken = |node| places(segment).chain(garbage.iter().copied()).any(|taken| taken.node == node);
+        let (targets, _) = self.nodes.candidates();
+        targets.iter().any(|target| target.node == place.node)
+            && targets.iter().all(|target| is_taken(target.node) || target.largest_free_bytes < length_bytes)
+    }
+
+    /// Writes the places that `holdings` show. Returns false if the record has them already.
+    async fn correct(self, segment: &Segment, holdings: &Holdings) -> Result<bool, Failure> {
+        let found = holdings.places(segment, |place| self.is_awaited(place));
+        if segment.chunks.iter().map(|chunk| chunk.place).eq(found.iter().copied()) {
+            return Ok(false);
+        }
+        if self.ledger.transact(|session| plan_relocation(session, segment, &found)).await?.result {
+            self.nodes.count_relocation();
+            tracing::info!(segment = %segment.id, "corrected the recorded places of a segment's chunks");
+        }
+        Ok(true)
+    }
+}
+
+fn places(segment: &Segment) -> impl Iterator<Item = ChunkPlace> + '_ {
+    segment.chunks.iter().filter_map(|chunk| chunk.place)
+}
+
+/// Gives the chunks of a segment the places `found`, and makes the places that they leave garbage. Writes nothing and
+/// returns false if the segment's places or one of the new nodes changed since `compared` was read.
+fn plan_relocation(
+    session: &mut StoreSession,
+    compared: &Segment,
+    found: &[Option<ChunkPlace>],
+) -> Result<bool, Failure> {
+    let id = compared.id;
+    let current = State(session).segment(id)?.map(|current| current.record);
+    let Some(mut segment) = current.filter(|current| current.version == compared.version) else { return Ok(false) };
+    let named: Vec<ChunkPlace> = found.iter().flatten().copied().collect();
+    for place in named.iter().filter(|place| !places(compared).any(|old| old == **place)) {
+        let node = State(session).node(place.node)?.map(|node| node.record);
+        if node.is_none_or(|node| node.incarnation != place.incarnation || node.intended_state == NodeState::Removed) {
+            return Ok(false);
+        }
+    }
+    for (chunk, place) in segment.chunks.iter_mut().zip(found) {
+        chunk.place = *place;
+    }
+    segment.version += 1;
+    session.put(keys::segment(id), encode(&wire::Segment::from(&segment)));
+    remove_garbage(session, id, &named)?;
+    add_garbage(session, id, places(compared).filter(|place| !named.contains(place)))?;
+    // A repair that is given up makes its target garbage.
+    if rebuilt_at(&State(session), id)?.is_some_and(|target| named.contains(&target)) {
+        session.delete(keys::repair(id));
+    }
+    Ok(true)
+}
