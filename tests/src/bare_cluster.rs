@@ -223,7 +223,9 @@ impl BareCluster {
         self.disk().join(name)
     }
 
-    fn config(&self, name: &str) -> PathBuf {
+    /// The configuration file of a daemon.
+    #[must_use]
+    pub fn config(&self, name: &str) -> PathBuf {
         self.root().join(format!("{name}.toml"))
     }
 

@@ -1,5 +1,7 @@
 //! A few of many equal cases, for tests that every change runs.
 
+use std::ops::Range;
+
 use rand::rngs::StdRng;
 use rand::seq::index::sample;
 use rand::{RngExt, SeedableRng};
@@ -23,6 +25,20 @@ pub fn some_of<T: Clone>(count: usize, cases: &[T]) -> Vec<T> {
     let seed = asked.map_or_else(|| rand::rng().random(), |text| text.parse().expect("CAIRN_SEED is a number"));
     println!("{count} of {} cases; {SEED}={seed} draws them again", cases.len());
     drawn(seed, count, cases)
+}
+
+/// Returns the seeds that the environment `variable` selects: a count, or `first..end`.
+///
+/// # Panics
+/// When the variable has another form.
+#[must_use]
+pub fn seeds(variable: &str) -> Option<Range<u64>> {
+    let asked = std::env::var(variable).ok()?;
+    let number = |text: &str| text.parse().unwrap_or_else(|error| panic!("{variable}={asked}: {error}"));
+    Some(match asked.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => 0..number(&asked),
+    })
 }
 
 fn drawn<T: Clone>(seed: u64, count: usize, cases: &[T]) -> Vec<T> {

@@ -57,6 +57,7 @@ mod ordinary_users;
 mod power_cut;
 mod programs;
 mod rebalance;
+mod recovery;
 mod refused_starts;
 mod renames;
 mod repairs;

@@ -27,12 +27,7 @@ const SEED_LIMIT: Duration = Duration::from_mins(2);
 
 /// `CAIRN_SEEDS`: how many, or `first..end`.
 fn seeds() -> Range<u64> {
-    let Ok(asked) = std::env::var("CAIRN_SEEDS") else { return SEEDS };
-    let number = |text: &str| text.parse().unwrap_or_else(|error| panic!("CAIRN_SEEDS={asked}: {error}"));
-    match asked.split_once("..") {
-        Some((first, end)) => number(first)..number(end),
-        None => 0..number(&asked),
-    }
+    cairn_tests::sample::seeds("CAIRN_SEEDS").unwrap_or(SEEDS)
 }
 
 /// Seeds under way, and what became of the others.

@@ -1,0 +1,140 @@
+//! Restoring the masters from a backup destroys no file that the nodes still have.
+
+mod seeded;
+mod site;
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+
+use cairn_tests::Mount;
+use cairn_tests::workload::random_bytes;
+use cairn_tests::{Machine, wait};
+use serde_json::Value;
+
+use site::{DEADLINE, Site};
+
+const FILE_BYTES: usize = 300_000;
+
+#[test]
+fn files_survive_a_restore_although_all_their_chunks_have_moved() {
+    let _machine = Machine::shared();
+    let mut site = Site::start("2+1", 3);
+    let files = [("before", FILE_BYTES), ("one-cell", 5_000), ("since", FILE_BYTES + 1), ("one-cell-since", 5_001)];
+    let files = files.map(|(key, length)| (key, random_bytes(length as u64, length)));
+    files[..2].iter().for_each(|(key, bytes)| site.put(key, bytes));
+    site.back_up();
+    files[2..].iter().for_each(|(key, bytes)| site.put(key, bytes));
+    let retired = site.running.clone();
+    for node in &retired {
+        site.grow();
+        site.drain(node);
+    }
+    site.lose_and_restore_master();
+    site.start_master();
+    site.wait_active();
+
+    let listed = site.run(&["orphans", "list", "--json"]).expect_success().json_lines::<Value>();
+    let listed: Vec<_> = listed.iter().map(|orphan| (orphan["key"].as_str(), orphan["readable"].as_bool())).collect();
+    assert_eq!(listed, [(Some("since"), Some(true)), (Some("one-cell-since"), Some(true))]);
+    site.run(&["orphans", "adopt", "--all"]).expect_success();
+    let refused = site.run(&["orphans", "delete", "--yes"]).expect_code(5);
+    assert!(refused.stderr.contains("node-1, node-2, node-3"), "{refused}");
+    files.iter().for_each(|(key, bytes)| site.assert_reads(key, bytes));
+    for node in &retired {
+        // Needs no --force, because no record names the node any more.
+        wait::until_true("the node is removed", DEADLINE, || site.run(&["node", "remove", node, "--yes"]).succeeded());
+    }
+    site.run(&["orphans", "delete", "--yes"]).expect_success();
+    site.wait_clean();
+    files.iter().for_each(|(key, bytes)| site.assert_reads(key, bytes));
+}
+
+#[test]
+fn late_nodes_keep_newer_files_until_they_are_reviewed() {
+    let _machine = Machine::shared();
+    let mut site = Site::start("2+1", 3);
+    let (before, since) = (random_bytes(1, FILE_BYTES), random_bytes(2, FILE_BYTES));
+    site.put("before", &before);
+    site.back_up();
+    site.put("since", &since);
+    site.lose_and_restore_master();
+    site.stop_node("node-2");
+    site.stop_node("node-3");
+    site.start_master();
+    site.wait_active();
+
+    let listed = site.run(&["orphans", "list"]).expect_success();
+    assert!(listed.stderr.contains("node-2, node-3"), "{listed}");
+    for command in [["orphans", "delete", "--yes"], ["master", "accept-older-state", "--yes"]] {
+        let refused = site.run(&command).expect_code(5);
+        assert!(refused.stderr.contains("node-2, node-3") && refused.text().contains("since"), "{refused}");
+    }
+    site.run(&["orphans", "delete", "--yes", "--force"]).expect_success();
+    // The protection must outlast an election. Reading the file needs the chunk of node-1.
+    site.stop_master();
+    site.start_master();
+    site.start_node("node-2");
+    site.wait_active();
+    wait::until_true("the status names the late node", DEADLINE, || {
+        site.run(&["status"]).text().contains("may be on node-2")
+    });
+    site.run(&["orphans", "adopt", "--all"]).expect_success();
+    site.assert_reads("since", &since);
+
+    site.start_node("node-3");
+    site.wait_active();
+    site.run(&["orphans", "list"]).expect_success();
+    site.run(&["orphans", "delete", "--yes"]).expect_success();
+    site.wait_clean();
+    site.assert_reads("before", &before);
+    site.assert_reads("since", &since);
+}
+
+#[test]
+fn adoption_keeps_renamed_files_and_files_that_were_synced_in_steps() {
+    let _machine = Machine::shared();
+    let mut site = Site::start("2+1", 3);
+    let versions = [1, 2, 3].map(|seed| random_bytes(seed, FILE_BYTES));
+    site.put("report", &versions[0]);
+    site.back_up();
+    for (version, archive) in versions[1..].iter().zip(["report.1", "report.2"]) {
+        site.run(&["mv", "report", archive]).expect_success();
+        site.put("report", version);
+    }
+    // The last commit needs the second one's segment, and the second commit needs the first one's, which is collected.
+    let mut database = random_bytes(4, 8 << 20);
+    if let Some(mount) = site.mount() {
+        write_in_three_commits(&mount, &mut database);
+    } else {
+        site.put("database", &database);
+    }
+    site.wait_clean();
+    site.lose_and_restore_master();
+    site.start_master();
+    site.wait_active();
+
+    let adopted: Value = site.run(&["orphans", "adopt", "--all", "--json"]).expect_success().json();
+    site.run(&["orphans", "delete", "--yes"]).expect_success();
+    site.wait_clean();
+    site.assert_reads("database", &database);
+    site.assert_reads("report", &versions[2]);
+    let kept = adopted["kept"].as_array().unwrap();
+    assert_eq!(kept.len(), 2, "{adopted}");
+    for (kept, version) in kept.iter().zip(&versions) {
+        site.assert_reads(kept["kept_as"].as_str().unwrap(), version);
+    }
+}
+
+/// Writes the first half, appends the second, and then rewrites the first.
+fn write_in_three_commits(mount: &Mount, bytes: &mut [u8]) {
+    let mut file = OpenOptions::new().write(true).create_new(true).open(mount.path().join("database")).unwrap();
+    let half = bytes.len() / 2;
+    for part in bytes.chunks(half) {
+        file.write_all(part).unwrap();
+        file.sync_all().unwrap();
+    }
+    bytes[..half].reverse();
+    file.write_all_at(&bytes[..half], 0).unwrap();
+    file.sync_all().unwrap();
+}

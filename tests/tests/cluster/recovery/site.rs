@@ -1,0 +1,170 @@
+//! One master and its nodes, operated through the commands of the guide.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::Mount;
+use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::binary::cairn_program;
+use cairn_tests::status::{FsckReport, ListedNode};
+use cairn_tests::{COMMAND_DEADLINE, Finished, fuse, wait};
+
+/// For any one step, on a machine that has other work too.
+pub(super) const DEADLINE: Duration = Duration::from_mins(2);
+const MASTER: &str = "master-1";
+/// Small enough that a few files make the masters rebalance onto a new node.
+const NODE_LIMIT: &str = "64MiB";
+const SHORT_GRACES: &str = "session_timeout = '3s'\ncollection_grace = '500ms'\nrepair_grace = '1s'";
+
+pub(super) struct Site {
+    cluster: BareCluster,
+    /// The nodes that run.
+    pub(super) running: Vec<String>,
+    added: usize,
+}
+
+impl Site {
+    pub(super) fn start(layout: &str, nodes: usize) -> Self {
+        let cluster = BareCluster::of_masters(1, layout, Program::Cairn);
+        cluster.configure(MASTER, "timing", SHORT_GRACES.parse::<toml::Table>().unwrap());
+        let mut site = Self { cluster, running: Vec::new(), added: 0 };
+        site.start_master();
+        (0..nodes).for_each(|_| site.add_node());
+        site.wait_active();
+        site
+    }
+
+    pub(super) fn run(&self, arguments: &[&str]) -> Finished {
+        let mut command = Command::new(cairn_program());
+        command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
+        Finished::of(&mut command, COMMAND_DEADLINE)
+    }
+
+    /// Returns `None` where tests may not mount.
+    pub(super) fn mount(&self) -> Option<Mount> {
+        let (path, masters) = (self.path("mount"), self.cluster.addresses().join(","));
+        fs::create_dir_all(&path).unwrap();
+        fuse::is_usable().then(|| Mount::start(&path, &masters, &[], &self.path("mount.log")))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.cluster.root().join(name)
+    }
+
+    /// Retries, because a node that has just died or joined may refuse a write.
+    pub(super) fn put(&self, key: &str, bytes: &[u8]) {
+        let source = self.path("source");
+        fs::write(&source, bytes).unwrap();
+        wait::until_true("the file is stored", DEADLINE, || {
+            self.run(&["put", source.to_str().unwrap(), key]).succeeded()
+        });
+    }
+
+    pub(super) fn read(&self, key: &str) -> Result<Vec<u8>, Finished> {
+        let target = self.path("target");
+        let got = self.run(&["get", key, target.to_str().unwrap()]);
+        if !got.succeeded() {
+            return Err(got);
+        }
+        let bytes = fs::read(&target).unwrap();
+        fs::remove_file(&target).unwrap();
+        Ok(bytes)
+    }
+
+    #[track_caller]
+    pub(super) fn assert_reads(&self, key: &str, bytes: &[u8]) {
+        match self.read(key) {
+            Ok(read) => assert!(read == bytes, "{key} has other bytes"),
+            Err(failed) => panic!("{key} cannot be read: {failed}"),
+        }
+    }
+
+    fn add_node(&mut self) {
+        self.added += 1;
+        let name = format!("node-{}", self.added);
+        self.cluster.add_node(&name, Program::Cairn);
+        self.cluster.set_node_limit(&name, NODE_LIMIT);
+        self.start_node(&name);
+    }
+
+    pub(super) fn grow(&mut self) {
+        self.add_node();
+        self.wait_active();
+    }
+
+    pub(super) fn start_node(&mut self, name: &str) {
+        self.cluster.start(name);
+        self.running.push(name.to_owned());
+    }
+
+    pub(super) fn stop_node(&mut self, name: &str) {
+        self.cluster.kill(name);
+        self.running.retain(|node| node != name);
+    }
+
+    /// Empties a node, removes it and stops it.
+    pub(super) fn drain(&mut self, name: &str) {
+        wait::until_true("the drain starts", DEADLINE, || self.run(&["node", "drain", name, "--yes"]).succeeded());
+        wait::until_true("the node is removed", DEADLINE, || self.run(&["node", "remove", name, "--yes"]).succeeded());
+        self.stop_node(name);
+    }
+
+    /// Kills a node and waits until its chunks are rebuilt elsewhere.
+    pub(super) fn fail_node(&mut self, name: &str) {
+        self.stop_node(name);
+        wait::until_true("the node's chunks are rebuilt", DEADLINE, || {
+            self.nodes().iter().any(|node| node.name == name && node.state == "dead" && node.chunks == 0)
+        });
+    }
+
+    /// Returns no nodes while the master does not respond.
+    pub(super) fn nodes(&self) -> Vec<ListedNode> {
+        let listed = self.run(&["node", "list", "--json"]);
+        if listed.succeeded() { listed.json() } else { Vec::new() }
+    }
+
+    /// Waits until the master has heard from every running node.
+    pub(super) fn wait_active(&self) {
+        wait::until_true("the running nodes respond", DEADLINE, || {
+            let nodes = self.nodes();
+            let is_active = |name: &String| nodes.iter().any(|node| node.name == *name && node.state == "active");
+            self.running.iter().all(is_active)
+        });
+    }
+
+    pub(super) fn back_up(&self) {
+        self.run(&["master", "backup", self.path("masters").to_str().unwrap()]).expect_success();
+    }
+
+    pub(super) fn start_master(&mut self) {
+        self.cluster.start(MASTER);
+    }
+
+    pub(super) fn stop_master(&mut self) {
+        self.cluster.kill(MASTER);
+    }
+
+    /// Leaves the restored master stopped.
+    pub(super) fn lose_and_restore_master(&mut self) {
+        self.stop_master();
+        fs::remove_dir_all(self.cluster.data(MASTER)).unwrap();
+        let (config, backup) = (self.cluster.config(MASTER), self.path("masters"));
+        self.run(&["master", "restore", "--config", config.to_str().unwrap(), backup.to_str().unwrap()])
+            .expect_success();
+    }
+
+    /// Waits until records and nodes agree and nothing is left to delete or rebuild.
+    #[track_caller]
+    pub(super) fn wait_clean(&self) {
+        let mut last = None;
+        let clean = wait::within(DEADLINE, || {
+            let report: FsckReport = self.run(&["fsck", "--json"]).json();
+            let is_clean = report.ok && report.deleted_blobs + report.garbage_chunks + report.pending_repairs == 0;
+            last = Some(report);
+            is_clean.then_some(())
+        });
+        assert!(clean.is_some(), "not clean after {DEADLINE:?}: {last:?}");
+    }
+}
