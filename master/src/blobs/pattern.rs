@@ -3,6 +3,8 @@ use globset::{GlobBuilder, GlobMatcher};
 
 /// Longest pattern.
 const PATTERN_LIMIT_BYTES: usize = 4096;
+/// The deepest nesting of braces. `globset` panics at about 125 levels, where its regular expression is refused.
+const NESTING_LIMIT: usize = 16;
 
 /// Why a text is no pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -10,6 +12,9 @@ pub enum InvalidPattern {
     /// Longer than any useful one.
     #[error("a pattern has at most {PATTERN_LIMIT_BYTES} bytes, this one {0}")]
     TooLong(usize),
+    /// Braces are nested deeper than the limit.
+    #[error("the pattern nests braces {0} levels deep; the limit is {NESTING_LIMIT}")]
+    TooDeep(usize),
     /// Not well formed.
     #[error("{0}")]
     Malformed(String),
@@ -31,6 +36,10 @@ impl Pattern {
         if text.is_empty() || text == "*" {
             return Ok(Self { literal_prefix: String::new(), matcher: None });
         }
+        let depth = nesting(text);
+        if depth > NESTING_LIMIT {
+            return Err(InvalidPattern::TooDeep(depth));
+        }
         let glob = GlobBuilder::new(text)
             .literal_separator(false)
             .backslash_escape(true)
@@ -50,9 +59,36 @@ impl Pattern {
     }
 }
 
+/// Returns the deepest nesting of the braces that are neither escaped nor in a character class.
+fn nesting(pattern: &str) -> usize {
+    let (mut depth, mut deepest) = (0_usize, 0);
+    let mut characters = pattern.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => drop(characters.next()),
+            '[' => {
+                characters.next_if(|first| matches!(first, '!' | '^'));
+                // The first member of a class may be `]`.
+                characters.next();
+                characters.find(|member| *member == ']');
+            }
+            '{' => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
+            '}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    deepest
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Pattern;
+    use proptest::prelude::{ProptestConfig, prop_assert, proptest};
+    use proptest::test_runner::RngSeed;
+
+    use super::{InvalidPattern, NESTING_LIMIT, PATTERN_LIMIT_BYTES, Pattern};
 
     fn matching(pattern: &str) -> Vec<&'static str> {
         let pattern = Pattern::new(pattern).unwrap();
@@ -84,5 +120,40 @@ mod tests {
     fn a_malformed_pattern_is_refused() {
         assert!(Pattern::new("[a").is_err());
         assert!(Pattern::new(&"a".repeat(5000)).is_err());
+    }
+
+    #[test]
+    fn nesting_beyond_the_limit_is_refused_however_it_is_written() {
+        for level in ["{a,", "{[}],", "{\\},", "{[]}],", "{[!]}],"] {
+            let nested = |depth: usize| Pattern::new(&(level.repeat(depth) + "z" + &"}".repeat(depth)));
+            assert!(nested(NESTING_LIMIT).unwrap().matches("z"), "{level}");
+            assert_eq!(nested(130).unwrap_err(), InvalidPattern::TooDeep(130), "{level}");
+        }
+        assert!(Pattern::new(&"\\{[{]".repeat(130)).unwrap().matches(&"{".repeat(260)));
+    }
+
+    #[test]
+    fn the_longest_patterns_compile() {
+        for unit in ["?", "a*", "**/", "[!a]", "{a,b}", "\u{10ffff}"] {
+            assert!(Pattern::new(&unit.repeat(PATTERN_LIMIT_BYTES / unit.len())).is_ok(), "{unit}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_matching_key_starts_with_the_literal_prefix(text in r"[ab/ä*?{},\[\]!\\-]{0,8}", key in "[ab/ä,]{1,4}") {
+            if let Ok(pattern) = Pattern::new(&text) {
+                prop_assert!(!pattern.matches(&key) || key.starts_with(pattern.literal_prefix()));
+            }
+        }
+
+        #[test]
+        fn an_escaped_key_matches_only_itself(key in "\\PC{1,12}", other in "\\PC{1,12}") {
+            let escaped: String = key.chars().flat_map(|character| ['\\', character]).collect();
+            let pattern = Pattern::new(&escaped).unwrap();
+            prop_assert!(pattern.matches(&key) && pattern.matches(&other) == (key == other));
+        }
     }
 }
