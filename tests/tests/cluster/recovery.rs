@@ -114,16 +114,14 @@ fn adoption_keeps_renamed_files_and_files_that_were_synced_in_steps() {
     site.start_master();
     site.wait_active();
 
-    let adopted: Value = site.run(&["orphans", "adopt", "--all", "--json"]).expect_success().json();
+    let adopted = site.run(&["orphans", "adopt", "--all"]).expect_success().text();
     site.run(&["orphans", "delete", "--yes"]).expect_success();
     site.wait_clean();
     site.assert_reads("database", &database);
     site.assert_reads("report", &versions[2]);
-    let kept = adopted["kept"].as_array().unwrap();
+    let kept: Vec<&str> = adopted.split('"').filter(|word| word.starts_with("report.recovered-")).collect();
     assert_eq!(kept.len(), 2, "{adopted}");
-    for (kept, version) in kept.iter().zip(&versions) {
-        site.assert_reads(kept["kept_as"].as_str().unwrap(), version);
-    }
+    kept.iter().zip(&versions).for_each(|(key, version)| site.assert_reads(key, version));
 }
 
 /// Writes the first half, appends the second, and then rewrites the first.

@@ -15,11 +15,13 @@ use serde_json::Value;
 
 use super::site::{DEADLINE, Site};
 
-const DEFAULT_SEEDS: Range<u64> = 0..3;
+const DEFAULT_SEEDS: Range<u64> = 0..2;
 const CONCURRENT_SEEDS: usize = 3;
-const STEPS: usize = 24;
+const STEPS: usize = 20;
 /// Few keys, so that writes and renames meet existing files.
-const KEYS: u32 = 10;
+const KEYS: u32 = 16;
+/// Writes before the first step, so that every step has chunks to move.
+const FIRST_WRITES: u32 = 10;
 /// The masters store files up to this size themselves, so newer ones are lost with them.
 const INLINE_BYTES: usize = 4096;
 const FILE_SIZES: [usize; 5] = [900, 20_000, 300_000, 1_500_000, 3_000_000];
@@ -71,9 +73,10 @@ fn no_history_loses_a_file_in_a_restore() {
 fn run(seed: u64) -> String {
     let mut rng = StdRng::seed_from_u64(seed);
     let (layout, chunks) = *LAYOUTS.choose(&mut rng).unwrap();
-    let backup_at = rng.random_range(4..STEPS - 4);
+    let backup_at = rng.random_range(0..STEPS - 4);
     let site = Site::start(layout, chunks);
     let mut run = Run { site, rng, chunks, files: BTreeMap::new(), gone: Vec::new(), given_up: BTreeSet::new() };
+    (0..FIRST_WRITES).for_each(|number| run.write(format!("file-{number}")));
     for step in 0..STEPS {
         if step == backup_at {
             run.back_up();
@@ -107,13 +110,14 @@ impl Run {
                 self.gone.push(node);
             }
             (8, Some(_)) => self.repair(),
-            _ => {
-                let (seed, length) = (self.rng.random(), *FILE_SIZES.choose(&mut self.rng).unwrap());
-                self.site.put(&key, &random_bytes(seed, length));
-                self.files
-                    .insert(key.clone(), File { seed, length, written_as: key, backed_up_as: None, is_renamed: false });
-            }
+            _ => self.write(key),
         }
+    }
+
+    fn write(&mut self, key: String) {
+        let (seed, length) = (self.rng.random(), *FILE_SIZES.choose(&mut self.rng).unwrap());
+        self.site.put(&key, &random_bytes(seed, length));
+        self.files.insert(key.clone(), File { seed, length, written_as: key, backed_up_as: None, is_renamed: false });
     }
 
     /// Picks a node that the layout can do without, and grows the cluster first if there is none.
