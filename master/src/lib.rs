@@ -3,6 +3,7 @@
 pub mod access;
 pub mod administration;
 pub mod adoption;
+pub mod backups;
 pub mod blobs;
 pub mod clock;
 pub mod cluster_settings;
@@ -40,4 +41,4 @@ mod fakes;
 
 pub use config::{Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
 pub use environment::Environment;
-pub use server::{ListeningMaster, Master, RunError, recover, restore, run_in};
+pub use server::{ListeningMaster, Master, RunError, plan_recovery, recover, restore, run_in};

@@ -6,7 +6,7 @@ mod serving_thread;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use cairn_proto::security::{CredentialsError, Peer, Protection};
 use cairn_proto::storage::BackupReader;
@@ -16,6 +16,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 
 use crate::access::AccessGuard;
+use crate::backups::{BackupContents, backup_time, inspect};
 use crate::clock::{Clock, WallClock};
 use crate::config::{Config, InvalidConfig};
 use crate::environment::Environment;
@@ -28,8 +29,8 @@ use crate::service::{
     AccessService, AdminService, KeyValueService, MetadataService, NodeAdminService, RegistryService, SettingsService,
 };
 use crate::store::{
-    self, FatalError, LeaseOptions, LogLimits, Member, OpenError, RecoverError, ReplicatedStore, Store, StoreOptions,
-    open_with,
+    self, FatalError, LeaseOptions, LogLimits, Member, OpenError, RecoverError, RecoveryPlan, ReplicatedStore, Store,
+    StoreOptions, open_with,
 };
 
 /// Requests that one connection may have under way.
@@ -65,6 +66,14 @@ pub enum RunError {
         /// The master's directory.
         dir: PathBuf,
         /// What is wrong with it.
+        error: OpenError,
+    },
+    /// The directory is sound, but marked so that no master starts on it.
+    #[error("cannot start on {}: {error}", dir.display())]
+    Marked {
+        /// The master's directory.
+        dir: PathBuf,
+        /// The reason for the marker.
         error: OpenError,
     },
     /// The master cannot go on alone.
@@ -180,7 +189,10 @@ impl Master {
         let dir = options.dir.clone();
         let connector = Protection::over(protection.as_ref(), Arc::clone(&options.connector), Peer::Node);
         options.connector = Protection::over(protection.as_ref(), options.connector, Peer::Master);
-        let (store, raft) = open_with(options, limits).await.map_err(|error| RunError::Open { dir, error })?;
+        let (store, raft) = open_with(options, limits).await.map_err(|error| match error {
+            OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
+            _ => RunError::Open { dir, error },
+        })?;
         let around = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
             clock,
@@ -241,23 +253,37 @@ async fn farewell(store: &ReplicatedStore) {
     }
 }
 
-/// Makes a master, which must not run, the only one of its group, after the others are lost for ever; returns those.
-pub async fn recover(config: &Config) -> Result<Vec<Member>, RunError> {
+/// Returns what [`recover`] would do, or the reason why it would refuse. The master must not run.
+pub async fn plan_recovery(config: &Config) -> Result<RecoveryPlan, RunError> {
+    Ok(store::plan_recovery(&recovery_options(config, &Environment::default())?).await?)
+}
+
+/// Makes a master, which must not run, the only one of its group, after a majority is lost permanently.
+pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let environment = Environment::default();
-    let options = store_options(config, &environment)?;
+    let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
     let cause = format!("{} has gone on alone, the other masters being lost", config.name);
     Ok(store::recover(&options, |view| consequences(view, cause, unix_ms)).await?)
 }
 
-/// Puts a backup into the empty folder of a master, which is then the only one of its group.
-pub async fn restore(config: &Config, backup: BackupReader) -> Result<(), RunError> {
+/// Verifies a backup and installs it in the empty directory of a master, which is then the only one of its group.
+pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupContents, RunError> {
     let environment = Environment::default();
     let options = store_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
-    let made_at = UNIX_EPOCH + Duration::from_millis(backup.header().made_at_ms);
-    let cause = format!("it was restored from a backup of {}", humantime::format_rfc3339_seconds(made_at));
-    Ok(store::restore(&options, backup, |view| consequences(view, cause, unix_ms)).await?)
+    let made_at_ms = backup.header().made_at_ms;
+    let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
+    let cause = format!("it was restored from a backup of {made_at}");
+    let (files, records) = store::restore(&options, backup, inspect, |view| consequences(view, cause, unix_ms)).await?;
+    Ok(BackupContents::new(made_at, made_at_ms, files, records))
+}
+
+/// Returns the store's options with the master's credentials, since a recovery contacts the other masters.
+fn recovery_options(config: &Config, environment: &Environment) -> Result<StoreOptions, RunError> {
+    let options = store_options(config, environment)?;
+    let connector = Protection::over(config.protection()?.as_ref(), options.connector, Peer::Master);
+    Ok(StoreOptions { connector, ..options })
 }
 
 fn store_options(config: &Config, environment: &Environment) -> Result<StoreOptions, InvalidConfig> {

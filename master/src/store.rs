@@ -6,6 +6,7 @@
 mod administration;
 pub mod apply;
 mod backup;
+mod cancellable;
 #[cfg(test)]
 mod cluster_tests;
 mod commands;
@@ -21,6 +22,7 @@ mod replicated;
 mod room;
 mod session;
 mod state;
+mod unpacked_backup;
 mod versioned;
 mod view;
 
@@ -32,7 +34,8 @@ pub use disk::directory::DirectoryError;
 pub use disk::identity::IdentityError;
 pub use leader_status::{Epoch, LeaderStatus};
 pub use lifecycle::open::{OpenError, open, open_with};
-pub use lifecycle::recover::{RecoverError, recover, restore};
+pub use lifecycle::recover::{RecoverError, plan_recovery, recover};
+pub use lifecycle::recovery_plan::RecoveryPlan;
 pub use memory::MemoryStore;
 pub use options::{LeaseOptions, LogOptions, LogWriting, Member, MemberRole, MemberState, MemberStatus, StoreOptions};
 pub use queue::{Claims, CommandQueue, Turn};
@@ -41,19 +44,23 @@ pub use session::StoreSession;
 pub use state::change::Change;
 pub use state::change_history::{ChangeHistory, ChangePage, HistoryLost};
 pub use state::state_store::StateError;
+pub use unpacked_backup::UnpackError;
 pub use versioned::Versioned;
 pub use view::{ReadError, View};
 
 pub(crate) use apply::encode_lease;
+pub(crate) use cancellable::run_cancellable;
 pub(crate) use commands::command_number::CommandNumber;
 pub(crate) use commands::outcome::Outcome;
 pub(crate) use commands::proposal::Proposal;
 pub(crate) use commands::recent_commands::RecentCommands;
 pub(crate) use introduction::Introduction;
+pub(crate) use lifecycle::restore::restore;
 pub(crate) use raft::{Admission, Group, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
 pub use raft::{ChangeError, LogLimits, LogSize, RaftProgress, StartError};
 pub(crate) use state::known_masters::KnownMasters;
 pub(crate) use state::state_store::encode_cluster;
+pub(crate) use unpacked_backup::{UnpackedBackup, unpack_backup};
 
 use std::sync::Arc;
 

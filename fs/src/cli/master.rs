@@ -3,12 +3,14 @@
 mod accept_older_state;
 mod add;
 mod backup;
+mod backup_summary;
 mod leader;
 mod list;
 mod recover;
 mod remove;
 mod restore;
 mod transfer_leader;
+mod verify;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -29,6 +31,7 @@ use recover::RecoverArguments;
 use remove::RemoveArguments;
 use restore::RestoreArguments;
 use transfer_leader::TransferLeaderArguments;
+use verify::VerifyArguments;
 
 /// `cairn master`: runs a master, or asks about masters.
 #[derive(Debug, Args)]
@@ -70,11 +73,13 @@ enum MasterCommand {
     Remove(RemoveArguments),
     /// Have another master be elected
     TransferLeader(TransferLeaderArguments),
-    /// Copy all that the masters keep into a file
+    /// Write a verified backup of the masters' state to a file
     Backup(BackupArguments),
-    /// Begin a group of masters from a backup
+    /// Check that a backup of the masters restores
+    Verify(VerifyArguments),
+    /// Create a group of one master from a backup
     Restore(RestoreArguments),
-    /// Have the last master go on alone after the others are lost for ever
+    /// Permanently exclude all other masters, after a majority is lost
     Recover(RecoverArguments),
     /// Go on with masters that were put back to an older copy of their data
     AcceptOlderState(AcceptOlderStateArguments),
@@ -89,6 +94,7 @@ impl MasterArguments {
             (Some(MasterCommand::Remove(remove)), _) => remove.subject(),
             (Some(MasterCommand::TransferLeader(transfer)), _) => transfer.subject(),
             (Some(MasterCommand::Backup(backup)), _) => backup.subject(),
+            (Some(MasterCommand::Verify(verify)), _) => verify.subject(),
             (Some(MasterCommand::Restore(restore)), _) => restore.subject(),
             (Some(MasterCommand::Recover(recover)), _) => recover.subject(),
             (Some(MasterCommand::AcceptOlderState(_)), _) => "master accept-older-state".to_owned(),
@@ -115,6 +121,7 @@ impl MasterArguments {
             Some(MasterCommand::Remove(remove)) => remove.run().await,
             Some(MasterCommand::TransferLeader(transfer)) => transfer.run().await,
             Some(MasterCommand::Backup(backup)) => backup.run().await,
+            Some(MasterCommand::Verify(verify)) => verify.run().await,
             Some(MasterCommand::Restore(restore)) => restore.run().await,
             Some(MasterCommand::Recover(recover)) => recover.run().await,
             Some(MasterCommand::AcceptOlderState(accept)) => accept.run().await,

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use cairn_proto::wire::admin_server::{Admin, AdminServer};
 use cairn_proto::{Refusal, wire};
-use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -92,8 +92,17 @@ impl Admin for AdminService {
 
     async fn backup(&self, request: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
         Caller::of(&request).commands("back up", "masters");
-        let pieces = self.store.backup().await.map_err(refusal)?;
-        Ok(Response::new(pieces.map(Ok).boxed()))
+        self.store.require_elected().map_err(refusal)?;
+        // Verifying a large state outlasts a client's wait for a response, so it is part of the stream.
+        let store = Arc::clone(&self.store);
+        let verified = async move {
+            let pieces = store.backup().await.map_err(|error| {
+                tracing::error!(%error, "a backup failed");
+                Status::unavailable(error.to_string())
+            })?;
+            Ok::<_, Status>(pieces.map(Ok))
+        };
+        Ok(Response::new(stream::once(verified).try_flatten().boxed()))
     }
 }
 
@@ -104,7 +113,9 @@ fn refusal(error: AdministrationError) -> Refusal {
         }
         AdministrationError::Change(ChangeError::Unfinished { why }) => Refusal::NotReady { why },
         AdministrationError::Change(ChangeError::Refused { why }) => Refusal::GroupRefused { why },
-        AdministrationError::Backup { .. } => Refusal::NotReady { why: error.to_string() },
+        AdministrationError::Backup { .. } | AdministrationError::DamagedState { .. } => {
+            Refusal::NotReady { why: error.to_string() }
+        }
         AdministrationError::NoMaster { .. } => Refusal::GroupRefused { why: error.to_string() },
         AdministrationError::NotElected { elected } => Refusal::NotElected { elected: elected.unwrap_or_default() },
     }

@@ -9,10 +9,12 @@ use cairn_proto::wire::snapshot_piece::Piece;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, wire};
 use futures_util::{Stream, StreamExt};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::store::{Admission, Group, Introduction, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver};
+use crate::store::{
+    Admission, Group, Introduction, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver, run_cancellable,
+};
 
 /// How long the sender of a snapshot may pause.
 const PIECE_DEADLINE: Duration = Duration::from_secs(10);
@@ -53,11 +55,11 @@ impl RaftService {
             .map_err(|_| Status::from(Refusal::NotReady { why: "another snapshot is being received".to_owned() }))?;
         let incoming = self.incoming.clone();
         let files = header.files;
-        let mut receiver = blocking(move || SnapshotReceiver::begin(&incoming, files)).await?;
+        let mut receiver = blocking(move |_| SnapshotReceiver::begin(&incoming, files)).await?;
         while let Some(piece) = next_piece(pieces).await? {
-            receiver = blocking(move || receiver.take(piece).map(|()| receiver)).await?;
+            receiver = blocking(move |_| receiver.take(piece).map(|()| receiver)).await?;
         }
-        let files = blocking(move || receiver.finish()).await?;
+        let (files, _) = blocking(move |cancel| receiver.finish_verified(cancel)).await?;
         Ok(Received { vote: header.vote, meta: header.meta, files })
     }
 }
@@ -149,11 +151,11 @@ async fn next_piece(pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<O
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ReceiveError> + Send + 'static,
+    work: impl FnOnce(&CancellationToken) -> Result<T, ReceiveError> + Send + 'static,
 ) -> Result<T, Status> {
-    let done = spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?;
+    let done = run_cancellable(work).await.map_err(|error| Status::internal(error.to_string()))?;
     done.map_err(|error| match error {
-        ReceiveError::Invalid(_) => invalid(&error.to_string()),
+        ReceiveError::Invalid(_) | ReceiveError::Contents(_) => invalid(&error.to_string()),
         ReceiveError::Disk(_) | ReceiveError::NoRoom { .. } => Status::unavailable(error.to_string()),
     })
 }

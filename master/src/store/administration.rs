@@ -27,6 +27,17 @@ pub enum AdministrationError {
         /// What the system or the database says.
         source: io::Error,
     },
+    /// The state of this master failed verification.
+    #[error(
+        "the state of {master} is damaged: {what}; elect another master (cairn master transfer-leader), back up again \
+         and replace {master}. If it is the only master, restore the latest good backup"
+    )]
+    DamagedState {
+        /// Name of this master.
+        master: String,
+        /// The damage.
+        what: String,
+    },
     /// Another master is elected.
     #[error("this master is not elected")]
     NotElected {

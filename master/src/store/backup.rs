@@ -1,36 +1,52 @@
-//! A copy of the state, taken while the masters serve.
+//! Takes a verified copy of the state while the masters serve.
 
 use std::io;
 use std::sync::Arc;
 
 use cairn_proto::wire;
-use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 use uuid::Uuid;
 
 use super::raft::{SnapshotFiles, pieces};
-use super::state::state_database::position_of_checkpoint;
-use super::{AdministrationError, LeaderStatus, ReplicatedStore, Store};
+use super::state::state_database::index_of;
+use super::{AdministrationError, LeaderStatus, ReadError, ReplicatedStore, Store, run_cancellable};
 
 impl ReplicatedStore {
-    /// The state of some moment after the call, in pieces. Only the elected master has all that was answered.
-    pub async fn backup(&self) -> Result<ReceiverStream<wire::SnapshotPiece>, AdministrationError> {
-        if let LeaderStatus::Following { elected } = self.leader_status().borrow().clone() {
-            return Err(AdministrationError::NotElected { elected });
+    /// Fails unless this master is elected: no other is known to have every acknowledged change.
+    pub(crate) fn require_elected(&self) -> Result<(), AdministrationError> {
+        match self.leader_status().borrow().clone() {
+            LeaderStatus::Following { elected } => Err(AdministrationError::NotElected { elected }),
+            LeaderStatus::Elected { .. } => Ok(()),
         }
+    }
+
+    /// Returns the state of some moment after the call, in pieces. Reads all of it first, and fails if it is damaged or
+    /// this master is not elected.
+    pub async fn backup(&self) -> Result<ReceiverStream<wire::SnapshotPiece>, AdministrationError> {
+        self.require_elected()?;
+        let applied_index = *self.state().applied().borrow();
         let state = self.state().current();
         let dir = self.snapshots_dir().ok_or(AdministrationError::NotElected { elected: None })?;
         let dir = dir.join(format!("backup-{}", Uuid::now_v7()));
-        let taking = spawn_blocking(move || {
-            state.checkpoint(&dir).map_err(io::Error::other)?;
+        let taking = run_cancellable(move |cancel| {
+            state.checkpoint(&dir)?;
+            drop(state);
             let snapshot = SnapshotFiles::taken(dir);
-            let position = position_of_checkpoint(snapshot.dir()).map_err(io::Error::other)?;
-            let files = snapshot.files()?.to_vec();
-            let header = wire::SnapshotHeader { header: None, vote: None, meta: Some(position), files };
-            Ok::<_, io::Error>((header, snapshot))
+            let position = snapshot.verify(cancel)?.position;
+            // RocksDB opens a manifest with a damaged tail as an older state.
+            if index_of(&position) < applied_index {
+                let what = format!("its files end at log index {}, not {applied_index}", index_of(&position));
+                return Err(ReadError::Damaged { what });
+            }
+            let files = snapshot.files().map_err(|error| ReadError::Database { why: error.to_string() })?.to_vec();
+            Ok((wire::SnapshotHeader { header: None, vote: None, meta: Some(position), files }, snapshot))
         });
-        let taken = taking.await.map_err(io::Error::other).flatten();
-        let (header, snapshot) = taken.map_err(|source| AdministrationError::Backup { source })?;
-        Ok(pieces(header, Arc::new(snapshot)).0)
+        match taking.await.map_err(|source| AdministrationError::Backup { source })? {
+            Ok((header, snapshot)) => Ok(pieces(header, Arc::new(snapshot)).0),
+            Err(ReadError::Damaged { what }) => {
+                Err(AdministrationError::DamagedState { master: self.introduction().member.name, what })
+            }
+            Err(error) => Err(AdministrationError::Backup { source: io::Error::other(error) }),
+        }
     }
 }

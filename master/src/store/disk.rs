@@ -5,3 +5,4 @@ pub(super) mod directory;
 pub(super) mod durable_files;
 pub(super) mod identity;
 pub(super) mod journal;
+pub(super) mod marker;

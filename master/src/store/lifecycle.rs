@@ -7,4 +7,6 @@ pub(super) mod open;
 #[cfg(test)]
 mod open_tests;
 pub(super) mod recover;
+pub(super) mod recovery_plan;
 mod removal;
+pub(super) mod restore;

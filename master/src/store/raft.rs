@@ -33,6 +33,7 @@ mod snapshot_sender;
 mod state_machine;
 #[cfg(test)]
 mod storage_tests;
+mod stored_group;
 mod trimming;
 
 pub use group::{LogSize, StartError};
@@ -59,6 +60,7 @@ pub(crate) use snapshot::SnapshotFiles;
 pub(crate) use snapshot_receiver::{ReceiveError, SnapshotReceiver};
 pub(crate) use snapshot_sender::pieces;
 pub(crate) use state_machine::StateMachine;
+pub(crate) use stored_group::StoredGroup;
 
 use super::Outcome;
 

@@ -8,3 +8,4 @@ pub(super) mod state_database;
 pub(super) mod state_directory;
 pub(super) mod state_store;
 mod state_view;
+pub(super) mod verification;

@@ -1,5 +1,5 @@
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use prost::Message;
@@ -58,6 +58,16 @@ impl BackupWriter {
         Ok(bytes.len())
     }
 
+    /// Syncs all pieces and returns a reader of them, so that the caller can verify the file before [`Self::finish`].
+    /// The reader shares the file position: write no further piece.
+    pub fn read_back(&mut self) -> Result<BackupReader, BackupFileError> {
+        self.file.flush()?;
+        let mut file = self.file.get_ref().as_file().try_clone()?;
+        file.sync_all()?;
+        file.rewind()?;
+        BackupReader::of(file)
+    }
+
     /// Gives the backup its name; contents and name are on stable storage when this returns.
     pub fn finish(self) -> io::Result<()> {
         let file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
@@ -77,7 +87,11 @@ pub struct BackupReader {
 impl BackupReader {
     /// Reads the beginning.
     pub fn open(path: &Path) -> Result<Self, BackupFileError> {
-        let mut file = BufReader::new(File::open(path)?);
+        Self::of(File::open(path)?)
+    }
+
+    fn of(file: File) -> Result<Self, BackupFileError> {
+        let mut file = BufReader::new(file);
         let mut magic = [0; MAGIC.len()];
         match file.read_exact(&mut magic) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(BackupFileError::Foreign),
@@ -86,7 +100,7 @@ impl BackupReader {
         if magic != *MAGIC {
             return Err(BackupFileError::Foreign);
         }
-        let header = message(&mut file)?.ok_or_else(|| damaged("it ends at once"))?;
+        let header = message(&mut file)?.ok_or_else(|| damaged("it is cut short"))?;
         Ok(Self { file, header })
     }
 
@@ -113,7 +127,10 @@ fn message<M: Message + Default>(file: &mut impl Read) -> Result<Option<M>, Back
         return Err(damaged(&format!("a piece of {length} bytes")));
     }
     let mut bytes = vec![0; length];
-    file.read_exact(&mut bytes).map_err(|error| damaged(&error.to_string()))?;
+    match file.read_exact(&mut bytes) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged("it is cut short")),
+        read => read?,
+    }
     M::decode(bytes.as_slice()).map(Some).map_err(|error| damaged(&error.to_string()))
 }
 
@@ -147,6 +164,8 @@ mod tests {
         for data in [b"one", b"two"] {
             writer.write(&piece(data)).unwrap();
         }
+        assert_eq!(writer.read_back().unwrap().next_piece().unwrap(), Some(piece(b"one")));
+        assert!(!path.exists());
         writer.finish().unwrap();
         let mut reader = BackupReader::open(&path).unwrap();
         assert_eq!(*reader.header(), header);

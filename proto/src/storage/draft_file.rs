@@ -31,7 +31,7 @@ impl DraftFile {
 
     fn unnamed(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_TMPFILE.bits();
-        let file = OpenOptions::new().write(true).mode(0o600).custom_flags(flags).open(parent_of(path))?;
+        let file = OpenOptions::new().read(true).write(true).mode(0o600).custom_flags(flags).open(parent_of(path))?;
         // Without /proc it could never get a name.
         descriptor_path(&file).metadata()?;
         Ok(Self { file, hidden: None, path: path.to_owned() })

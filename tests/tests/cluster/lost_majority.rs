@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools, wait, workload};
 
 const FILES: u64 = 8;
 /// Above what the masters keep.
@@ -51,4 +51,81 @@ fn the_last_of_three_masters_goes_on_alone_with_every_file() {
     wait::until_true("nodes tell of every chunk", DEADLINE, || {
         cluster.stored_chunks() == CHUNKS_PER_FILE * (FILES + 1)
     });
+}
+
+fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> Finished {
+    let config = cluster.dir().join("config").join(format!("{name}.toml"));
+    cluster.run(&[&["master", "recover", "--config", config.to_str().unwrap()], arguments].concat())
+}
+
+#[test]
+fn excluded_masters_harm_no_chunk_and_never_serve_again_once_they_know() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
+    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let put = |key| cluster.run(&["put", file.path.to_str().unwrap(), key]);
+    let excluded = ["master-2", "master-3"];
+    for name in cluster.master_names() {
+        cluster.kill(&name);
+    }
+    recover(&cluster, "master-1", &["--yes"]).expect_success();
+    cluster.dev_start("master-1").expect_success();
+    wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());
+    cluster.run(&["ready", "--wait"]).expect_success();
+    put("file").expect_success();
+    let second_recovery = recover(&cluster, "master-2", &[]);
+
+    // They return while the survivor is down and elect a master, but the nodes know a later epoch of the cluster.
+    cluster.kill("master-1");
+    for name in excluded {
+        cluster.dev_start(name).expect_success();
+    }
+    wait::until_true("they report an older state", DEADLINE, || cluster.run(&["ready"]).stderr.contains("older copy"));
+    assert!(put("refused").expect_code(5).stderr.contains("cairn status"));
+
+    cluster.dev_start("master-1").expect_success();
+    let has_ended = |name| cluster.log(name).contains("the replicated store has failed");
+    wait::until_true("both learn of their exclusion", DEADLINE, || excluded.into_iter().all(has_ended));
+    tools::assert_got(&cluster, &file);
+
+    cluster.kill("master-1");
+    for name in excluded {
+        assert!(!cluster.dev_start(name).succeeded(), "{name} has forgotten its exclusion");
+        assert!(cluster.log(name).contains("never serves again"), "{}", cluster.log(name));
+        assert!(recover(&cluster, name, &["--yes"]).expect_code(1).stderr.contains("never serves again"));
+    }
+    assert!(second_recovery.expect_code(1).stderr.contains("which master-1 continues"));
+}
+
+#[test]
+fn the_preview_lists_the_stored_group_and_refuses_what_it_cannot_know() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
+    let address = cluster.address("master-2");
+    cluster.run(&["master", "remove", "3"]).expect_success();
+    // Both remaining masters must store this, and so the removal before it.
+    cluster.run(&["kv", "put", "key", "value"]).expect_success();
+    let running = recover(&cluster, "master-1", &[]);
+    cluster.kill("master-1");
+    let needless = recover(&cluster, "master-1", &[]);
+    cluster.kill("master-2");
+
+    let preview: serde_json::Value = recover(&cluster, "master-1", &["--json"]).expect_success().json();
+    assert_eq!(preview["removed"], serde_json::json!(["master-2"]), "the configuration also names master-3");
+    let expected = serde_json::json!([{"id": 2, "name": "master-2", "address": address, "running": false}]);
+    assert_eq!(preview["excluded"], expected);
+    assert!(running.expect_code(1).stderr.contains("in use"));
+    assert!(needless.expect_code(1).stderr.contains("(master-2) are a majority"));
+
+    for name in ["master-1", "master-2"] {
+        cluster.dev_start(name).expect_success();
+    }
+    cluster.run(&["ready", "--wait"]).expect_success();
+    let masters: Vec<serde_json::Value> = cluster.run(&["master", "list", "--json"]).expect_success().json();
+    assert_eq!(masters.len(), 2, "a preview changes nothing: {masters:?}");
+
+    cluster.kill("master-2");
+    fs::remove_dir_all(cluster.data("master-2")).unwrap();
+    assert!(recover(&cluster, "master-2", &["--yes"]).expect_code(1).stderr.contains("holds no master's data"));
+    assert!(!cluster.data("master-2").exists());
 }

@@ -43,6 +43,8 @@ mod lost_majority;
 mod lost_targets;
 mod many_readers;
 mod many_writers;
+mod master_backup_files;
+mod master_backups;
 mod masters_killed_at_work;
 mod memory;
 mod monitoring;

@@ -1,13 +1,15 @@
 use std::path::PathBuf;
 
-use cairn_proto::storage::{BackupFileError, BackupReader};
+use cairn_proto::storage::BackupReader;
 use clap::Args;
 use serde::Serialize;
 
+use super::backup_summary::BackupSummary;
+use super::verify::unreadable;
 use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn master restore`: begins a group of masters from a backup.
+/// `cairn master restore`: creates a group of one master from a backup.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArguments {
     /// Configuration file of the master that is to begin; its folder must be empty
@@ -26,8 +28,8 @@ pub(crate) struct RestoreArguments {
 #[derive(Debug, Serialize)]
 struct Restored {
     master: String,
-    /// When the backup was made, in milliseconds since 1970.
-    made_at_ms: u64,
+    #[serde(flatten)]
+    backup: BackupSummary,
 }
 
 impl RestoreArguments {
@@ -37,25 +39,25 @@ impl RestoreArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
-        let backup = BackupReader::open(&self.backup).map_err(|error| match error {
-            BackupFileError::File(source) => Failure::file("read", &self.backup)(source),
-            other => Failure::Backup { path: self.backup.clone(), why: other.to_string() },
-        })?;
-        let made_at_ms = backup.header().made_at_ms;
-        cairn_master::restore(&config, backup).await?;
-        let restored = Restored { master: config.name, made_at_ms };
+        // Opened first: the backup may be readable only by root.
+        let backup = BackupReader::open(&self.backup).map_err(|error| unreadable(&self.backup, error))?;
+        let contents = cairn_master::restore(&config, backup).await?;
+        let restored = Restored { master: config.name, backup: contents.into() };
+        if self.json {
+            console::message(restored.backup.access_key_warning());
+        }
         console::answer(self.json, &restored, || restored.text())
     }
 }
 
 impl Restored {
     fn text(&self) -> String {
-        let master = &self.master;
+        let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
         format!(
-            "{master} has the backup's state, and is the only master of the group.\n\
+            "{master} has the state of the {backup}, and is the only master of the group.\n\
              Start it. Files from before the backup can be read then; those written since are on the nodes:\n\
              cairn orphans list shows them, cairn orphans adopt --all has them back.\n\
-             After that, end it with cairn orphans delete --yes, and add new masters: cairn master add"
+             After that, end it with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"
         )
     }
 }

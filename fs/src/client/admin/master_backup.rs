@@ -15,23 +15,31 @@ use crate::client::transport;
 const WHAT: &str = "copy the masters' state";
 /// How long a master may take over one piece.
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+/// How long a master may verify its state before the first piece. The connection's probes detect a dead master sooner.
+const VERIFICATION_LIMIT: Duration = Duration::from_hours(1);
 
 /// All that the masters keep, as it is sent.
 #[derive(Debug)]
 pub struct MasterBackup {
     pieces: MessageStream<wire::SnapshotPiece>,
+    has_begun: bool,
     is_whole: bool,
 }
 
 impl Client {
     /// Has the elected master send all that the masters keep.
     pub async fn back_up_masters(&self) -> Result<MasterBackup, ClientError> {
-        let call = Call { what: WHAT, deadline: self.connection.deadline(), kind: CallKind::Overview };
+        // Masters of earlier versions read their whole state before they respond.
+        let call = Call { what: WHAT, deadline: self.connection.deadline(), kind: CallKind::Scan };
         let begun = self
             .connection
             .masters
             .call_by(call, |channel| async move { AdminClient::new(channel).backup(wire::BackupRequest {}).await });
-        Ok(MasterBackup { pieces: begun.await.map_err(|error| error.into_client_error(WHAT))?, is_whole: false })
+        Ok(MasterBackup {
+            pieces: begun.await.map_err(|error| error.into_client_error(WHAT))?,
+            has_begun: false,
+            is_whole: false,
+        })
     }
 }
 
@@ -42,8 +50,10 @@ impl MasterBackup {
     /// [`ClientError::Unavailable`] when the master ends before that: what came so far is no backup.
     pub async fn next(&mut self) -> Result<Option<wire::SnapshotPiece>, ClientError> {
         let broken = |why: String| ClientError::Unavailable { what: WHAT, why };
-        let heard = timeout(SILENCE_LIMIT, self.pieces.message()).await;
-        let heard = heard.map_err(|_| broken(format!("the master is silent for {} s", SILENCE_LIMIT.as_secs())))?;
+        let limit = if self.has_begun { SILENCE_LIMIT } else { VERIFICATION_LIMIT };
+        let heard = timeout(limit, self.pieces.message()).await;
+        self.has_begun = true;
+        let heard = heard.map_err(|_| broken(format!("the master is silent for {} s", limit.as_secs())))?;
         let piece = heard.map_err(|status| match WireRefusal::from(status) {
             WireRefusal::Refused(refusal) => ClientError::from_refusal(WHAT, refusal),
             WireRefusal::Transport(status) => broken(transport::describe(&status)),

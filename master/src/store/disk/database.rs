@@ -125,6 +125,14 @@ impl Database {
     }
 }
 
+/// Opens a checkpoint without changing it. A full scan of it reads every data block of every table.
+pub(crate) fn open_checkpoint(dir: &Path) -> Result<DB, rocksdb::Error> {
+    let mut options = options(false, WalRecovery::UpToFirstDamage);
+    // Otherwise an iterator seeks past blocks that hold only overwritten values, which a compaction would still read.
+    options.set_max_sequential_skip_in_iterations(u64::MAX);
+    DB::open_for_read_only(&options, dir, false)
+}
+
 /// Whether something failed because the disk is full. `RocksDB` takes no more writes then, and takes them again some seconds
 /// after there is room.
 pub(crate) fn lacks_room(error: &rocksdb::Error) -> bool {

@@ -12,7 +12,7 @@ pub(crate) const IF_LOST: &str = "If it is lost, take this master out of its gro
 ///
 /// `identity.toml`; `log/`: the Raft log; `state/<number>/`: the state, the highest number counts; `snapshots/` and
 /// `incoming/`: checkpoints to send and being received, emptied at every start; `reserve`: room for a start on a nearly
-/// full disk.
+/// full disk; the files of [`Marker`](super::marker::Marker).
 #[derive(Debug)]
 pub(crate) struct StoreDirectory {
     root: PathBuf,

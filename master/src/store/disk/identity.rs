@@ -81,6 +81,11 @@ impl Identity {
         Ok(Some(Self { master: stored.master, id: stored.id.parse().map_err(damaged)?, cluster }))
     }
 
+    /// Deletes the identity, if there is one. Not durable.
+    pub(crate) fn delete(root: &Path) -> io::Result<()> {
+        super::durable_files::remove_if_present(&root.join(FILE))
+    }
+
     /// Keeps earlier programs from the directory it was read from, if they could still read it; that is on stable storage
     /// when this returns.
     pub(crate) fn raise_format(&self, root: &Path) -> Result<(), IdentityError> {

@@ -8,6 +8,7 @@ use tokio::task::JoinHandle;
 
 use crate::store::Group;
 use crate::store::disk::identity::Identity;
+use crate::store::disk::marker::Marker;
 use crate::store::replicated::FatalError;
 
 /// Without its keeper a master would neither serve nor take part in elections, and nobody would know.
@@ -25,10 +26,14 @@ pub(super) fn watch_keeper(keeper: JoinHandle<bool>, failure: watch::Sender<Opti
 
 /// The group wants nothing of this master: a member refuses it, or says that it was removed, or most are of another
 /// cluster.
+///
+/// A removal is recorded in `root` before the master ends. Otherwise the masters that `recover` excluded would elect one
+/// another whenever the survivor is down.
 pub(super) fn watch_expulsion(
     mut expelled: watch::Receiver<Option<String>>,
     removed: impl Future<Output = String> + Send + 'static,
     foreign: impl Future<Output = String> + Send + 'static,
+    root: PathBuf,
     failure: watch::Sender<Option<FatalError>>,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
@@ -39,9 +44,24 @@ pub(super) fn watch_expulsion(
                 None => std::future::pending().await,
             }
         };
-        let why = tokio::select! { why = refused => why, why = removed => why, why = foreign => why };
+        let (why, is_removed) = tokio::select! {
+            why = refused => (why, true),
+            why = removed => (why, true),
+            why = foreign => (why, false),
+        };
+        let why = if is_removed { record_removal(root, why).await } else { why };
         failure.send_replace(Some(FatalError { why }));
     })
+}
+
+/// Sets [`Marker::Removed`]. Returns `why`, with a warning appended if that failed.
+async fn record_removal(root: PathBuf, why: String) -> String {
+    let text = why.clone();
+    let written = tokio::task::spawn_blocking(move || Marker::Removed.set(&root, &text)).await;
+    match written.map_err(std::io::Error::other).flatten() {
+        Ok(()) => why,
+        Err(error) => format!("{why}. Cannot record the removal ({error}): do not start this master again"),
+    }
 }
 
 /// The Raft group can take no further part.

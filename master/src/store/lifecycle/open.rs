@@ -1,4 +1,5 @@
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use cairn_proto::ids::{BootId, ClusterId};
@@ -14,6 +15,7 @@ use crate::lease::keeper::{Holder, LeaseKeeper, Watched};
 use crate::service::RaftService;
 use crate::store::disk::directory::{DirectoryError, StoreDirectory};
 use crate::store::disk::identity::{Identity, IdentityError};
+use crate::store::disk::marker::Marker;
 use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
 use crate::store::replicated::{FatalError, Parts, ReplicatedStore, Running};
 use crate::store::room::{RoomKeeper, make_way, release_start_reserve};
@@ -54,6 +56,24 @@ pub enum OpenError {
     /// Log or state without an identity.
     #[error("the directory holds a log or a state but no identity: restore it whole")]
     NoIdentity,
+    /// The master is out of its group.
+    #[error(
+        "this master was removed from its group and never serves again ({why}). Only if all other masters are lost and \
+         no backup is newer, delete {} and run cairn master recover",
+        marker.display()
+    )]
+    Removed {
+        /// The report of another master.
+        why: String,
+        /// The file that records the removal.
+        marker: PathBuf,
+    },
+    /// `restore` or `recover` did not finish.
+    #[error("cairn master {command} did not finish in this directory: run it again")]
+    Interrupted {
+        /// The subcommand.
+        command: &'static str,
+    },
     /// The log cannot be read.
     #[error("cannot open the Raft log: {0}")]
     Log(#[source] io::Error),
@@ -83,7 +103,7 @@ pub async fn open_with(
     options: StoreOptions,
     limits: LogLimits,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
-    let stored = OpenedStore::take(&options).await?;
+    let stored = OpenedStore::take(&options, None).await?;
     start(options, limits, stored).await
 }
 
@@ -97,16 +117,17 @@ pub(super) struct OpenedStore {
 }
 
 impl OpenedStore {
-    /// Opens what these options name, which are checked first.
-    pub(super) async fn take(options: &StoreOptions) -> Result<Self, OpenError> {
+    /// Checks the options and opens the directory. Fails if any marker but `allowed` is set.
+    pub(super) async fn take(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
         check(options)?;
         let options = options.clone();
-        let opening = tokio::task::spawn_blocking(move || Self::open(&options));
+        let opening = tokio::task::spawn_blocking(move || Self::open(&options, allowed));
         opening.await.map_err(|error| OpenError::Log(io::Error::other(error)))?
     }
 
-    fn open(options: &StoreOptions) -> Result<Self, OpenError> {
+    fn open(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
         let directory = StoreDirectory::take(&options.dir)?;
+        refuse_markers(&directory, allowed)?;
         let known = Identity::read(directory.root())?;
         if let Some(identity) = known.filter(|identity| identity.master != options.master) {
             return Err(OpenError::OtherMaster { found: identity.master, expected: options.master });
@@ -133,6 +154,18 @@ impl OpenedStore {
             _ => Ok(Self { directory, identity, log, state, state_machine }),
         }
     }
+}
+
+fn refuse_markers(directory: &StoreDirectory, allowed: Option<Marker>) -> Result<(), OpenError> {
+    for marker in Marker::ALL.into_iter().filter(|marker| Some(*marker) != allowed) {
+        let Some(why) = marker.read(directory.root()).map_err(|source| directory.unusable(source))? else { continue };
+        return Err(match marker {
+            Marker::Removed => OpenError::Removed { why, marker: marker.path(directory.root()) },
+            Marker::Restoring => OpenError::Interrupted { command: "restore" },
+            Marker::Recovering => OpenError::Interrupted { command: "recover" },
+        });
+    }
+    Ok(())
 }
 
 pub(super) fn check(options: &StoreOptions) -> Result<(), OpenError> {
@@ -208,6 +241,7 @@ async fn start(
             peers.expelled(),
             removed(own.clone(), group.clone(), Arc::clone(&peers)),
             in_foreign_group(own.clone(), group.clone(), Arc::clone(&peers)),
+            directory.root().to_owned(),
             failure_sender.clone(),
         ),
         find_group(&options, own.clone(), group.clone(), Arc::clone(&peers), failure_sender.clone()).await?,
@@ -225,7 +259,7 @@ async fn start(
 }
 
 /// Who this master is before it belongs to a group.
-fn introduction(options: &StoreOptions, identity: &Identity) -> Introduction {
+pub(super) fn introduction(options: &StoreOptions, identity: &Identity) -> Introduction {
     let mut founders: Vec<u64> = options.members.iter().map(|member| member.id).collect();
     founders.sort_unstable();
     Introduction {

@@ -1,22 +1,22 @@
-//! A master that goes on alone: after most of its group is lost for ever, or from a backup.
+//! Makes a master the only member of its group, after a majority is lost.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cairn_proto::storage::{BackupFileError, BackupReader};
-use cairn_proto::wire;
-use cairn_proto::wire::snapshot_piece::Piece;
+use tokio::sync::watch;
 
-use super::open::{OpenedStore, check, known_cluster};
+use super::open::{OpenedStore, check, introduction, known_cluster};
+use super::recovery_plan::{RecoveryPlan, plan, probe};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::identity::Identity;
-use crate::store::raft::{LogStore, Peers, ReceiveError, SnapshotReceiver, StandIn, first_vote};
+use crate::store::disk::marker::Marker;
+use crate::store::raft::{Peers, StandIn, StoredGroup};
 use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{
-    ChangeError, Command, CommitError, DirectoryError, Epoch, Group, IdentityError, LEASE_KEY, Member, OpenError,
-    ReadError, StartError, StateError, StoreOptions, View,
+    ChangeError, Command, CommitError, DirectoryError, Epoch, Group, IdentityError, LEASE_KEY, OpenError, ReadError,
+    StartError, StateError, StoreOptions, UnpackError, View,
 };
 
 /// Log indexes that are left out. Who goes on may lack changes that others were told of: a number that was given out then,
@@ -35,12 +35,35 @@ pub enum RecoverError {
     /// What is to follow from it cannot be put on record.
     #[error("cannot write to the state: {0}")]
     Commit(#[from] CommitError),
-    /// The backup cannot be read.
-    #[error("cannot read the backup: {0}")]
-    Backup(#[from] BackupFileError),
-    /// The backup is not whole, or there is no room for it.
-    #[error("cannot use the backup: {0}")]
-    Unfit(String),
+    /// The backup cannot be restored.
+    #[error("{0}; nothing was restored, and the directory is ready for another try or another backup")]
+    Backup(#[from] UnpackError),
+    /// The directory has no identity.
+    #[error("{} holds no master's data: check `dir` in the configuration, or run cairn master restore", dir.display())]
+    Empty {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// The master is no voter.
+    #[error("this master has no vote: it belongs to no group, or was still catching up; recover another")]
+    NoVote,
+    /// The group needs no recovery.
+    #[error(
+        "this master and the running masters ({running}) are a majority: start this master instead. To exclude them \
+         anyway, stop them first"
+    )]
+    MajorityLeft {
+        /// Names of the running masters.
+        running: String,
+    },
+    /// The group continues without this master.
+    #[error(
+        "this master was removed from the group, which {by} continues: empty its directory and add it under a new id"
+    )]
+    Superseded {
+        /// Names of the masters that reported the removal.
+        by: String,
+    },
     /// The master has data already.
     #[error("{} holds a master's data already: a backup is restored into an empty folder", dir.display())]
     Occupied {
@@ -67,47 +90,99 @@ impl From<io::Error> for RecoverError {
     }
 }
 
-impl From<ReceiveError> for RecoverError {
-    fn from(error: ReceiveError) -> Self {
-        Self::Unfit(error.to_string())
-    }
+/// Returns what [`recover`] would do, or the reason why it would refuse. Changes neither the log nor the state.
+pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, RecoverError> {
+    let mut stored = open_survivor(options).await?;
+    let planned = plan_for(options, &mut stored).await;
+    close_unchanged(stored).await?;
+    planned
 }
 
-/// Makes the master of these options, which must not run, the only one of its group; returns those that are out of it.
+/// Makes the master of these options, which must not run, the only one of its group.
 ///
-/// What it has in its log counts, whether or not a majority ever had it. `consequences` are put on record with it. All that
-/// is on stable storage on return.
+/// Every entry in its log takes effect, whether or not a majority ever had it. `consequences` are committed after them.
+/// All of it is on stable storage on return. After an interruption the master refuses to start until this has finished.
 pub async fn recover(
     options: &StoreOptions,
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
-) -> Result<Vec<Member>, RecoverError> {
-    let OpenedStore { directory, identity, log, state, state_machine } = OpenedStore::take(options).await?;
-    let (mut log_closed, mut state_closed) = (log.closed(), state.current().closed());
-    let full_disk = log.full_disk();
-    let cluster = known_cluster(&identity, &state);
-    let peers = Arc::new(Peers::new(options.master, identity.id, &[], cluster, Arc::clone(&options.connector)));
-    let state_machine = state_machine.heed(full_disk);
+) -> Result<RecoveryPlan, RecoverError> {
+    let mut stored = open_survivor(options).await?;
+    let plan = match plan_for(options, &mut stored).await {
+        Ok(plan) => plan,
+        Err(refused) => return close_unchanged(stored).await.and(Err(refused)),
+    };
+    let marked = Marker::Recovering.set(stored.directory.root(), "cairn master recover has not finished");
+    marked.map_err(|source| stored.directory.unusable(source))?;
+    let directory = continue_alone(options, stored, consequences).await?;
+    Marker::Recovering.clear(directory.root()).map_err(|source| directory.unusable(source))?;
+    Ok(plan)
+}
+
+async fn open_survivor(options: &StoreOptions) -> Result<OpenedStore, RecoverError> {
+    check(options)?;
+    // Opening would create a new master there.
+    if Identity::read(&options.dir)?.is_none() {
+        return Err(RecoverError::Empty { dir: options.dir.clone() });
+    }
+    Ok(OpenedStore::take(options, Some(Marker::Recovering)).await?)
+}
+
+async fn plan_for(options: &StoreOptions, stored: &mut OpenedStore) -> Result<RecoveryPlan, RecoverError> {
+    let group = StoredGroup::read(&mut stored.log, &mut stored.state_machine).await?;
+    let own = introduction(options, &stored.identity);
+    let responses = probe(&own, &group, &options.members, &peers(options, stored)).await;
+    plan(options.master, &group, &responses)
+}
+
+fn peers(options: &StoreOptions, stored: &OpenedStore) -> Peers {
+    let cluster = known_cluster(&stored.identity, &stored.state);
+    Peers::new(options.master, stored.identity.id, &[], cluster, Arc::clone(&options.connector))
+}
+
+/// Closes the databases as a clean stop does, so that earlier versions can still open the directory.
+async fn close_unchanged(stored: OpenedStore) -> Result<(), RecoverError> {
+    let OpenedStore { directory, log, state, state_machine, .. } = stored;
+    let closed = [log.closed(), state.current().closed()];
+    drop((log, state, state_machine));
+    wait_closed(closed).await;
+    Ok(Identity::lower_format(directory.root())?)
+}
+
+pub(super) async fn wait_closed(databases: impl IntoIterator<Item = watch::Receiver<()>>) {
+    for mut closed in databases {
+        while closed.changed().await.is_ok() {}
+    }
+}
+
+/// Removes all other members, commits `consequences` and closes the databases. Returns the directory, still locked.
+pub(super) async fn continue_alone(
+    options: &StoreOptions,
+    stored: OpenedStore,
+    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+) -> Result<StoreDirectory, RecoverError> {
+    let peers = Arc::new(peers(options, &stored));
+    let OpenedStore { directory, log, state, state_machine, .. } = stored;
+    let closed = [log.closed(), state.current().closed()];
+    let state_machine = state_machine.heed(log.full_disk());
     let starting = Group::start_on(StandIn, options.master, options.log.into(), peers, log, state_machine);
     let (group, watching) = starting.await?;
-    let lost = go_on_alone(&group, &state, consequences).await;
+    let alone = go_on_alone(&group, &state, consequences).await;
     group.stop().await;
     watching.abort();
     drop((group, state));
-    while log_closed.changed().await.is_ok() {}
-    while state_closed.changed().await.is_ok() {}
-    let lost = lost?;
+    wait_closed(closed).await;
+    alone?;
     let newest = StateDirectory::new(directory.state()).newest()?.0;
     StateDatabase::open(&newest, false)?.skip_indexes(SKIPPED_INDEXES)?;
-    drop(directory);
-    Ok(lost)
+    Ok(directory)
 }
 
 async fn go_on_alone(
     group: &Group,
     state: &crate::store::state::state_store::StateStore,
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
-) -> Result<Vec<Member>, RecoverError> {
-    let lost = group.leave_others().await?;
+) -> Result<(), RecoverError> {
+    group.leave_others().await?;
     let (epoch, command) = {
         let view = state.view()?;
         (epoch(view.as_ref())?, consequences(view.as_ref())?)
@@ -116,74 +191,11 @@ async fn go_on_alone(
     if let Some(epoch) = epoch {
         group.propose(epoch, command).await?;
     }
-    Ok(lost)
+    Ok(())
 }
 
 /// The epoch that commands have to be of.
 fn epoch(view: &dyn View) -> Result<Option<Epoch>, ReadError> {
     let Some(lease) = view.get(LEASE_KEY)? else { return Ok(None) };
     Ok(Some(Epoch(crate::store::apply::decode_lease(&lease.value)?.epoch)))
-}
-
-/// Puts the state of a backup into the empty folder of a master, which is then the only one of its group.
-pub async fn restore(
-    options: &StoreOptions,
-    backup: BackupReader,
-    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
-) -> Result<(), RecoverError> {
-    check(options)?;
-    let unpacking = {
-        let options = options.clone();
-        tokio::task::spawn_blocking(move || unpack(&options, backup))
-    };
-    let Unpacked { directory, identity, mut log, term } = unpacking.await.map_err(io::Error::other)??;
-    let mut log_closed = log.closed();
-    first_vote(&mut log, term, options.master).await?;
-    drop(log);
-    while log_closed.changed().await.is_ok() {}
-    // Last of all: with an identity on disk, the folder is a master's.
-    identity.write(directory.root())?;
-    drop(directory);
-    recover(options, consequences).await.map(drop)
-}
-
-struct Unpacked {
-    directory: StoreDirectory,
-    identity: Identity,
-    log: LogStore,
-    /// Of the last entry that the state contains.
-    term: u64,
-}
-
-fn unpack(options: &StoreOptions, mut backup: BackupReader) -> Result<Unpacked, RecoverError> {
-    let directory = StoreDirectory::take(&options.dir)?;
-    let states = StateDirectory::new(directory.state());
-    let is_empty = Identity::read(directory.root())?.is_none() && states.newest()?.1;
-    if !is_empty {
-        return Err(RecoverError::Occupied { dir: options.dir.clone() });
-    }
-    let Some(Piece::Header(header)) = backup.next_piece()?.and_then(|piece| piece.piece) else {
-        return Err(RecoverError::Unfit("it does not begin with what it contains".to_owned()));
-    };
-    let mut receiver = SnapshotReceiver::begin(&directory.incoming(), header.files)?;
-    while let Some(piece) = backup.next_piece()? {
-        receiver.take(piece)?;
-    }
-    let snapshot = receiver.finish()?;
-    let staging = states.staging()?;
-    snapshot.copy_to(&staging)?;
-    let identity = Identity::generate(options.master);
-    let only = wire::Member {
-        master: options.master,
-        name: options.name.clone(),
-        address: options.address.clone(),
-        disk: identity.id.to_wire(),
-    };
-    let restored = StateDatabase::open(&staging, false)?;
-    restored.leave_to(only)?;
-    let term = restored.position()?.last_log_id.map_or(0, |last| last.term);
-    drop(restored);
-    let log = LogStore::open(&directory.log(), true, options.log_writing)?;
-    states.install(&staging)?;
-    Ok(Unpacked { directory, identity, log, term })
 }

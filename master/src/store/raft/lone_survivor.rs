@@ -19,7 +19,6 @@ use openraft::storage::RaftLogStorage;
 use openraft::{ChangeMembers, OptionalSend, Snapshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::super::Member;
 use super::convert::vote_from_wire;
 use super::group::Group;
 use super::membership::ChangeError;
@@ -41,19 +40,17 @@ pub(crate) async fn first_vote(log: &mut LogStore, term: u64, master: u64) -> io
 }
 
 impl Group {
-    /// Takes all others out of the group for ever; returns them. Everything in the log of this master is committed by that.
-    pub(crate) async fn leave_others(&self) -> Result<Vec<Member>, ChangeError> {
+    /// Takes all others out of the group permanently. Everything in the log of this master is committed by that.
+    pub(crate) async fn leave_others(&self) -> Result<(), ChangeError> {
         let deadline = Instant::now() + ELECTION_LIMIT;
         self.elected_until(deadline).await?;
-        let members = self.members(Duration::ZERO).into_iter().map(|status| status.member);
-        let lost: Vec<Member> = members.filter(|member| member.id != self.me).collect();
         let _one_at_a_time = self.changing.lock().await;
         loop {
             let membership = self.membership();
             let others: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).filter(|id| *id != self.me).collect();
             let voters: BTreeSet<u64> = membership.voter_ids().filter(|id| *id != self.me).collect();
             let change = match (others.is_empty(), voters.is_empty()) {
-                (true, _) => return Ok(lost),
+                (true, _) => return Ok(()),
                 (false, true) => ChangeMembers::RemoveNodes(others),
                 (false, false) => ChangeMembers::RemoveVoters(voters),
             };

@@ -6,6 +6,10 @@ use std::sync::{Arc, OnceLock};
 
 use cairn_proto::storage::sync_dir;
 use cairn_proto::wire;
+use tokio_util::sync::CancellationToken;
+
+use crate::store::ReadError;
+use crate::store::state::verification::{VerifiedState, verify_checkpoint};
 
 /// Files of one snapshot.
 pub(super) const FILES_LIMIT: usize = 4096;
@@ -18,6 +22,8 @@ pub(crate) struct SnapshotFiles {
     dir: PathBuf,
     /// Read when it is first sent: most snapshots never are, and only let the log be purged.
     files: OnceLock<Vec<wire::SnapshotFile>>,
+    /// The result of [`Self::verify`], so that a damaged snapshot is not read again for each attempt to send it.
+    verdict: OnceLock<Result<VerifiedState, ReadError>>,
     /// Held by every transfer of it that moves on.
     transfers: Arc<()>,
 }
@@ -30,12 +36,33 @@ pub(super) struct Transfer {
 impl SnapshotFiles {
     /// Takes over a complete checkpoint.
     pub(crate) fn taken(dir: PathBuf) -> Self {
-        Self { dir, files: OnceLock::new(), transfers: Arc::default() }
+        Self { dir, files: OnceLock::new(), verdict: OnceLock::new(), transfers: Arc::default() }
     }
 
     /// Takes over files that were checked as they were received.
     pub(super) fn received(dir: PathBuf, files: Vec<wire::SnapshotFile>) -> Self {
-        Self { dir, files: OnceLock::from(files), transfers: Arc::default() }
+        Self { dir, files: OnceLock::from(files), verdict: OnceLock::new(), transfers: Arc::default() }
+    }
+
+    /// Verifies the contents as [`verify_checkpoint`] does. Success and damage are cached; other failures are not.
+    pub(crate) fn verify(&self, cancel: &CancellationToken) -> Result<VerifiedState, ReadError> {
+        if let Some(verdict) = self.verdict.get() {
+            return verdict.clone();
+        }
+        match verify_checkpoint(&self.dir, cancel) {
+            verdict @ (Ok(_) | Err(ReadError::Damaged { .. })) => self.verdict.get_or_init(|| verdict).clone(),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns true if [`Self::verify`] has found damage.
+    pub(super) fn is_known_damaged(&self) -> bool {
+        matches!(self.verdict.get(), Some(Err(_)))
+    }
+
+    /// Returns the size of all files, or 0 before the first call of [`Self::files`].
+    pub(super) fn measured_bytes(&self) -> u64 {
+        self.files.get().into_iter().flatten().map(|file| file.size_bytes).sum()
     }
 
     /// What there is to send. The first call reads every file for its size and checksum: not for a thread that serves.

@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use cairn_proto::storage::sync_dir;
 use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::snapshot::{FILES_LIMIT, PIECE_BYTES, SnapshotFiles};
+use crate::store::ReadError;
 use crate::store::disk::durable_files::{create_dir, free_bytes};
+use crate::store::state::verification::VerifiedState;
 
 /// Bytes of a file's name.
 const NAME_LIMIT_BYTES: usize = 255;
@@ -35,6 +38,9 @@ pub(crate) enum ReceiveError {
     /// The sender is wrong, or what it sent was damaged on the way.
     #[error("invalid snapshot: {0}")]
     Invalid(String),
+    /// The files arrived as they were sent, but are no readable state.
+    #[error("invalid snapshot: {0}")]
+    Contents(#[from] ReadError),
     /// It would fill the disk.
     #[error(
         "the state takes {needed_bytes} bytes and {free_bytes} are free on the disk of this master's data: add space"
@@ -81,10 +87,19 @@ impl SnapshotReceiver {
         }
     }
 
-    /// The complete snapshot; all of it is on stable storage when this returns.
-    pub(crate) fn finish(mut self) -> Result<SnapshotFiles, ReceiveError> {
+    /// Returns the complete snapshot after reading all its records; it is on stable storage then.
+    pub(crate) fn finish_verified(
+        self,
+        cancel: &CancellationToken,
+    ) -> Result<(SnapshotFiles, VerifiedState), ReceiveError> {
+        let snapshot = self.finish()?;
+        let verified = snapshot.verify(cancel)?;
+        Ok((snapshot, verified))
+    }
+
+    fn finish(mut self) -> Result<SnapshotFiles, ReceiveError> {
         if !self.ended {
-            return Err(ReceiveError::Invalid("the stream broke off".to_owned()));
+            return Err(ReceiveError::Invalid("it is cut short".to_owned()));
         }
         let dir = self.dir.take().ok_or_else(|| ReceiveError::Invalid("it was finished before".to_owned()))?;
         let snapshot = SnapshotFiles::received(dir, std::mem::take(&mut self.files));
@@ -114,7 +129,7 @@ impl SnapshotReceiver {
             if let Some(complete) = self.current.take() {
                 let announced = &self.files[self.next];
                 if complete.crc != announced.crc32c {
-                    return Err(ReceiveError::Invalid(format!("{} was damaged on the way", announced.name)));
+                    return Err(ReceiveError::Invalid(format!("{} does not match its checksum", announced.name)));
                 }
                 complete.file.sync_all()?;
                 self.next += 1;

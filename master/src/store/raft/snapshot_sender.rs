@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::snapshot::{PIECE_BYTES, SnapshotFiles};
+use crate::store::run_cancellable;
 
 /// Pieces read ahead of the network.
 const READ_AHEAD_PIECES: usize = 4;
@@ -21,6 +22,8 @@ pub(super) const STALL_LIMIT: Duration = Duration::from_secs(10);
 const BUFFERED_PIECES: u64 = 16;
 /// How long the other side may take to make a snapshot that is all sent its state.
 const INSTALL_LIMIT: Duration = Duration::from_mins(2);
+/// The receiver gets extra time to verify the snapshot at this rate, in bytes per second.
+const SLOWEST_VERIFICATION: u64 = 5 << 20;
 
 /// The pieces of a snapshot as one stream, and how many of them the network has taken. It ends early, without the end
 /// mark, if a file cannot be read; the receiver then refuses the whole.
@@ -38,10 +41,23 @@ pub(crate) fn pieces(
     (ReceiverStream::new(receiver), progress)
 }
 
-/// What there is to send, measured on another thread.
+/// Verifies the snapshot on another thread, and returns its files with their checksums. Fails if it is damaged.
 pub(super) async fn measured(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wire::SnapshotFile>> {
     let snapshot = Arc::clone(snapshot);
-    spawn_blocking(move || snapshot.files().map(<[_]>::to_vec)).await.map_err(io::Error::other)?
+    run_cancellable(move |cancel| {
+        let is_reported = snapshot.is_known_damaged();
+        snapshot.verify(cancel).map_err(io::Error::other).inspect_err(|error| {
+            if !is_reported && snapshot.is_known_damaged() {
+                tracing::error!(
+                    %error,
+                    "cannot send a snapshot: this master's state is damaged; elect another master (`cairn master \
+                     transfer-leader`) and replace this one"
+                );
+            }
+        })?;
+        snapshot.files().map(<[_]>::to_vec)
+    })
+    .await?
 }
 
 /// Returns the limit passed once a snapshot on its way has stood still for too long.
@@ -55,8 +71,9 @@ pub(super) async fn stalled(mut progress: watch::Receiver<u64>, snapshot: &Snaps
             Ok(Ok(())) => {}
             Err(_) => return STALL_LIMIT,
             Ok(Err(_)) => {
-                tokio::time::sleep(INSTALL_LIMIT).await;
-                return INSTALL_LIMIT;
+                let limit = INSTALL_LIMIT + Duration::from_secs(snapshot.measured_bytes() / SLOWEST_VERIFICATION);
+                tokio::time::sleep(limit).await;
+                return limit;
             }
         }
     }
@@ -107,5 +124,39 @@ impl Rest {
         let mut piece = Vec::with_capacity(PIECE_BYTES.min(usize::try_from(file.limit()).unwrap_or(PIECE_BYTES)));
         file.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece)?;
         Ok((Self::Open(file), Bytes::from(piece)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::sync::Arc;
+
+    use futures_util::StreamExt;
+    use tokio_util::sync::CancellationToken;
+
+    use super::super::{ReceiveError, SnapshotReceiver};
+    use super::{SnapshotFiles, measured, pieces, wire};
+    use crate::store::state::verification::tests::checkpoint;
+
+    #[tokio::test]
+    async fn a_damaged_snapshot_is_neither_sent_nor_accepted() {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, table) = checkpoint(root.path());
+        let mut bytes = fs::read(&table).unwrap();
+        bytes[100] ^= 1;
+        fs::write(&table, bytes).unwrap();
+        let snapshot = Arc::new(SnapshotFiles::taken(dir));
+        let refused = measured(&snapshot).await.unwrap_err();
+        assert!(refused.to_string().contains("checksum mismatch") && snapshot.is_known_damaged(), "{refused}");
+
+        // A master of an earlier version sends it, with checksums that match the damaged files.
+        let mut receiver = SnapshotReceiver::begin(root.path(), snapshot.files().unwrap().to_vec()).unwrap();
+        let mut sent = pieces(wire::SnapshotHeader::default(), snapshot).0.skip(1);
+        while let Some(piece) = sent.next().await {
+            receiver.take(piece).unwrap();
+        }
+        let refused = receiver.finish_verified(&CancellationToken::new()).unwrap_err();
+        assert!(matches!(refused, ReceiveError::Contents(_)), "{refused}");
     }
 }

@@ -207,7 +207,7 @@ pub(super) fn decode_position(stored: &[u8]) -> Result<wire::SnapshotMeta, ReadE
 }
 
 /// Index of the last entry that a state contains.
-pub(super) fn index_of(position: &wire::SnapshotMeta) -> u64 {
+pub(crate) fn index_of(position: &wire::SnapshotMeta) -> u64 {
     position.last_log_id.map_or(0, |log_id| log_id.index)
 }
 

@@ -65,10 +65,15 @@ impl StateStore {
         }
         let database = StateDatabase::open(&dir, create)?;
         directory.remove_others()?;
+        Self::of(database, root)
+    }
+
+    /// Wraps an open database. States that are installed later go below `root`.
+    pub(crate) fn of(database: StateDatabase, root: &Path) -> Result<Self, StateError> {
         let store = Self {
             current: ArcSwap::from_pointee(database),
             latest: Mutex::default(),
-            directory,
+            directory: StateDirectory::new(root.to_owned()),
             applied: watch::Sender::new(0),
             lease: watch::Sender::new(None),
             cluster: watch::Sender::new(None),

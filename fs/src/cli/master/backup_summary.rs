@@ -1,0 +1,66 @@
+use cairn_master::backups::BackupContents;
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::wire::AccessKey;
+use serde::Serialize;
+
+/// The contents of a backup, as `master verify` and `master restore` print them.
+#[derive(Debug, Serialize)]
+pub(super) struct BackupSummary {
+    #[serde(skip)]
+    made_at: String,
+    /// Milliseconds since 1970.
+    made_at_ms: u64,
+    cluster: Option<String>,
+    files: u64,
+    enabled_access_keys: Vec<EnabledKey>,
+}
+
+#[derive(Debug, Serialize)]
+struct EnabledKey {
+    id: String,
+    name: String,
+    administrator: bool,
+}
+
+impl From<BackupContents> for BackupSummary {
+    fn from(contents: BackupContents) -> Self {
+        let key = |key: AccessKey| EnabledKey {
+            id: AccessKeyId::from_wire(&key.id).map_or_else(|error| error.to_string(), |id| id.to_string()),
+            name: key.name,
+            administrator: key.administrator,
+        };
+        Self {
+            made_at: contents.made_at,
+            made_at_ms: contents.made_at_ms,
+            cluster: contents.cluster.map(|cluster| cluster.to_string()),
+            files: contents.files,
+            enabled_access_keys: contents.enabled_access_keys.into_iter().map(key).collect(),
+        }
+    }
+}
+
+impl BackupSummary {
+    /// Returns the date, cluster and number of files as a phrase.
+    pub(super) fn description(&self) -> String {
+        let cluster = self.cluster.as_deref().unwrap_or("without an id");
+        format!("backup of {} (cluster {cluster}, files: {})", self.made_at, self.files)
+    }
+
+    /// Returns a warning that lists the access keys which a restore enables.
+    pub(super) fn access_key_warning(&self) -> String {
+        if self.enabled_access_keys.is_empty() {
+            return "No access key is enabled in the backup. Access keys created since must be created again."
+                .to_owned();
+        }
+        let lines = self.enabled_access_keys.iter().map(|key| {
+            format!("  {}  {}{}", key.id, key.name, if key.administrator { " (administrator)" } else { "" })
+        });
+        format!(
+            "Access keys that were disabled since the backup are enabled again, with the rights they had then.\n\
+             These are enabled in the backup:\n{}\n\
+             Disable the revoked ones as soon as the master runs: cairn key disable ID. Access keys created since must \
+             be created again.",
+            lines.collect::<Vec<_>>().join("\n")
+        )
+    }
+}

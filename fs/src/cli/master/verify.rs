@@ -1,0 +1,82 @@
+use std::io;
+use std::path::{Path, PathBuf};
+
+use cairn_master::backups::{BackupContents, verify_backup};
+use cairn_master::store::UnpackError;
+use cairn_proto::storage::{BackupFileError, BackupReader, parent_of};
+use clap::Args;
+use serde::Serialize;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+
+use super::backup_summary::BackupSummary;
+use crate::cli::output::{ExitStatus, Failure, console};
+
+/// `cairn master verify`: checks that a backup of the masters restores.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArguments {
+    /// The backup. It is unpacked temporarily in TMPDIR, or beside itself if that fails; no cluster is needed
+    file: PathBuf,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// What `master verify --json` prints.
+#[derive(Debug, Serialize)]
+struct Verified {
+    file: PathBuf,
+    #[serde(flatten)]
+    backup: BackupSummary,
+}
+
+impl VerifyArguments {
+    pub(crate) fn subject(&self) -> String {
+        format!("master verify {}", self.file.display())
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        let contents = verify(&self.file, "use another backup", || BackupReader::open(&self.file)).await?;
+        let verified = Verified { file: self.file, backup: contents.into() };
+        console::answer(self.json, &verified, || {
+            format!("{}: verified {}", verified.file.display(), verified.backup.description())
+        })
+    }
+}
+
+/// Verifies the backup that `open` reads from its start. Unpacks it in the temporary directory, or beside `path` if that
+/// directory is too small or not writable. `if_damaged` is the next step that an error about damage names.
+pub(super) async fn verify(
+    path: &Path,
+    if_damaged: &str,
+    mut open: impl FnMut() -> Result<BackupReader, BackupFileError>,
+) -> Result<BackupContents, Failure> {
+    let mut attempt = async |scratch: PathBuf| {
+        let backup = open().map_err(|error| unreadable(path, error))?;
+        let verifying = spawn_blocking(move || verify_backup(backup, &scratch, &CancellationToken::new()));
+        verifying
+            .await
+            .map_err(|error| Failure::System { action: "verify the backup", source: io::Error::other(error) })
+    };
+    let why = match attempt(std::env::temp_dir()).await? {
+        Ok(contents) => return Ok(contents),
+        Err(first @ UnpackError::Scratch { .. }) => match attempt(parent_of(path).to_owned()).await? {
+            Ok(contents) => return Ok(contents),
+            Err(second @ UnpackError::Scratch { .. }) => {
+                format!("{first}; {second}; set TMPDIR to a directory that can hold it")
+            }
+            Err(error) => format!("{error}; {if_damaged}"),
+        },
+        Err(error) => format!("{error}; {if_damaged}"),
+    };
+    Err(Failure::Backup { path: path.to_owned(), why })
+}
+
+/// Converts a failure to open the backup at `path`.
+pub(super) fn unreadable(path: &Path, error: BackupFileError) -> Failure {
+    match error {
+        BackupFileError::File(source) => Failure::file("read", path)(source),
+        other => Failure::Backup { path: path.to_owned(), why: format!("{other}; use another backup") },
+    }
+}

@@ -1,0 +1,111 @@
+//! Creates a group of one master from a backup.
+
+use std::io;
+
+use cairn_proto::storage::{BackupReader, sync_dir};
+use cairn_proto::wire;
+use tokio_util::sync::CancellationToken;
+
+use super::open::{OpenedStore, check};
+use super::recover::{RecoverError, continue_alone, wait_closed};
+use crate::store::disk::directory::StoreDirectory;
+use crate::store::disk::durable_files::empty_dir;
+use crate::store::disk::identity::Identity;
+use crate::store::disk::marker::Marker;
+use crate::store::raft::{LogStore, SnapshotFiles, first_vote};
+use crate::store::state::state_database::StateDatabase;
+use crate::store::state::state_directory::StateDirectory;
+use crate::store::{Command, ReadError, StoreOptions, UnpackedBackup, View, run_cancellable, unpack_backup};
+
+/// Verifies a backup and installs it in the empty directory of a master, which is then the only one of its group.
+/// Returns the number of files in the backup and the result of `inspect`.
+///
+/// A backup that fails verification leaves the directory empty. After an interruption the master refuses to start, and
+/// the next call discards the partial result.
+pub(crate) async fn restore<T: Send + 'static>(
+    options: &StoreOptions,
+    backup: BackupReader,
+    inspect: impl FnOnce(&dyn View) -> Result<T, ReadError> + Send + 'static,
+    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+) -> Result<(u64, T), RecoverError> {
+    check(options)?;
+    let installing = {
+        let options = options.clone();
+        run_cancellable(move |cancel| unpack_and_install(&options, backup, cancel, inspect))
+    };
+    let (Installed { identity, mut log, term }, directory, contents) = installing.await??;
+    let closed = log.closed();
+    first_vote(&mut log, term, options.master).await?;
+    drop(log);
+    wait_closed([closed]).await;
+    identity.write(directory.root())?;
+    drop(directory);
+    let stored = OpenedStore::take(options, Some(Marker::Restoring)).await?;
+    let directory = continue_alone(options, stored, consequences).await?;
+    Marker::Restoring.clear(directory.root()).map_err(|source| directory.unusable(source))?;
+    Ok(contents)
+}
+
+/// A state in its final place, with an empty log and an identity that is not written yet.
+struct Installed {
+    identity: Identity,
+    log: LogStore,
+    /// Term of the last entry that the state contains.
+    term: u64,
+}
+
+fn unpack_and_install<T>(
+    options: &StoreOptions,
+    backup: BackupReader,
+    cancel: &CancellationToken,
+    inspect: impl FnOnce(&dyn View) -> Result<T, ReadError>,
+) -> Result<(Installed, StoreDirectory, (u64, T)), RecoverError> {
+    let directory = StoreDirectory::take(&options.dir)?;
+    let (root, unusable) = (directory.root(), |source| directory.unusable(source));
+    if Marker::Restoring.read(root).map_err(unusable)?.is_some() {
+        discard_partial_restore(&directory).map_err(unusable)?;
+    }
+    let has_state = !StateDirectory::new(directory.state()).newest().map_err(unusable)?.1;
+    if has_state || Identity::read(root)?.is_some() {
+        return Err(RecoverError::Occupied { dir: options.dir.clone() });
+    }
+    let UnpackedBackup { snapshot, files, inspected } = unpack_backup(backup, &directory.incoming(), cancel, inspect)?;
+    Marker::Restoring.set(root, "cairn master restore has not finished").map_err(unusable)?;
+    let installed = install(options, &directory, &snapshot)?;
+    Ok((installed, directory, (files, inspected)))
+}
+
+/// Deletes all that an interrupted restore wrote, but keeps its marker.
+fn discard_partial_restore(directory: &StoreDirectory) -> io::Result<()> {
+    Identity::delete(directory.root())?;
+    for dir in [directory.log(), directory.state()] {
+        empty_dir(&dir)?;
+        sync_dir(&dir)?;
+    }
+    Ok(())
+}
+
+fn install(
+    options: &StoreOptions,
+    directory: &StoreDirectory,
+    snapshot: &SnapshotFiles,
+) -> Result<Installed, RecoverError> {
+    let unusable = |source| directory.unusable(source);
+    let states = StateDirectory::new(directory.state());
+    let staging = states.staging().map_err(unusable)?;
+    snapshot.copy_to(&staging).map_err(unusable)?;
+    let identity = Identity::generate(options.master);
+    let only = wire::Member {
+        master: options.master,
+        name: options.name.clone(),
+        address: options.address.clone(),
+        disk: identity.id.to_wire(),
+    };
+    let restored = StateDatabase::open(&staging, false)?;
+    restored.leave_to(only)?;
+    let term = restored.position()?.last_log_id.map_or(0, |last| last.term);
+    drop(restored);
+    let log = LogStore::open(&directory.log(), true, options.log_writing)?;
+    states.install(&staging).map_err(unusable)?;
+    Ok(Installed { identity, log, term })
+}

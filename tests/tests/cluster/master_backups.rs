@@ -1,0 +1,116 @@
+//! Goal: a backup of the masters that succeeds can be restored, masters keep rotating backups, and a restore names the
+//! access keys that it enables.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, tools, wait, workload};
+use serde_json::Value;
+
+const DEADLINE: Duration = Duration::from_mins(1);
+/// Longer than a client waits for the response to an ordinary request.
+const SLOW_DISK: Duration = Duration::from_secs(3);
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+fn entries(dir: &Path) -> BTreeSet<PathBuf> {
+    fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+fn with_extension(dir: &Path, extension: &str) -> BTreeSet<PathBuf> {
+    entries(dir).into_iter().filter(|path| path.extension().is_some_and(|found| found == extension)).collect()
+}
+
+#[test]
+fn a_damaged_state_does_not_replace_a_good_backup() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    // No background job reads values, so only the backup meets the damage.
+    for number in 0..5 {
+        let value: String =
+            workload::random_bytes(number, 60_000).iter().map(|byte| char::from(b'0' + byte % 64)).collect();
+        cluster.run(&["kv", "put", &format!("key-{number}"), &value]).expect_success();
+    }
+    let dir = cluster.folder("backup");
+    let backup = dir.join("masters");
+    cluster.run(&["master", "backup", text(&backup)]).expect_success();
+    let good = fs::read(&backup).unwrap();
+    assert_eq!(backup.metadata().unwrap().permissions().mode() & 0o777, 0o600, "it holds the keys of tokens");
+
+    let state = entries(&cluster.data("master-1").join("state")).pop_last().unwrap();
+    let table = with_extension(&state, "sst").into_iter().max_by_key(|table| table.metadata().unwrap().len());
+    let table = File::options().read(true).write(true).open(table.unwrap()).unwrap();
+    let (middle, mut byte) = (table.metadata().unwrap().len() / 2, [0]);
+    table.read_exact_at(&mut byte, middle).unwrap();
+    table.write_all_at(&[byte[0] ^ 1], middle).unwrap();
+
+    let refused = cluster.run(&["master", "backup", text(&backup)]).expect_failure();
+    assert!(refused.stderr.contains("the state of master-1 is damaged"), "{refused}");
+    assert!(fs::read(&backup).unwrap() == good && entries(&dir).len() == 1);
+}
+
+#[test]
+fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
+    if !nix::unistd::geteuid().is_root() {
+        fuse::notice("skipped: delaying the system calls of a master takes root");
+        return;
+    }
+    tools::assert_installed("strace");
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let dir = cluster.folder("backup");
+    // A checkpoint links each table.
+    let delay = format!("inject=?link,linkat:delay_enter={}", SLOW_DISK.as_micros());
+    let master = cluster.process("master-1").id().to_string();
+    let arguments = ["-f", "-e", "trace=?link,linkat", "-e", &delay, "-p", &master];
+    let tracer = ForegroundDaemon::of(Path::new("strace"), &arguments, &cluster.folder("trace").join("log"));
+    wait::until_true("strace is attached", DEADLINE, || tracer.said().contains("attached"));
+
+    let mut backup = cluster.cairn(&["master", "backup", text(&dir.join("masters"))]);
+    let written = cairn_tests::Finished::of(backup.env("TMPDIR", dir.join("missing")), DEADLINE).expect_success();
+    assert!(written.took >= SLOW_DISK, "the master was not delayed: {}", tracer.said());
+    assert_eq!(entries(&dir), [dir.join("masters")].into());
+}
+
+#[test]
+fn a_restore_lists_the_access_keys_that_it_enables() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small().secure());
+    let dir = cluster.folder("backup");
+    let authority = cluster.credentials("authority");
+    for name in ["revoked-before", "revoked-since"] {
+        let file = dir.join(name);
+        let create = ["key", "create", name, "--read", "a/", "--authority", text(&authority), "-o", text(&file)];
+        cluster.run(&create).expect_success();
+    }
+    let backup = dir.join("masters");
+    cluster.run(&["key", "disable", "revoked-before"]).expect_success();
+    cluster.run(&["master", "backup", text(&backup)]).expect_success();
+    cluster.run(&["key", "disable", "revoked-since"]).expect_success();
+    cluster.kill("master-1");
+
+    let config = cluster.dir().join("config/master-1.toml");
+    let restore = |arguments: &[&str]| {
+        fs::remove_dir_all(cluster.data("master-1")).unwrap();
+        cluster
+            .run(&[&["master", "restore", "--config", text(&config), text(&backup)], arguments].concat())
+            .expect_success()
+    };
+    let said = restore(&[]).text();
+    assert!(
+        said.contains("enabled again") && said.contains("revoked-since") && !said.contains("revoked-before"),
+        "{said}"
+    );
+    let restored = restore(&["--json"]);
+    assert!(restored.stderr.contains("enabled again"), "{restored}");
+    let keys = restored.json::<Value>()["enabled_access_keys"].take();
+    assert_eq!((keys.as_array().unwrap().len(), &keys[0]["name"]), (1, &Value::from("revoked-since")));
+
+    cluster.dev_start("master-1").expect_success();
+    cluster.run(&["key", "disable", keys[0]["id"].as_str().unwrap()]).expect_success();
+}
