@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -15,6 +14,11 @@ use crate::wait;
 
 /// Stands in for systemd: starts and stops the units of the package, and waits until they say that they serve.
 const SYSTEMCTL: &str = include_str!("own_machines/systemctl.py");
+/// The units of the package, which the stand-in reads.
+const UNITS: [(&str, &str); 2] = [
+    ("cairn-master@.service", include_str!("../../fs/package/cairn-master@.service")),
+    ("cairn-node@.service", include_str!("../../fs/package/cairn-node@.service")),
+];
 /// Installing is what the test has done already.
 const APT: &str = "#!/bin/sh\nexit 0\n";
 /// From the start of a machine until its folders are there.
@@ -26,7 +30,9 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 const PREPARE: &str = "hostname \"$NAME\"
     cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/ld.so.cache \"$FOLDER/etc\"
     grep -q ^cairn: /etc/passwd || echo cairn:x:990:990::/var/lib/cairn:/bin/false >>\"$FOLDER/etc/passwd\"
-    mount --bind \"$FOLDER/etc\" /etc; mount --bind \"$FOLDER/lib\" /var/lib; mount --bind \"$SHARED/bin\" /usr/local/sbin
+    chmod 755 \"$FOLDER\"/{etc,etc/cairn,lib} \"$SHARED\"/{bin,srv,srv/backup}; chmod 1777 \"$FOLDER/tmp\"
+    mount --bind \"$SHARED/bin\" /usr/local/sbin; mount --bind \"$PROGRAM\" /usr/local/sbin/cairn
+    mount --bind \"$FOLDER/etc\" /etc; mount --bind \"$FOLDER/lib\" /var/lib
     mount --bind \"$SHARED/srv\" /srv; mount --bind \"$FOLDER/tmp\" /tmp
     ip link set lo up; touch \"$FOLDER/up\"; exec sleep infinity";
 
@@ -52,8 +58,8 @@ impl OwnMachines {
             for folder in [&bin, &root.join("srv/backup")] {
                 fs::create_dir_all(folder).expect("the test's folder can be written");
             }
-            symlink(cairn_program(), bin.join("cairn")).expect("the test's folder can be written");
-            for (name, text) in [("systemctl", SYSTEMCTL), ("apt", APT)] {
+            // The program is mounted over `cairn`: the units' user may be unable to follow a link into the build directory.
+            for (name, text) in [("systemctl", SYSTEMCTL), ("apt", APT), ("cairn", "")] {
                 fs::write(bin.join(name), text).expect("the test's folder can be written");
             }
             here("chmod +x \"$0\"/systemctl \"$0\"/apt; ip link add switch type bridge; ip link set switch up", &bin);
@@ -70,14 +76,18 @@ impl OwnMachines {
             return;
         }
         let folder = self.root.join(name);
-        for part in ["etc/cairn", "lib/cairn", "tmp"] {
+        for part in ["etc/cairn", "etc/systemd/system", "lib", "tmp"] {
             fs::create_dir_all(folder.join(part)).expect("the test's folder can be written");
+        }
+        for (unit, text) in UNITS {
+            fs::write(folder.join("etc/systemd/system").join(unit), text).expect("the test's folder can be written");
         }
         let mut command = Command::new("unshare");
         command.args(["--mount", "--uts", "--ipc", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         command
             .args(["bash", "-c", &format!("set -e; {LEAVE_MOUNTS_OF_OTHERS}; {PREPARE}")])
             .env("NAME", name)
+            .env("PROGRAM", cairn_program())
             .env("FOLDER", &folder)
             .env("SHARED", &self.root);
         let starter = command.stdin(Stdio::null()).spawn().expect("unshare is part of every system");

@@ -19,7 +19,7 @@ use clap::{Args, Subcommand};
 use crate::cli::config_file;
 use crate::cli::monitoring::{HttpServer, NodeMonitor};
 use crate::cli::output::{ExitStatus, Failure};
-use crate::cli::service::{LogArguments, StopSignals, prepare_process, systemd};
+use crate::cli::service::{LogArguments, StopSignals, become_directory_owner, prepare_process, systemd};
 use drain::DrainArguments;
 use events::EventsArguments;
 use list::ListArguments;
@@ -122,6 +122,10 @@ impl NodeArguments {
         config.insecure |= self.insecure;
         if !self.devices.is_empty() {
             config.devices = self.devices;
+        }
+        if !self.without_devices.is_empty() {
+            // This flag is passed by hand, once; the service must open the files afterwards.
+            become_directory_owner(&config.dir)?;
         }
         config.without_devices = self.without_devices;
         config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);

@@ -1,5 +1,6 @@
 //! What every daemon needs: limits, logs, signals, and word to the service manager.
 
+mod directory_owner;
 mod log_file;
 mod log_tail;
 mod logging;
@@ -7,6 +8,7 @@ mod process_limits;
 mod stop_signals;
 pub(crate) mod systemd;
 
+pub(crate) use directory_owner::become_directory_owner;
 pub(crate) use log_file::open_log;
 pub(crate) use log_tail::{end_of_file, log_tail};
 pub(crate) use logging::{LogArguments, change_log_levels, install_if_asked, log_levels};

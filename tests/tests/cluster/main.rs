@@ -67,6 +67,7 @@ mod request_deadline;
 mod restart;
 mod secured;
 mod securing;
+mod services;
 mod shell;
 mod short_absences;
 mod slow_connections;

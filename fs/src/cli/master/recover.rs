@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::service::become_directory_owner;
 
 /// `cairn master recover`: permanently excludes all other masters, after a majority is lost.
 #[derive(Debug, Args)]
@@ -55,6 +56,7 @@ impl RecoverArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
+        become_directory_owner(&config.dir)?;
         let plan =
             if self.yes { cairn_master::recover(&config).await? } else { cairn_master::plan_recovery(&config).await? };
         let recovery = Recovery::new(config.name, plan, self.yes);

@@ -8,6 +8,7 @@ use super::backup_summary::BackupSummary;
 use super::verify::unreadable;
 use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::service::become_directory_owner;
 
 /// `cairn master restore`: creates a group of one master from a backup.
 #[derive(Debug, Args)]
@@ -41,6 +42,7 @@ impl RestoreArguments {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
         // Opened first: the backup may be readable only by root.
         let backup = BackupReader::open(&self.backup).map_err(|error| unreadable(&self.backup, error))?;
+        become_directory_owner(&config.dir)?;
         let contents = cairn_master::restore(&config, backup).await?;
         let restored = Restored { master: config.name, backup: contents.into() };
         if self.json {
