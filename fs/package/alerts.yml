@@ -50,6 +50,15 @@ groups:
           summary: "{{ $value }} masters do not answer"
           description: "With a majority gone, nothing works. Start them, or replace them: `cairn master add`, `cairn master remove`."
 
+      - alert: CairnMasterBackupOld
+        # Silent unless a master has the setting [backup].
+        expr: time() - max(cairn_master_backup_timestamp_seconds) > 2 * max(cairn_master_backup_interval_seconds > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The latest backup of the masters is {{ $value | humanizeDuration }} old"
+          description: "The elected master's log names the cause. Every master needs the setting [backup], and backups pause while CairnOlderState fires."
+
       - alert: CairnMasterDiskFillsUp
         expr: cairn_master_disk_free_bytes < 2 * cairn_master_disk_floor_bytes
         for: 15m

@@ -1,5 +1,6 @@
 //! What a master is started with.
 
+mod backup_config;
 mod invalid_config;
 mod timing_config;
 
@@ -14,6 +15,7 @@ use cairn_proto::wire;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use backup_config::BackupConfig;
 pub use invalid_config::InvalidConfig;
 pub use timing_config::TimingConfig;
 
@@ -100,6 +102,9 @@ pub struct Config {
     /// Bounds of the Raft log.
     #[serde(default)]
     pub log: LogConfig,
+    /// Rotating backups.
+    #[serde(default)]
+    pub backup: BackupConfig,
     /// Free space on the disk of `dir` below which nothing is taken that makes the masters' data grow; a twentieth of the
     /// disk, between 64 MiB and 512 MiB, where none is named.
     #[serde(default)]
@@ -147,7 +152,7 @@ impl Config {
         self.own_member()?;
         self.log_options()?;
         self.settings()?;
-        Ok(())
+        self.backup.check(&self.dir)
     }
 
     /// The address to listen at, checked: loopback, unless other machines may come in.

@@ -39,6 +39,6 @@ pub mod watching;
 #[cfg(test)]
 mod fakes;
 
-pub use config::{Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
+pub use config::{BackupConfig, Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
 pub use environment::Environment;
 pub use server::{ListeningMaster, Master, RunError, plan_recovery, recover, restore, run_in};

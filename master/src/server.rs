@@ -14,9 +14,10 @@ use cairn_proto::transport::{self, Connector, Services};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::access::AccessGuard;
-use crate::backups::{BackupContents, backup_time, inspect};
+use crate::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
 use crate::clock::{Clock, WallClock};
 use crate::config::{Config, InvalidConfig};
 use crate::environment::Environment;
@@ -103,6 +104,7 @@ pub async fn run_in(
 pub struct ListeningMaster {
     master: Master,
     listener: TcpListener,
+    backups: Option<BackupSchedule>,
 }
 
 impl ListeningMaster {
@@ -120,9 +122,18 @@ impl ListeningMaster {
 
     /// As [`Self::start_in`], on a socket that is open already.
     async fn start_on(environment: Environment, config: &Config, listener: TcpListener) -> Result<Self, RunError> {
+        config.backup.check(&config.dir)?;
+        let clock = Arc::clone(&environment.clock);
         let master = Master::open_in(environment, config).await?;
+        let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
+            dir,
+            config: config.backup.clone(),
+            store: Arc::clone(master.store()),
+            clock,
+            status: Arc::default(),
+        });
         tracing::info!(name = %config.name, listen = %config.listen, "master serves");
-        Ok(Self { master, listener })
+        Ok(Self { master, listener, backups })
     }
 
     /// The store.
@@ -130,9 +141,19 @@ impl ListeningMaster {
         self.master.store()
     }
 
+    /// Returns the status of the rotating backups, or `None` if none are configured.
+    pub fn backup_status(&self) -> Option<Arc<BackupStatus>> {
+        self.backups.as_ref().map(|backups| Arc::clone(&backups.status))
+    }
+
     /// Serves until `shutdown`, then gives up the master's lease and lets requests under way end, within a second.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
-        let Self { master, listener } = self;
+        let Self { master, listener, backups } = self;
+        let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups.run())));
+        let shutdown = async move {
+            shutdown.await;
+            drop(backups);
+        };
         master.run(|services, close| serve(services, listener, close), shutdown).await
     }
 }

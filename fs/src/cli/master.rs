@@ -139,7 +139,7 @@ impl MasterArguments {
         let http = HttpServer::start(self.http.as_deref().or(config.http.as_deref()), config.insecure).await?;
         let master = cairn_master::ListeningMaster::start(&config).await?;
         if let Some(http) = &http {
-            http.started(MasterMonitor::start(&config, Arc::clone(master.store())).await?);
+            http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
         }
         systemd::tell_serving();
         master.run_until(signals.first()).await?;

@@ -38,4 +38,7 @@ pub enum InvalidConfig {
     /// Times that cannot work together.
     #[error("timing: {0}")]
     Timing(&'static str),
+    /// Settings of rotating backups that cannot work.
+    #[error("backup: {0}")]
+    Backup(&'static str),
 }

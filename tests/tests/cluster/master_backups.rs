@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, fuse, http, tools, wait, workload};
 use serde_json::Value;
 
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -113,4 +113,52 @@ fn a_restore_lists_the_access_keys_that_it_enables() {
 
     cluster.dev_start("master-1").expect_success();
     cluster.run(&["key", "disable", keys[0]["id"].as_str().unwrap()]).expect_success();
+}
+
+#[test]
+fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let http = cluster.daemons().into_iter().find(|daemon| daemon.name == "master-1").unwrap().http;
+    let metric = |name: &str| {
+        let metrics = http::get(&http, "/metrics")?.body;
+        metrics.lines().find_map(|line| line.strip_prefix(&format!("cairn_master_backup_{name} "))?.parse::<u64>().ok())
+    };
+    assert_eq!((metric("interval_seconds"), metric("timestamp_seconds")), (Some(0), Some(0)));
+    cluster.kill("master-1");
+
+    // A file stands where the directory belongs, so the first attempts fail.
+    let dir = cluster.folder("backup").join("rotating");
+    fs::write(&dir, "").unwrap();
+    let config = cluster.dir().join("config/master-1.toml");
+    let setting = format!("[backup]\ndir = '{}'\nevery = '1s'\nkeep = 2\n", dir.display());
+    fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
+    let log = cluster.folder("test-logs").join("master.log");
+    let master = ForegroundDaemon::start(&["master", "--config", text(&config)], &log);
+    wait::until_true("a failure is counted", DEADLINE, || metric("failures_total") > Some(0));
+    fs::remove_file(&dir).unwrap();
+    wait::until_true("a backup is reported", DEADLINE, || metric("timestamp_seconds") > Some(0));
+    assert_eq!(metric("interval_seconds"), Some(1));
+
+    let first = wait::until("a backup is there", DEADLINE, || with_extension(&dir, "backup").pop_last());
+    let foreign = dir.join("masters-00000000-0000-7000-8000-000000000000-20200101T000000Z.backup");
+    fs::write(&foreign, "of another cluster").unwrap();
+    wait::until_true("two later backups replace the first", DEADLINE, || {
+        !first.exists() && with_extension(&dir, "backup").len() == 3
+    });
+    drop(master);
+    assert!(foreign.exists());
+    let kept = with_extension(&dir, "backup");
+    let latest = kept.last().unwrap();
+    assert_eq!(latest.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+
+    // A restored master leaves the backups alone until its state is accepted.
+    fs::remove_dir_all(cluster.data("master-1")).unwrap();
+    cluster.run(&["master", "restore", "--config", text(&config), text(latest)]).expect_success();
+    let _master = ForegroundDaemon::start(&["master", "--config", text(&config)], &log);
+    wait::until_true("it has listed the backups", DEADLINE, || metric("timestamp_seconds") > Some(0));
+    let changed = wait::within(Duration::from_secs(2), || (with_extension(&dir, "backup") != kept).then_some(()));
+    assert!(changed.is_none());
+    wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());
+    wait::until_true("backups resume", DEADLINE, || with_extension(&dir, "backup") != kept);
 }

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_master::Config;
+use cairn_master::backups::BackupStatus;
 use cairn_master::store::{MemberStatus, ReplicatedStore};
 use cairn_proto::wire;
 use futures_util::future::{try_join, try_join3};
@@ -30,6 +31,9 @@ pub(crate) struct MasterMonitor {
     name: String,
     id: u64,
     store: Arc<ReplicatedStore>,
+    /// All zero without rotating backups.
+    backups: Arc<BackupStatus>,
+    backup_interval: Duration,
     /// Asks the elected master, whether that is this one or another.
     client: Client,
     throughput: Arc<Mutex<Throughput>>,
@@ -39,7 +43,11 @@ pub(crate) struct MasterMonitor {
 
 impl MasterMonitor {
     /// Of a master that is open.
-    pub(crate) async fn start(config: &Config, store: Arc<ReplicatedStore>) -> Result<Self, Failure> {
+    pub(crate) async fn start(
+        config: &Config,
+        store: Arc<ReplicatedStore>,
+        backups: Option<Arc<BackupStatus>>,
+    ) -> Result<Self, Failure> {
         let own = config.address.clone().unwrap_or_else(|| config.listen.clone());
         let others = config.members.iter().map(|member| member.address.clone()).chain(config.join.iter().cloned());
         let options = ClientOptions {
@@ -55,6 +63,8 @@ impl MasterMonitor {
             name: config.name.clone(),
             id: config.id,
             store,
+            backup_interval: if backups.is_some() { config.backup.every } else { Duration::ZERO },
+            backups: backups.unwrap_or_default(),
             client,
             throughput,
             view: tokio::sync::Mutex::default(),
@@ -64,6 +74,14 @@ impl MasterMonitor {
 
     fn elected(&self) -> Option<MemberStatus> {
         self.store.members_status().into_iter().find(|status| status.elected)
+    }
+
+    fn measure_backups(&self, reading: &Reading) {
+        let interval = "Configured time between rotating backups; 0 if this master writes none";
+        reading.gauge("cairn_master_backup_interval_seconds", interval, self.backup_interval.as_secs());
+        let latest = "Time of the latest rotating backup that this master wrote or found while elected; 0 if none";
+        reading.gauge("cairn_master_backup_timestamp_seconds", latest, self.backups.latest_unix_seconds());
+        reading.counter("cairn_master_backup_failures_total", "Failed rotating backups", self.backups.failures());
     }
 
     /// What the status page shows, as JSON.
@@ -119,6 +137,7 @@ impl Monitored for MasterMonitor {
         let epoch = self.store.lease().map_or(0, |lease| lease.epoch);
         reading.gauge("cairn_lease_epoch", "Number of times that the leader lease was taken", epoch);
         reading.gauge("cairn_master_elected", "1 on the master that is elected", is_elected.into());
+        self.measure_backups(&reading);
         // Of the cluster the elected master alone speaks: what all say would be counted several times.
         if is_elected {
             match try_join(self.client.status(), self.client.heal_status()).await {

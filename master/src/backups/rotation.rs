@@ -1,0 +1,73 @@
+//! Names rotating backups, and decides when one is due and which ones expire. Times are seconds since 1970.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use cairn_proto::ids::ClusterId;
+
+const SUFFIX: &str = ".backup";
+
+/// Returns `masters-<cluster>-20261226T094523Z.backup`. Names of one cluster sort by time, and have no colon, which
+/// some shares forbid.
+pub(super) fn file_name(cluster: ClusterId, time: u64) -> String {
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time)).to_string();
+    format!("masters-{cluster}-{}{SUFFIX}", time.replace(['-', ':'], ""))
+}
+
+/// Returns the time in a name that [`file_name`] produces for `cluster`, and `None` for any other name.
+pub(super) fn time_of(cluster: ClusterId, name: &str) -> Option<u64> {
+    let time = name.strip_prefix(&format!("masters-{cluster}-"))?.strip_suffix(SUFFIX)?;
+    let (year, month, day_and_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
+    let text = format!("{year}-{month}-{day_and_hour}:{}:{}", time.get(11..13)?, time.get(13..)?);
+    let time = humantime::parse_rfc3339(&text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs();
+    (file_name(cluster, time) == name).then_some(time)
+}
+
+/// Returns the latest of `times` that is not in the future. A clock that was wrong must not postpone backups.
+pub(super) fn latest(times: &[u64], now: u64) -> Option<u64> {
+    times.iter().copied().filter(|time| *time <= now).max()
+}
+
+/// Returns the time until the next backup; zero if it is due.
+pub(super) fn until_due(latest: Option<u64>, now: u64, every: Duration) -> Duration {
+    latest.map_or(Duration::ZERO, |latest| every.saturating_sub(Duration::from_secs(now.saturating_sub(latest))))
+}
+
+/// Returns the backups to delete from `earlier`, so that `keep` remain with the one just written at `written`.
+pub(super) fn expired(earlier: &[u64], written: u64, keep: usize) -> Vec<u64> {
+    let mut others: Vec<u64> = earlier.iter().copied().filter(|time| *time != written).collect();
+    others.sort_unstable();
+    others.truncate(others.len().saturating_sub(keep.saturating_sub(1)));
+    others
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClusterId, Duration, expired, file_name, latest, time_of, until_due};
+
+    #[test]
+    fn only_names_of_the_same_cluster_take_part() {
+        let cluster = ClusterId::generate();
+        let name = file_name(cluster, 1_798_278_323);
+        assert_eq!(name, format!("masters-{cluster}-20261226T094523Z.backup"));
+        assert_eq!(time_of(cluster, &name), Some(1_798_278_323));
+        assert_eq!(time_of(ClusterId::generate(), &name), None);
+        for other in [format!("{name}.copy"), name.replace('Z', ".5Z"), name.replace("1226", "12ä"), "masters".into()]
+        {
+            assert_eq!(time_of(cluster, &other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_backup_from_the_future_postpones_nothing() {
+        let every = Duration::from_secs(100);
+        let wait = |times: &[u64]| until_due(latest(times, 1000), 1000, every).as_secs();
+        assert_eq!([wait(&[]), wait(&[900]), wait(&[500, 970]), wait(&[500, 5000])], [0, 0, 70, 0]);
+    }
+
+    #[test]
+    fn the_oldest_expire_and_never_the_one_just_written() {
+        assert_eq!(expired(&[30, 10, 20], 40, 2), [10, 20]);
+        assert_eq!(expired(&[30, 10], 40, 3), [0; 0]);
+        assert_eq!(expired(&[90, 40, 80], 40, 1), [80, 90]);
+    }
+}
