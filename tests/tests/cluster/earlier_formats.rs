@@ -2,40 +2,97 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use cairn_tests::binary::profile_directory;
 use cairn_tests::own_network::in_own_network;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, fuse};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait};
 
 #[test]
 fn a_cluster_of_format_1_that_was_stopped_in_order_opens_whole() {
-    opens_whole("formats/1/stopped");
+    opens_whole(1, "stopped");
 }
 
 #[test]
 fn a_cluster_of_format_1_that_was_killed_at_work_opens_whole() {
-    opens_whole("formats/1/killed");
+    opens_whole(1, "killed");
 }
 
-/// Beside the packed folder of a dev cluster stand the sums and the attributes that its files had in a mount.
-fn opens_whole(sample: &str) {
+#[test]
+fn a_cluster_of_format_2_that_was_stopped_in_order_opens_whole() {
+    opens_whole(2, "stopped");
+}
+
+#[test]
+fn a_cluster_of_format_2_that_was_killed_at_work_opens_whole() {
+    opens_whole(2, "killed");
+}
+
+/// The backup is older than the cluster `stopped`, whose nodes it is restored beside.
+#[test]
+fn a_backup_of_the_masters_of_format_2_verifies_and_restores_whole() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let _machine = Machine::shared();
+    in_own_network(|| {
+        let cluster = start("formats/2/stopped", ClusterOptions::default().devices(2));
+        let sums = file("formats/2/masters", "sha256");
+        let files = fs::read_to_string(&sums).unwrap().lines().count();
+        let backup = cluster.folder("backup").join("masters");
+        fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file("formats/2/masters", "backup.xz"))).stdout)
+            .unwrap();
+        let backup = backup.to_str().unwrap();
+        let verified: serde_json::Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
+        assert_eq!(verified["files"], files);
+
+        for name in cluster.master_names() {
+            cluster.kill(&name);
+            fs::remove_dir_all(cluster.data(&name)).unwrap();
+        }
+        let config = cluster.dir().join("config/master-1.toml");
+        cluster.run(&["master", "restore", "--config", config.to_str().unwrap(), backup]).expect_success();
+        cluster.dev_start("master-1").expect_success();
+        let mount = cluster.mount("restored");
+        run(Command::new("sha256sum").args(["--check", "--quiet", "--strict"]).arg(sums).current_dir(mount.path()));
+        assert_eq!(fs::read_dir(mount.path()).unwrap().count(), files);
+    });
+}
+
+fn start(sample: &str, options: ClusterOptions) -> DevCluster {
+    let parent = profile_directory().join("clusters");
+    fs::create_dir_all(&parent).unwrap();
+    DevCluster::start_on(&parent, options.nodes(7), |dir| {
+        run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
+    })
+}
+
+/// Beside the packed folder of a dev cluster stand the sums and the attributes that its files had in a mount, and
+/// from format 2 on their inode numbers.
+fn opens_whole(format: u32, name: &str) {
+    let sample = &format!("formats/{format}/{name}");
+    let devices = if format >= 2 { 2 } else { 1 };
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     // Its masters know each other by their ports.
     in_own_network(|| {
-        let parent = profile_directory().join("clusters");
-        fs::create_dir_all(&parent).unwrap();
-        let options = ClusterOptions::default().nodes(7).mounted();
-        let cluster = DevCluster::start_on(&parent, options, |dir| {
-            run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
-        });
+        let cluster = start(sample, ClusterOptions::default().devices(devices).mounted());
         let mount = cluster.mount_path();
-        assert_as_recorded(&mount, sample);
+        assert_as_recorded(&mount, sample, format);
+
+        if format >= 2 {
+            // The clusters were made write-once by a command, against their configuration.
+            assert_eq!(fs::write(mount.join("tiny.txt"), "another").unwrap_err().kind(), ErrorKind::AlreadyExists);
+            cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();
+            wait::until_true("the mount overwrites", COMMAND_DEADLINE, || {
+                fs::write(mount.join("tiny.txt"), "").is_ok()
+            });
+        }
 
         // It works on: what is there can be replaced and removed, and more be added.
         fs::write(mount.join("tiny.txt"), "another").unwrap();
@@ -47,7 +104,7 @@ fn opens_whole(sample: &str) {
     });
 }
 
-fn assert_as_recorded(mount: &Path, sample: &str) {
+fn assert_as_recorded(mount: &Path, sample: &str, format: u32) {
     run(Command::new("sha256sum")
         .args(["--check", "--quiet", "--strict"])
         .arg(file(sample, "sha256"))
@@ -56,6 +113,10 @@ fn assert_as_recorded(mount: &Path, sample: &str) {
     let names: Vec<&str> = recorded.lines().map(|line| line.split('|').next().unwrap()).collect();
     let found = run(Command::new("stat").args(["--format=%n|%s|%a|%u|%g|%Y", "--"]).args(&names).current_dir(mount));
     assert_eq!(found.text(), recorded);
+    if format >= 2 {
+        let found = run(Command::new("stat").args(["--format=%n|%i", "--"]).args(&names).current_dir(mount));
+        assert_eq!(found.text(), fs::read_to_string(file(sample, "inodes")).unwrap());
+    }
     let listed = fs::read_dir(mount).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     assert_eq!(listed.collect::<BTreeSet<_>>(), names.into_iter().map(str::to_owned).collect());
 }
