@@ -1,5 +1,6 @@
 //! The public key-value service: small values, linearizable, each change applied exactly once.
 
+mod listing;
 mod manager;
 #[cfg(test)]
 mod tests;

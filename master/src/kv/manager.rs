@@ -2,6 +2,7 @@ use bytes::Bytes;
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, VALUE_LIMIT_BYTES, wire};
 
+use super::listing::list_page;
 use crate::failure::Failure;
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
@@ -27,6 +28,13 @@ impl Values {
         let view = self.ledger.linearizable_view().await?;
         let value = view.get(&keys::value(&key))?.map(|found| found.value);
         Ok(wire::GetValueResponse { value, applied_index: view.applied_index() })
+    }
+
+    /// Lists one page of the entries under a prefix, as of some moment between call and response.
+    pub async fn list(&self, request: wire::ListValuesRequest) -> Result<wire::ListValuesResponse, Failure> {
+        let view = self.ledger.linearizable_view().await?;
+        let page = tokio::task::spawn_blocking(move || list_page(view.as_ref(), &request)).await;
+        page.map_err(|_| Refusal::NotReady { why: "this master is stopping".to_owned() })?
     }
 
     /// Sets the value of a key.

@@ -150,3 +150,32 @@ async fn without_room_a_value_may_only_get_shorter() {
     service.values.append(service.append_request(3, b"again")).await.unwrap();
     assert_eq!(service.get("a").await.unwrap(), "again");
 }
+
+#[tokio::test]
+async fn pages_list_each_entry_under_a_prefix_once_and_fit_a_message() {
+    let service = Service::new().await;
+    let small = (0..1500).map(|number| (format!("p/small-{number:04}"), 1));
+    let large = (0..5).map(|number| (format!("p/large-{number}"), VALUE_LIMIT_BYTES));
+    let mut expected: Vec<(String, usize)> = small.chain(large).chain([("p/".to_owned(), 0)]).collect();
+    let outside = [("p".to_owned(), 1), ("p0".to_owned(), 1)];
+    for (sequence, (key, length)) in (1..).zip(expected.iter().chain(&outside)) {
+        let request = Some(wire::RequestId { lowest_unanswered: sequence, ..service.id(sequence) });
+        let put = wire::PutValueRequest { request, key: key.clone(), value: vec![7; *length].into() };
+        service.values.put(put).await.unwrap();
+    }
+    let mut request = wire::ListValuesRequest { prefix: "p/".to_owned(), start_after: String::new() };
+    let mut listed = Vec::new();
+    loop {
+        let page = service.values.list(request.clone()).await.unwrap();
+        assert!(prost::Message::encoded_len(&page) < cairn_proto::MESSAGE_LIMIT_BYTES);
+        listed.extend(page.values.into_iter().map(|entry| (entry.key, entry.value.len())));
+        if page.continue_after.is_empty() {
+            break;
+        }
+        request.start_after = page.continue_after;
+    }
+    expected.sort();
+    assert_eq!(listed, expected);
+    request.start_after = "q".to_owned();
+    assert_eq!(service.values.list(request).await.unwrap().values, []);
+}

@@ -33,6 +33,10 @@ impl KeyValue for KeyValueService {
         self.gate.read(|leader| async move { leader.values().get(request.into_inner()).await }).await
     }
 
+    async fn list(&self, request: Request<wire::ListValuesRequest>) -> Answer<wire::ListValuesResponse> {
+        self.gate.read(|leader| async move { leader.values().list(request.into_inner()).await }).await
+    }
+
     async fn put(&self, request: Request<wire::PutValueRequest>) -> Answer<wire::PutValueResponse> {
         let request = request.into_inner();
         let value_bytes = request.value.len();

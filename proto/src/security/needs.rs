@@ -10,12 +10,12 @@ use crate::wire::{
     GetChunkRequest, GetHealStatusRequest, GetLeaderRequest, GetRebalanceRequest, GetScrubStatusRequest,
     GetSettingsRequest, GetStatsRequest, GetStatusRequest, GetValueRequest, HeartbeatRequest, IntroduceRequest,
     JoinRequest, LeaveRequest, ListAccessKeysRequest, ListBlobsRequest, ListMastersRequest, ListNodeEventsRequest,
-    ListNodesRequest, ListOrphansRequest, ListRequest, LocateRequest, LookUpRequest, NameChange, OpenSessionRequest,
-    OpenTransactionRequest, PlanDrainRequest, PlanRemovalRequest, ProposeRequest, PutAccessKeyRequest, PutChunkRequest,
-    PutValueRequest, RebuildChunkRequest, RemoveMasterRequest, RemoveNodeRequest, RenameRequest, ReplaceTargetRequest,
-    RequestId, RevokeSessionRequest, SealBlobRequest, SetAttributesRequest, SetNodeIntentRequest, SetRebalanceRequest,
-    SnapshotPiece, StartHealingRequest, StartScrubRequest, StartScrubsRequest, TransactionId, TransferElectedRequest,
-    TransferLeaderRequest, VoteRequest, WatchRequest,
+    ListNodesRequest, ListOrphansRequest, ListRequest, ListValuesRequest, LocateRequest, LookUpRequest, NameChange,
+    OpenSessionRequest, OpenTransactionRequest, PlanDrainRequest, PlanRemovalRequest, ProposeRequest,
+    PutAccessKeyRequest, PutChunkRequest, PutValueRequest, RebuildChunkRequest, RemoveMasterRequest, RemoveNodeRequest,
+    RenameRequest, ReplaceTargetRequest, RequestId, RevokeSessionRequest, SealBlobRequest, SetAttributesRequest,
+    SetNodeIntentRequest, SetRebalanceRequest, SnapshotPiece, StartHealingRequest, StartScrubRequest,
+    StartScrubsRequest, TransactionId, TransferElectedRequest, TransferLeaderRequest, VoteRequest, WatchRequest,
 };
 use crate::wire::{get_chunk_request, look_up_request, name_change};
 
@@ -159,6 +159,7 @@ needs! {
     };
     ChangeNamesRequest: |it| Needs::keys(needs_of_changes(&it.changes)).asked_by(it.request.as_ref());
     GetValueRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
+    ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
     PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
     AppendValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
 }

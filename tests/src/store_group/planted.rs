@@ -49,6 +49,10 @@ impl KeyValue for PlantedValues {
         Ok(Response::new(wire::GetValueResponse { value, applied_index: view.applied_index() }))
     }
 
+    async fn list(&self, _: Request<wire::ListValuesRequest>) -> Answer<wire::ListValuesResponse> {
+        Err(Status::unimplemented("the planted service does not list values"))
+    }
+
     async fn put(&self, request: Request<wire::PutValueRequest>) -> Answer<wire::PutValueResponse> {
         let request = request.into_inner();
         let mut command = Command::new();

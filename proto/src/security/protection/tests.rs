@@ -12,7 +12,8 @@ use crate::transport::{Connector, DirectChannel, Liveness, Services, TcpConnecto
 use crate::wire::key_value_client::KeyValueClient;
 use crate::wire::key_value_server::{KeyValue, KeyValueServer};
 use crate::wire::{
-    AppendValueRequest, AppendValueResponse, GetValueRequest, GetValueResponse, PutValueRequest, PutValueResponse,
+    AppendValueRequest, AppendValueResponse, GetValueRequest, GetValueResponse, ListValuesRequest, ListValuesResponse,
+    PutValueRequest, PutValueResponse,
 };
 
 /// Answers a look-up with whom it came from.
@@ -23,6 +24,10 @@ impl KeyValue for Mirror {
     async fn get(&self, request: Request<GetValueRequest>) -> Result<Response<GetValueResponse>, Status> {
         let caller = request.extensions().get::<crate::security::Caller>().map(|caller| format!("{caller:?}"));
         Ok(Response::new(GetValueResponse { value: caller.map(Into::into), applied_index: 0 }))
+    }
+
+    async fn list(&self, _: Request<ListValuesRequest>) -> Result<Response<ListValuesResponse>, Status> {
+        Err(Status::unimplemented("list"))
     }
 
     async fn put(&self, _: Request<PutValueRequest>) -> Result<Response<PutValueResponse>, Status> {

@@ -160,6 +160,10 @@ impl KeyValue for Echo {
         Ok(Response::new(wire::GetValueResponse { value: Some(value), applied_index: 0 }))
     }
 
+    async fn list(&self, _: Request<wire::ListValuesRequest>) -> Result<Response<wire::ListValuesResponse>, Status> {
+        Err(Status::unimplemented("list"))
+    }
+
     async fn put(&self, _: Request<wire::PutValueRequest>) -> Result<Response<wire::PutValueResponse>, Status> {
         Err(Status::already_exists("refused"))
     }
