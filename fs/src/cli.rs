@@ -67,7 +67,7 @@ enum Command {
     Mv(data::MvArguments),
     /// Print each change of a key, until interrupted
     Watch(data::WatchArguments),
-    /// Copy blobs into a folder, and back
+    /// Back up files and key-value entries to a directory, and restore them
     Backup(backup::BackupArguments),
     /// Show what is missing of blobs, and its rebuilding
     Heal(maintenance::HealArguments),

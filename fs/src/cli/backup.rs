@@ -1,22 +1,37 @@
-//! `cairn backup`: blobs copied into a folder and back.
+//! `cairn backup`: copies files and key-value entries to a directory and back. `fs/BACKUP.md` describes the directory.
 //!
-//! The folder has each blob once, as a plain file named by its id, and for each backup a list of the keys. A blob never
-//! changes, so a further backup copies only those that are not there yet.
+//! The directory holds each blob once, as a plain file named by its id, and one checksummed list for each backup.
 
+mod copier;
 mod create;
-mod folder;
+mod directory;
+mod fingerprint;
+mod key_snapshot;
+mod list_format;
+mod list_reader;
+mod list_writer;
+mod locks;
+mod ownership;
+mod prune;
+mod report;
 mod restore;
+mod restore_plan;
+mod restorer;
+mod retention;
 mod saved_file;
+mod scope;
+mod sorter;
 mod verify;
 
 use clap::{Args, Subcommand};
 
 use crate::cli::output::{ExitStatus, Failure};
 use create::CreateArguments;
+use prune::PruneArguments;
 use restore::RestoreArguments;
 use verify::VerifyArguments;
 
-/// `cairn backup`: copies blobs into a folder and back.
+/// `cairn backup`: copies files and key-value entries to a directory and back.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
     #[command(subcommand)]
@@ -25,12 +40,17 @@ pub(crate) struct BackupArguments {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Copy every blob that the folder does not have yet, and write down all keys
+    /// Back up files and key-value entries to a directory
+    ///
+    /// Copies new blobs, and checks the copies that it reuses. If a file cannot be read, it saves all others, names the
+    /// key and exits with 5.
     Create(CreateArguments),
-    /// Read all that the folder has, and compare it with its digests
+    /// Check every list and blob in a backup directory against its checksum
     Verify(VerifyArguments),
-    /// Store the files of a backup in the cluster
+    /// Store the files and key-value entries of a backup in the cluster
     Restore(RestoreArguments),
+    /// Permanently delete old backups and unused blobs, without making a new backup
+    Prune(PruneArguments),
 }
 
 impl BackupArguments {
@@ -39,6 +59,7 @@ impl BackupArguments {
             BackupCommand::Create(create) => create.subject(),
             BackupCommand::Verify(verify) => verify.subject(),
             BackupCommand::Restore(restore) => restore.subject(),
+            BackupCommand::Prune(prune) => prune.subject(),
         }
     }
 
@@ -47,6 +68,7 @@ impl BackupArguments {
             BackupCommand::Create(create) => create.run().await,
             BackupCommand::Verify(verify) => verify.run(),
             BackupCommand::Restore(restore) => restore.run().await,
+            BackupCommand::Prune(prune) => prune.run(),
         }
     }
 }

@@ -1,34 +1,41 @@
-use std::collections::HashMap;
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::PathBuf;
-use std::sync::Arc;
+//! `cairn backup create`.
 
-use cairn_proto::records::{Key, KeyEntry};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use cairn_proto::ids::ClusterId;
+use cairn_proto::records::Key;
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use super::folder::{BackupFolder, DRAFT_ENDING};
-use super::saved_file::SavedFile;
+use super::copier::{Copier, CopyOutcome};
+use super::directory::BackupDirectory;
+use super::list_format::{Record, SavedValue, Unsaved};
+use super::list_writer::ListWriter;
+use super::retention::{Pruned, Pruner};
+use super::scope::{Scope, ScopeArguments};
+use super::{locks, ownership, report};
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 
-/// Keys asked for at a time.
-const PAGE_KEYS: u32 = 1000;
-/// Blobs copied at a time: small ones take longer to ask for than to send.
-const COPIES_AT_ONCE: usize = 16;
-
-/// `cairn backup create`: copies what is new into a folder.
+/// `cairn backup create`: adds a backup to a directory.
 #[derive(Debug, Args)]
 pub(super) struct CreateArguments {
-    /// Folder of the backups; made if it is missing
-    folder: PathBuf,
+    /// Backup directory; created if it is missing
+    directory: PathBuf,
 
-    /// Remove all but so many backups when this one is whole
+    #[command(flatten)]
+    scope: ScopeArguments,
+
+    /// After a complete backup, permanently delete all but the newest N complete backups of the same keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+
+    /// Assign the directory to the cluster with this id, after restoring to it; backups of the old cluster are kept
+    #[arg(long, value_name = "CLUSTER_ID")]
+    switch_to: Option<ClusterId>,
 
     /// Print one JSON object
     #[arg(long)]
@@ -38,125 +45,188 @@ pub(super) struct CreateArguments {
     copying: CopyArguments,
 }
 
-/// What `backup create --json` prints.
+/// The output of `backup create --json`.
 #[derive(Debug, Default, Serialize)]
 struct Created {
     files: u64,
     bytes: u64,
-    /// What of that was not in the folder yet.
+    /// Files of which the directory had no intact copy.
     copied_files: u64,
     copied_bytes: u64,
-    /// Blobs that no backup names any more.
     removed_blobs: u64,
+    removed_backups: u64,
+    /// Why `--keep` deleted nothing, if it was prevented.
+    not_pruned: Option<String>,
+    /// Key-value entries.
+    values: u64,
+    /// Path of the new list.
+    backup: String,
+    complete: bool,
+    unsaved_files: u64,
+    unsaved: Vec<String>,
 }
 
-struct Copier<'a> {
-    client: &'a Client,
-    folder: &'a BackupFolder,
-    /// Files of the backup before, by blob.
-    known: HashMap<String, SavedFile>,
+/// The list of the new backup, and its totals.
+struct NewBackup {
+    list: ListWriter,
+    created: Created,
+    progress: Progress,
 }
 
 impl CreateArguments {
     pub(super) fn subject(&self) -> String {
-        format!("backup create {}", self.folder.display())
+        format!("backup create {}", self.directory.display())
     }
 
     pub(super) async fn run(self) -> Result<ExitStatus, Failure> {
-        let (folder, keep) = (BackupFolder::new(&self.folder), self.keep);
-        let create = async |client: &Client| create(client, &folder, keep).await;
-        let created = self.copying.cluster().with_client("backup create", create).await?;
-        console::answer(self.json, &created, || created.text())
+        let (directory, scope) = (BackupDirectory::new(&self.directory), self.scope.scope()?);
+        let create = async |client: &Client| {
+            directory.create()?;
+            let lock = locks::lock_for_writing(&directory)?;
+            Ok::<_, Failure>((lock, back_up(client, &directory, &scope, self.switch_to).await?))
+        };
+        let outcome = self.copying.clone().cluster().with_client("backup create", create).await;
+        let (_lock, created) = outcome.map_err(|failure| explain_full_disk(failure, &directory))?;
+        let Some(mut created) = created else {
+            let subject = self.subject();
+            console::message(format_args!("cairn: {subject}: nothing matches {scope}; no backup was made (cairn ls)"));
+            return Ok(ExitStatus::NotFound);
+        };
+        if let Some(keep) = self.keep {
+            created.prune(&directory, keep)?;
+        }
+        let status = if created.complete { ExitStatus::Done } else { ExitStatus::NotReady };
+        report::finish(self.json, &created, || created.text(), status)
     }
 }
 
-async fn create(client: &Client, folder: &BackupFolder, keep: Option<u32>) -> Result<Created, Failure> {
-    let _lock = folder.take()?;
-    let known = match folder.lists()?.last() {
-        Some(latest) => BackupFolder::files(latest)?
-            .map(|file| file.map(|file| (file.uuid.clone(), file)))
-            .collect::<Result<_, _>>()?,
-        None => HashMap::new(),
+/// Writes a backup. Returns `None`, and writes no list, if a prefix or key matches nothing.
+async fn back_up(
+    client: &Client,
+    directory: &BackupDirectory,
+    scope: &Scope,
+    switch_to: Option<ClusterId>,
+) -> Result<Option<Created>, Failure> {
+    let status = client.status().await?;
+    let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
+    ownership::claim(directory, client, cluster, scope, switch_to).await?;
+    directory.remove_unfinished_lists()?;
+    directory.restrict_permissions()?;
+
+    let path = directory.next_list(SystemTime::now())?;
+    let mut backup = NewBackup {
+        list: ListWriter::create(&path, cluster.to_string(), scope.clone())?,
+        created: Created { backup: path.display().to_string(), complete: true, ..Created::default() },
+        progress: Progress::new("backup", None),
     };
-    let copier = Copier { client, folder, known };
-    let mut list = folder.begin_list()?;
-    let mut progress = Progress::new("backup", None);
-    let (mut created, mut after) = (Created::default(), None);
-    loop {
-        let page = client.list("", after.as_ref(), PAGE_KEYS).await?;
-        let saving = stream::iter(&page.keys).map(|(key, entry)| copier.save(key, entry));
-        let mut saving = std::pin::pin!(saving.buffer_unordered(COPIES_AT_ONCE));
-        while let Some(saved) = saving.try_next().await? {
-            // Deleted meanwhile.
-            let Some((file, is_copied)) = saved else { continue };
-            list.add(&file)?;
-            created.count(&file, is_copied);
-            progress.advance(usize::try_from(file.size).unwrap_or(usize::MAX));
-        }
-        after = page.continue_after;
-        if after.is_none() {
-            break;
-        }
+    if status.older_state.is_some() {
+        let why = "the masters had an older state, so recent files may be missing; finish the recovery (cairn status)";
+        backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
-    folder.finish_list(list)?;
-    if let Some(keep) = keep {
-        created.removed_blobs = folder.keep(keep as usize)?;
+    backup.add_values(client, scope).await?;
+    Copier { client, directory, scope }.save_all(|outcome| backup.add_file(outcome)).await?;
+    let NewBackup { list, created, .. } = backup;
+    if *scope != Scope::All && created.files + created.values + created.unsaved_files == 0 {
+        return Ok(None);
     }
-    Ok(created)
+    list.publish()?;
+    Ok(Some(created))
 }
 
-impl Copier<'_> {
-    /// Has the blob of a key in the folder; answers whether it had to be copied. `None`: the key is gone.
-    async fn save(&self, key: &Key, entry: &KeyEntry) -> Result<Option<(SavedFile, bool)>, Failure> {
-        let uuid = entry.blob.to_string();
-        if let Some(known) = self.known.get(&uuid).filter(|_| self.folder.has(&uuid, entry.size_bytes)) {
-            return Ok(Some((known.renamed(key.as_str(), &entry.attributes), false)));
+fn explain_full_disk(failure: Failure, directory: &BackupDirectory) -> Failure {
+    match &failure {
+        Failure::File { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            directory.failure(format!(
+                "{failure}; earlier backups are unchanged. Add space, or delete old backups with cairn backup prune"
+            ))
         }
-        let Some(found) = self.client.look_up(key).await? else { return Ok(None) };
-        let file = SavedFile::of(key.as_str(), &found);
-        if self.folder.has(&file.uuid, file.size) {
-            return Ok(Some((file, false)));
+        _ => failure,
+    }
+}
+
+impl NewBackup {
+    async fn add_values(&mut self, client: &Client, scope: &Scope) -> Result<(), Failure> {
+        if let Scope::Key(key) = scope {
+            let value = client.get_value(&Key::try_from(key.as_str())?).await?;
+            return value.map_or(Ok(()), |value| self.add_value(key.clone(), &value));
         }
-        let path = self.folder.blob(&file.uuid);
-        let mut draft = path.clone().into_os_string();
-        // Two keys may lead to one blob for a moment.
-        draft.push(format!(".{}{DRAFT_ENDING}", blake3::hash(key.as_str().as_bytes()).to_hex()));
-        let draft = PathBuf::from(draft);
-        if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent).map_err(Failure::file("create", parent))?;
+        let mut after = String::new();
+        loop {
+            let Some(page) = client.list_values(scope.start(), &after).await? else {
+                let why = "key-value entries were not saved: the elected master cannot list them; upgrade the masters";
+                return self.add_unsaved(Unsaved { key: None, why: why.to_owned() });
+            };
+            for entry in page.values {
+                self.add_value(entry.key, &entry.value)?;
+            }
+            after = page.continue_after;
+            if after.is_empty() {
+                return Ok(());
+            }
         }
-        let mut copy = File::create(&draft).map_err(Failure::file("create", draft.as_path()))?;
-        let reader = self.client.reader(Arc::new(found));
-        let mut rows = reader.verified_rows();
-        while let Some(row) = rows.next().await? {
-            copy.write_all(&row).map_err(Failure::file("write", draft.as_path()))?;
+    }
+
+    fn add_value(&mut self, key: String, value: &[u8]) -> Result<(), Failure> {
+        self.created.values += 1;
+        self.list.add(&Record::Value(SavedValue::new(key, value)))
+    }
+
+    fn add_file(&mut self, outcome: CopyOutcome) -> Result<(), Failure> {
+        let file = match outcome {
+            CopyOutcome::Unsaved(unsaved) => return self.add_unsaved(unsaved),
+            CopyOutcome::Reused(file) => file,
+            CopyOutcome::Copied(file) => {
+                self.created.copied_files += 1;
+                self.created.copied_bytes += file.size;
+                file
+            }
+        };
+        self.created.files += 1;
+        self.created.bytes += file.size;
+        self.progress.advance(usize::try_from(file.size).unwrap_or(usize::MAX));
+        self.list.add(&Record::File(file))
+    }
+
+    fn add_unsaved(&mut self, unsaved: Unsaved) -> Result<(), Failure> {
+        console::message(format_args!("cairn: backup create: {unsaved}"));
+        self.created.complete = false;
+        if let Some(key) = &unsaved.key {
+            self.created.unsaved_files += 1;
+            report::list_key(&mut self.created.unsaved, key);
         }
-        fs::rename(&draft, &path).map_err(Failure::file("write", path.as_path()))?;
-        Ok(Some((file, true)))
+        self.list.add(&Record::Unsaved(unsaved))
     }
 }
 
 impl Created {
-    fn count(&mut self, file: &SavedFile, is_copied: bool) {
-        self.files += 1;
-        self.bytes += file.size;
-        if is_copied {
-            self.copied_files += 1;
-            self.copied_bytes += file.size;
+    /// Applies `--keep`. A deletion that is unsafe now is reported and left to the next run.
+    fn prune(&mut self, directory: &BackupDirectory, keep: u32) -> Result<(), Failure> {
+        let pruner = Pruner { directory, scratch: directory.root(), keep, only_newest_series: true, deletes: true };
+        match if self.complete { pruner.run()? } else { Pruned::Blocked("this backup is partial".to_owned()) } {
+            Pruned::Done(removal) => {
+                (self.removed_backups, self.removed_blobs) = (removal.backups.len() as u64, removal.blobs);
+            }
+            Pruned::Blocked(why) => {
+                console::message(format_args!("cairn: backup create: --keep deleted nothing: {why}"));
+                self.not_pruned = Some(why);
+            }
         }
+        Ok(())
     }
 
     fn text(&self) -> String {
-        let removed = match self.removed_blobs {
-            0 => String::new(),
-            blobs => format!("; {blobs} old blobs removed"),
-        };
-        format!(
-            "{} files with {}, of which {} with {} were copied{removed}",
-            self.files,
-            size(self.bytes),
-            self.copied_files,
-            size(self.copied_bytes)
-        )
+        let (bytes, copied_bytes) = (size(self.bytes), size(self.copied_bytes));
+        let parts = [
+            Some(format!(
+                "{} files with {bytes}, of which {} with {copied_bytes} were copied",
+                self.files, self.copied_files
+            )),
+            (self.values > 0).then(|| format!("{} key-value entries", self.values)),
+            (self.removed_backups > 0).then(|| format!("{} old backups removed", self.removed_backups)),
+            (self.removed_blobs > 0).then(|| format!("{} old blobs removed", self.removed_blobs)),
+            (self.unsaved_files > 0).then(|| format!("{} files not saved", self.unsaved_files)),
+            (!self.complete).then(|| "the backup is partial".to_owned()),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

@@ -1,32 +1,50 @@
-use std::path::PathBuf;
+//! `cairn backup restore`.
 
-use cairn_proto::records::{Key, KeyEntry};
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+
+use cairn_proto::storage::parent_of;
+use cairn_proto::wire::NodeState;
 use clap::Args;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use tokio::fs::File;
-use tokio::io::AsyncReadExt;
 
-use super::folder::BackupFolder;
-use super::saved_file::SavedFile;
+use super::directory::BackupDirectory;
+use super::list_format::{Record, Unsaved};
+use super::list_reader::{ListInfo, ListReader};
+use super::restore_plan::RestorePlan;
+use super::restorer::{RestoreOutcome, Restorer};
+use super::scope::{Scope, ScopeArguments};
+use super::{locks, report};
 use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
-use crate::client::{BlobWriter, Client, ClientError, Precondition};
+use crate::client::Client;
 
-/// Files stored at a time.
-const FILES_AT_ONCE: usize = 16;
-/// Bytes read at a time.
-const READ_BYTES: usize = 1 << 20;
+/// Files and key-value entries stored concurrently.
+const CONCURRENT_RECORDS: usize = 16;
 
-/// `cairn backup restore`: stores the files of a backup in the cluster.
+/// `cairn backup restore`: stores the contents of a backup in the cluster.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "independent command-line flags")]
 pub(super) struct RestoreArguments {
-    /// Folder of the backups; the latest is taken. Or the list of one of them
+    /// Backup directory, to restore the newest backup; or the list (keys-TIME.jsonl) of one backup
     backup: PathBuf,
 
-    /// Replace files that are there and differ; otherwise they are named and left
+    #[command(flatten)]
+    scope: ScopeArguments,
+
+    /// Permanently replace existing files and values that differ; otherwise they are named and left
     #[arg(long)]
     overwrite: bool,
+
+    /// Store files in the cluster's default layout instead of their saved layouts
+    #[arg(long)]
+    default_layout: bool,
+
+    /// Restore the readable lines of a damaged list; keys and attributes may be wrong, and the exit code is 1
+    #[arg(long, conflicts_with = "overwrite")]
+    salvage: bool,
 
     /// Print one JSON object
     #[arg(long)]
@@ -36,26 +54,36 @@ pub(super) struct RestoreArguments {
     copying: CopyArguments,
 }
 
-/// What `backup restore --json` prints.
+/// The output of `backup restore --json`.
 #[derive(Debug, Default, Serialize)]
 struct Restored {
     files: u64,
     bytes: u64,
-    /// Were there already, exactly as in the backup.
+    /// Files and values that the cluster already had, exactly as in the backup.
     present: u64,
-    /// Are there and differ, or could not be stored.
+    /// Files and values that exist and differ, or could not be stored.
     left: u64,
+    /// Key-value entries stored.
+    values: u64,
+    /// Files that a partial backup lacks.
+    unsaved_files: u64,
+    /// Files stored in the default layout instead of their saved one.
+    changed_layouts: u64,
+    /// Paths of the lists that were restored.
+    backups: Vec<String>,
 }
 
-enum RestoreOutcome {
-    Stored,
-    Present,
+/// The totals and exit status of a restore in progress.
+struct Tally {
+    restored: Restored,
+    status: ExitStatus,
 }
 
-struct Restorer<'a> {
-    client: &'a Client,
-    folder: BackupFolder,
-    overwrite: bool,
+/// The result for one line of a list.
+enum Step {
+    Attempted(Result<RestoreOutcome, Failure>, String),
+    Unsaved(Unsaved),
+    DamagedLine(Failure),
 }
 
 impl RestoreArguments {
@@ -64,137 +92,153 @@ impl RestoreArguments {
     }
 
     pub(super) async fn run(self) -> Result<ExitStatus, Failure> {
-        let (folder, list) = if self.backup.is_dir() {
-            let folder = BackupFolder::new(&self.backup);
-            let latest = folder.latest()?;
-            (folder, latest)
+        let wanted = self.scope.scope()?;
+        let directory = BackupDirectory::new(if self.backup.is_dir() { &self.backup } else { parent_of(&self.backup) });
+        let _lock = locks::lock_for_reading(&directory);
+        let plan = self.plan(&directory, &wanted)?;
+        let mut tally = Tally { restored: Restored::default(), status: ExitStatus::Done };
+        for damage in plan.skipped.iter().filter_map(|list| list.damage.as_ref()) {
+            tally.report(format_args!("{damage}; restoring an earlier backup instead"), ExitStatus::NotReady);
+        }
+        let restore = async |client: &Client| {
+            let restorer = self.restorer(client, &directory).await?;
+            for (index, list) in plan.sources.iter().enumerate() {
+                let is_wanted = |key: &str| wanted.contains(key) && plan.is_newest_for(index, key);
+                tally.restore_list(&restorer, list, is_wanted).await?;
+            }
+            Ok::<_, Failure>(())
+        };
+        self.copying.clone().cluster().with_client("backup restore", restore).await?;
+        if wanted != Scope::All && tally.restored.is_empty() {
+            tally.report(nothing_matches(&directory, &wanted)?, ExitStatus::NotFound);
+        }
+        report::finish(self.json, &tally.restored, || tally.restored.text(), tally.status)
+    }
+
+    /// Checks the lists to restore in full, before anything is stored.
+    fn plan(&self, directory: &BackupDirectory, wanted: &Scope) -> Result<RestorePlan, Failure> {
+        let lists = if self.backup.is_dir() { directory.required_lists()? } else { vec![self.backup.clone()] };
+        if self.salvage {
+            return Ok(RestorePlan { sources: vec![ListInfo::read(&lists[0])], skipped: Vec::new() });
+        }
+        // A wrong path is not a damaged list.
+        self.backup.metadata().map_err(Failure::file("open", &self.backup))?;
+        let plan = RestorePlan::new(lists.iter().map(|path| ListInfo::read(path)), wanted);
+        let Some(damage) = plan.skipped.first().and_then(|list| list.damage.as_ref()) else { return Ok(plan) };
+        let next_step = match plan.sources.last() {
+            None => "name another list, or restore the readable lines with --salvage".to_owned(),
+            Some(earlier) if self.overwrite => {
+                format!("to overwrite files from an earlier backup, name its list: {}", earlier.path.display())
+            }
+            Some(_) => return Ok(plan),
+        };
+        Err(directory.failure(format!("nothing was restored: {damage}; {next_step}")))
+    }
+
+    async fn restorer<'a>(&self, client: &'a Client, directory: &'a BackupDirectory) -> Result<Restorer<'a>, Failure> {
+        let chunks_limit = if self.default_layout {
+            0
         } else {
-            (BackupFolder::new(self.backup.parent().unwrap_or(&self.backup)), self.backup.clone())
+            client.status().await?.nodes.iter().filter(|node| node.state() != NodeState::Removed).count()
         };
-        let files = BackupFolder::files(&list)?;
-        let restore =
-            async |client: &Client| Restorer { client, folder, overwrite: self.overwrite }.store_all(files).await;
-        let (restored, status) = self.copying.cluster().with_client("backup restore", restore).await?;
-        console::answer(self.json, &restored, || restored.text())?;
-        Ok(status)
+        let is_write_once = client.is_write_once().await?;
+        Ok(Restorer { client, directory, overwrite: self.overwrite, is_write_once, chunks_limit })
     }
 }
 
-impl Restorer<'_> {
-    /// Goes on after a file that cannot be stored; the last failure decides the exit code.
-    async fn store_all(
-        &self,
-        files: impl Iterator<Item = Result<SavedFile, Failure>>,
-    ) -> Result<(Restored, ExitStatus), Failure> {
-        let (mut restored, mut status) = (Restored::default(), ExitStatus::Done);
-        let mut progress = Progress::new("restore", None);
-        let storing = stream::iter(files).map(|file| async {
-            let file = file?;
-            let outcome = self.store(&file).await;
-            Ok::<_, Failure>((file, outcome))
+/// Returns the message for a selection that matched nothing. It names the newest list that has a match.
+fn nothing_matches(directory: &BackupDirectory, wanted: &Scope) -> Result<String, Failure> {
+    let has_match = |list: &Path| {
+        let is_match = |record: Record| {
+            !matches!(record, Record::Unsaved(_)) && record.key().is_some_and(|key| wanted.contains(key))
+        };
+        ListReader::open(list).is_ok_and(|mut records| records.any(|record| record.is_ok_and(is_match)))
+    };
+    Ok(match directory.lists()?.into_iter().find(|list| has_match(list)) {
+        Some(list) => format!("nothing in this backup matches {wanted}; restore from {} instead", list.display()),
+        None => format!("no backup in {} has a match for {wanted}", directory.root().display()),
+    })
+}
+
+impl Tally {
+    fn report(&mut self, message: impl Display, status: ExitStatus) {
+        console::message(format_args!("cairn: backup restore: {message}"));
+        self.status = report::more_serious(self.status, status);
+    }
+
+    /// Stores the wanted records of a list. Continues after a key that fails, unless the masters fail.
+    async fn restore_list(
+        &mut self,
+        restorer: &Restorer<'_>,
+        list: &ListInfo,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), Failure> {
+        self.restored.backups.push(list.path.display().to_string());
+        let records = ListReader::open(&list.path)?
+            .filter(|record| record.as_ref().ok().and_then(Record::key).is_none_or(&is_wanted));
+        let steps = stream::iter(records).map(|record| async {
+            match record {
+                Ok(Record::File(file)) => Step::Attempted(restorer.store_file(&file).await, file.key),
+                Ok(Record::Value(value)) => Step::Attempted(restorer.store_value(&value).await, value.key),
+                Ok(Record::Unsaved(unsaved)) => Step::Unsaved(unsaved),
+                Err(damage) => Step::DamagedLine(damage),
+            }
         });
-        let mut storing = std::pin::pin!(storing.buffer_unordered(FILES_AT_ONCE));
-        while let Some(stored) = storing.next().await {
-            let (file, outcome) = stored?;
-            match outcome {
-                Ok(RestoreOutcome::Stored) => {
-                    (restored.files, restored.bytes) = (restored.files + 1, restored.bytes + file.size);
+        let mut steps = pin!(steps.buffer_unordered(CONCURRENT_RECORDS));
+        let mut progress = Progress::new("restore", None);
+        while let Some(step) = steps.next().await {
+            match step {
+                Step::Attempted(outcome, key) => self.count(&key, outcome)?,
+                Step::Unsaved(unsaved) => {
+                    self.restored.unsaved_files += u64::from(unsaved.key.is_some());
+                    self.report(format_args!("the backup is partial: {unsaved}"), ExitStatus::NotReady);
                 }
-                Ok(RestoreOutcome::Present) => restored.present += 1,
-                Err(failure) => {
-                    console::message(failure.report(&format!("backup restore {:?}", file.key)));
-                    restored.left += 1;
-                    status = failure.exit_status();
-                }
+                Step::DamagedLine(damage) => self.report(damage, ExitStatus::Failed),
             }
-            progress.advance(usize::try_from(file.size).unwrap_or(usize::MAX));
+            progress.set(self.restored.bytes);
         }
-        Ok((restored, status))
+        Ok(())
     }
 
-    async fn store(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
-        let key = Key::try_from(file.key.as_str())?;
-        let found = self.client.look_up(&key).await?;
-        let found = found.as_ref().map(|found| (found.entry(), found.is_readable()));
-        let Some(precondition) = precondition(file, found, self.overwrite)? else { return Ok(RestoreOutcome::Present) };
-        let mut writer = self.client.writer(key, precondition, None);
-        match self.copy(file, &mut writer).await {
-            Ok(()) => writer.commit(file.attributes()).await?,
+    fn count(&mut self, key: &str, outcome: Result<RestoreOutcome, Failure>) -> Result<(), Failure> {
+        match outcome {
+            Ok(RestoreOutcome::StoredFile { size, lost_layout }) => {
+                self.restored.files += 1;
+                self.restored.bytes += size;
+                self.restored.changed_layouts += u64::from(lost_layout);
+            }
+            Ok(RestoreOutcome::StoredValue) => self.restored.values += 1,
+            Ok(RestoreOutcome::Present) => self.restored.present += 1,
+            Ok(RestoreOutcome::Conflict(why)) => {
+                self.restored.left += 1;
+                self.report(format_args!("{key:?}: {why}"), ExitStatus::Exists);
+            }
+            Err(Failure::Client(error)) if report::affects_every_key(&error) => return Err(error.into()),
             Err(failure) => {
-                writer.abort().await;
-                return Err(failure);
+                self.restored.left += 1;
+                self.report(format_args!("{key:?}: {failure}"), failure.exit_status());
             }
-        };
-        Ok(RestoreOutcome::Stored)
-    }
-
-    async fn copy(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
-        let path = self.folder.blob(&file.uuid);
-        let mut copy = File::open(&path).await.map_err(Failure::file("open", path.as_path()))?;
-        let (mut check, mut buffer) = (file.check(), vec![0; READ_BYTES]);
-        loop {
-            let read = copy.read(&mut buffer).await.map_err(Failure::file("read", path.as_path()))?;
-            if read == 0 {
-                break;
-            }
-            check.add(&buffer[..read]);
-            writer.write(&buffer[..read]).await?;
         }
-        let damaged = || Failure::Backup { path, why: "its bytes are not what they were".to_owned() };
-        if check.matches() { Ok(()) } else { Err(damaged()) }
-    }
-}
-
-/// What must hold of the key when a file is stored, so that nothing that was written meanwhile is replaced; `None` if the file
-/// is there already. `found` is what the key leads to, and whether that can be read.
-fn precondition(
-    file: &SavedFile,
-    found: Option<(&KeyEntry, bool)>,
-    overwrite: bool,
-) -> Result<Option<Precondition>, ClientError> {
-    let Some((entry, is_readable)) = found else { return Ok(Some(Precondition::Absent)) };
-    let is_same = (entry.size_bytes, entry.attributes) == (file.size, file.attributes());
-    match (is_same, is_readable) {
-        (true, true) => Ok(None),
-        // The name of a file whose chunks are lost.
-        (true, false) => Ok(Some(Precondition::Blob(entry.blob))),
-        (false, _) if overwrite => Ok(Some(Precondition::Blob(entry.blob))),
-        (false, _) => Err(ClientError::KeyExists { key: file.key.clone() }),
+        Ok(())
     }
 }
 
 impl Restored {
-    fn text(&self) -> String {
-        format!(
-            "{} files with {} stored; {} were there already; left: {}",
-            self.files,
-            size(self.bytes),
-            self.present,
-            self.left
-        )
+    /// Returns true if the backup had no data for the selected keys.
+    fn is_empty(&self) -> bool {
+        self.files + self.values + self.present + self.left == 0
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use cairn_proto::ids::BlobId;
-    use cairn_proto::records::KeyEntry;
-
-    use super::precondition;
-    use crate::cli::backup::saved_file::SavedFile;
-    use crate::client::Precondition;
-
-    #[test]
-    fn a_restored_file_replaces_nothing_but_what_was_found() {
-        let file = SavedFile::example("k", 5);
-        let (blob, attributes) = (BlobId::generate(), file.attributes());
-        let same = KeyEntry { blob, serial: 1, size_bytes: 5, attributes, file: 1, grown_since: 1 };
-        let other = KeyEntry { size_bytes: 6, ..same };
-        let of = |found, overwrite| precondition(&file, found, overwrite).ok();
-        assert_eq!(of(None, false), Some(Some(Precondition::Absent)));
-        assert_eq!(of(Some((&same, true)), true), Some(None));
-        assert_eq!(of(Some((&same, false)), false), Some(Some(Precondition::Blob(blob))), "its bytes are lost");
-        assert_eq!(of(Some((&other, true)), false), None);
-        assert_eq!(of(Some((&other, true)), true), Some(Some(Precondition::Blob(blob))));
+    fn text(&self) -> String {
+        let Self { files, present, left, .. } = self;
+        let parts = [
+            Some(format!("{files} files with {} stored; {present} were there already; left: {left}", size(self.bytes))),
+            (self.values > 0).then(|| format!("{} key-value entries stored", self.values)),
+            (self.unsaved_files > 0).then(|| format!("{} files are missing from the backup", self.unsaved_files)),
+            (self.changed_layouts > 0)
+                .then(|| format!("{} files have the default layout instead of their saved one", self.changed_layouts)),
+            (!self.backups.is_empty()).then(|| format!("from {}", self.backups.join(", "))),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

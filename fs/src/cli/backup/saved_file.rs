@@ -1,11 +1,16 @@
-use cairn_codec::{Digest, row_digest};
-use cairn_proto::records::Attributes;
+//! The line of a list that describes one file.
+
+use cairn_codec::{InvalidLayout, Layout};
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::{Attributes, Key, wire_layout};
 use serde::{Deserialize, Serialize};
 
+use super::fingerprint::Fingerprint;
 use crate::client::FoundBlob;
 
-/// A file as the list of a backup has it: one line of JSON.
+/// A file in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct SavedFile {
     pub(super) key: String,
     pub(super) uuid: String,
@@ -15,39 +20,53 @@ pub(super) struct SavedFile {
     gid: u32,
     mtime_s: i64,
     mtime_ns: u32,
-    /// As the masters have it: the sum over rows of this length.
     digest: String,
     row_bytes: u64,
+    /// Absent for an empty file, and in lists of format 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    layout: Option<SavedLayout>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedLayout {
+    data: u32,
+    code: u32,
+    cell_bytes: u32,
+    stripe_bytes: u64,
 }
 
 impl SavedFile {
     pub(super) fn of(key: &str, found: &FoundBlob) -> Self {
-        let (entry, attributes) = (found.entry(), found.entry().attributes);
+        let attributes = found.entry().attributes;
+        let Fingerprint { size, digest, row_bytes } = Fingerprint::of(found);
+        let layout = found.layout().map(wire_layout).map(|layout| SavedLayout {
+            data: layout.data,
+            code: layout.code,
+            cell_bytes: layout.cell_size_bytes,
+            stripe_bytes: layout.stripe_size_bytes,
+        });
         Self {
             key: key.to_owned(),
-            uuid: entry.blob.to_string(),
-            size: entry.size_bytes,
+            uuid: found.blob().id.to_string(),
+            size,
             mode: attributes.mode,
             uid: attributes.uid,
             gid: attributes.gid,
             mtime_s: attributes.mtime_seconds,
             mtime_ns: attributes.mtime_nanoseconds,
-            digest: blake3::Hash::from_bytes(found.blob().digest).to_hex().to_string(),
-            row_bytes: found.layout().map_or(0, |layout| layout.row_size_bytes() as u64),
+            digest,
+            row_bytes,
+            layout,
         }
     }
 
-    /// The same blob under another key, or with other attributes.
-    pub(super) fn renamed(&self, key: &str, attributes: &Attributes) -> Self {
-        Self {
-            key: key.to_owned(),
-            mode: attributes.mode,
-            uid: attributes.uid,
-            gid: attributes.gid,
-            mtime_s: attributes.mtime_seconds,
-            mtime_ns: attributes.mtime_nanoseconds,
-            ..self.clone()
-        }
+    /// Fails with the reason if a restore would refuse this line.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        Key::check(&self.key).map_err(|error| error.to_string())?;
+        self.uuid.parse::<BlobId>().map_err(|error| format!("invalid blob id: {error}"))?;
+        Attributes::try_from(cairn_proto::wire::Attributes::from(self.attributes()))
+            .map_err(|error| error.to_string())?;
+        self.layout().map(drop).map_err(|error| error.to_string())
     }
 
     pub(super) fn attributes(&self) -> Attributes {
@@ -60,102 +79,33 @@ impl SavedFile {
         }
     }
 
-    /// Of no bytes that anybody has.
+    pub(super) fn layout(&self) -> Result<Option<Layout>, InvalidLayout> {
+        self.layout.map(|saved| Layout::new(saved.data, saved.code, saved.cell_bytes, saved.stripe_bytes)).transpose()
+    }
+
+    pub(super) fn has_layout(&self) -> bool {
+        self.layout.is_some()
+    }
+
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint { size: self.size, digest: self.digest.clone(), row_bytes: self.row_bytes }
+    }
+
+    /// Returns a valid line whose digest matches no bytes.
     #[cfg(test)]
-    pub(super) fn example(key: &str, size: u64) -> Self {
-        let (uuid, digest) = ("u".to_owned(), String::new());
+    pub(super) fn example(key: &str, blob: BlobId) -> Self {
         Self {
             key: key.to_owned(),
-            uuid,
-            size,
+            uuid: blob.to_string(),
+            size: 1,
             mode: 0o644,
             uid: 1,
             gid: 2,
             mtime_s: 3,
             mtime_ns: 4,
-            digest,
+            digest: String::new(),
             row_bytes: 16,
+            layout: None,
         }
-    }
-
-    /// For comparing what is read with the digest.
-    pub(super) fn check(&self) -> RowCheck<'_> {
-        RowCheck { file: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
-    }
-}
-
-/// Takes the bytes of a saved file, and says at the end whether they are right.
-pub(super) struct RowCheck<'a> {
-    file: &'a SavedFile,
-    row: Vec<u8>,
-    rows: u64,
-    size: u64,
-    digest: Digest,
-}
-
-impl RowCheck<'_> {
-    pub(super) fn add(&mut self, mut bytes: &[u8]) {
-        let row_bytes = usize::try_from(self.file.row_bytes).unwrap_or(usize::MAX).max(1);
-        self.size += bytes.len() as u64;
-        while !bytes.is_empty() {
-            let (taken, rest) = bytes.split_at(bytes.len().min(row_bytes - self.row.len()));
-            self.row.extend_from_slice(taken);
-            bytes = rest;
-            if self.row.len() == row_bytes {
-                self.end_row();
-            }
-        }
-    }
-
-    fn end_row(&mut self) {
-        self.digest.add(&row_digest(self.rows, &self.row));
-        self.rows += 1;
-        self.row.clear();
-    }
-
-    pub(super) fn matches(mut self) -> bool {
-        if !self.row.is_empty() {
-            self.end_row();
-        }
-        let digest = blake3::Hash::from_bytes(*self.digest.as_bytes()).to_hex();
-        self.size == self.file.size && digest.as_str() == self.file.digest
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cairn_codec::{Digest, row_digest};
-
-    use super::SavedFile;
-
-    fn saved(bytes: &[u8], row_bytes: usize) -> SavedFile {
-        let mut digest = Digest::ZERO;
-        for (row, piece) in (0..).zip(bytes.chunks(row_bytes)) {
-            digest.add(&row_digest(row, piece));
-        }
-        SavedFile {
-            digest: blake3::Hash::from_bytes(*digest.as_bytes()).to_hex().to_string(),
-            row_bytes: row_bytes as u64,
-            ..SavedFile::example("k", bytes.len() as u64)
-        }
-    }
-
-    #[test]
-    fn bytes_are_right_in_whatever_pieces_they_come() {
-        let bytes: Vec<u8> = (0..100).collect();
-        let file = saved(&bytes, 16);
-        for piece in [1, 7, 16, 33, 100] {
-            let mut check = file.check();
-            bytes.chunks(piece).for_each(|piece| check.add(piece));
-            assert!(check.matches(), "pieces of {piece}");
-        }
-        let mut short = file.check();
-        short.add(&bytes[..99]);
-        assert!(!short.matches());
-        let mut changed = file.check();
-        changed.add(&[bytes[0] ^ 1]);
-        changed.add(&bytes[1..]);
-        assert!(!changed.matches());
-        assert!(saved(&[], 16).check().matches());
     }
 }

@@ -1,96 +1,142 @@
-use std::collections::HashSet;
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+//! `cairn backup verify`.
+
+use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
 
-use super::folder::BackupFolder;
-use super::saved_file::SavedFile;
+use super::directory::BackupDirectory;
+use super::fingerprint::Fingerprint;
+use super::list_format::Record;
+use super::list_reader::{ListInfo, ListReader};
+use super::restore_plan::RestorePlan;
+use super::scope::Scope;
+use super::sorter::Sorter;
+use super::{locks, report};
 use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
 
-/// Bytes read at a time.
-const READ_BYTES: usize = 1 << 20;
-
-/// `cairn backup verify`: reads all that a folder of backups has.
+/// `cairn backup verify`: reads every list and blob of a backup directory. Changes nothing there.
 #[derive(Debug, Args)]
 pub(super) struct VerifyArguments {
-    /// Folder of the backups
-    folder: PathBuf,
+    /// Backup directory
+    directory: PathBuf,
 
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// What `backup verify --json` prints.
+/// The output of `backup verify --json`.
 #[derive(Debug, Default, Serialize)]
 struct Verified {
     backups: u64,
     blobs: u64,
     bytes: u64,
-    /// Keys whose blob is missing or not what it was; the next `backup create` copies it again once it is removed.
+    /// Keys whose copy is missing or damaged.
     damaged: Vec<String>,
+    damaged_files: u64,
+    damaged_lists: Vec<String>,
+    /// Lists of runs that could not save everything.
+    partial_lists: Vec<String>,
+    /// Lists of format 1, which have no checksum.
+    unchecked_lists: Vec<String>,
 }
+
+/// A blob id, its recorded fingerprint, and a key that names it.
+type Reference = (String, Fingerprint, String);
 
 impl VerifyArguments {
     pub(super) fn subject(&self) -> String {
-        format!("backup verify {}", self.folder.display())
+        format!("backup verify {}", self.directory.display())
     }
 
     pub(super) fn run(self) -> Result<ExitStatus, Failure> {
-        let folder = BackupFolder::new(&self.folder);
-        let lists = folder.lists()?;
+        let directory = BackupDirectory::new(&self.directory);
+        let _lock = locks::lock_for_reading(&directory);
+        let lists: Vec<ListInfo> = directory.lists()?.iter().map(|path| ListInfo::read(path)).collect();
+        if lists.is_empty() {
+            console::message(format_args!("cairn: {}: no finished backup; check the path", self.subject()));
+        }
         let mut verified = Verified { backups: lists.len() as u64, ..Verified::default() };
-        let (mut seen, mut progress) = (HashSet::new(), Progress::new("verify", None));
+        let mut references = Sorter::new(&std::env::temp_dir());
         for list in &lists {
-            for file in BackupFolder::files(list)? {
-                let file = file?;
-                if !seen.insert(file.uuid.clone()) {
-                    continue;
-                }
-                verified.blobs += 1;
-                let path = folder.blob(&file.uuid);
-                match is_right(&file, &path, &mut progress) {
-                    Ok(true) => verified.bytes += file.size,
-                    Ok(false) => verified.complain(&file, &path, "its bytes are not what they were"),
-                    Err(error) => verified.complain(&file, &path, &error.to_string()),
-                }
-            }
+            verified.add_list(list, &mut references)?;
         }
-        drop(progress);
-        console::answer(self.json, &verified, || verified.text())?;
-        Ok(if verified.damaged.is_empty() && verified.backups > 0 { ExitStatus::Done } else { ExitStatus::Failed })
-    }
-}
-
-fn is_right(file: &SavedFile, path: &Path, progress: &mut Progress) -> io::Result<bool> {
-    let mut copy = File::open(path)?;
-    let (mut check, mut buffer) = (file.check(), vec![0; READ_BYTES]);
-    loop {
-        let read = copy.read(&mut buffer)?;
-        if read == 0 {
-            return Ok(check.matches());
-        }
-        check.add(&buffer[..read]);
-        progress.advance(read);
+        verified.check_blobs(&directory, references)?;
+        let status = if lists.is_empty() || verified.damaged_files > 0 || !verified.damaged_lists.is_empty() {
+            ExitStatus::Failed
+        } else if RestorePlan::new(lists.into_iter(), &Scope::All).sources.iter().any(|list| list.is_partial) {
+            ExitStatus::NotReady
+        } else {
+            ExitStatus::Done
+        };
+        report::finish(self.json, &verified, || verified.text(), status)
     }
 }
 
 impl Verified {
-    fn complain(&mut self, file: &SavedFile, path: &Path, why: &str) {
-        console::message(format_args!("cairn: backup verify {:?}: {}: {why}", file.key, path.display()));
-        self.damaged.push(file.key.clone());
+    fn add_list(&mut self, list: &ListInfo, references: &mut Sorter<Reference>) -> Result<(), Failure> {
+        let path = list.path.display().to_string();
+        if let Some(damage) = &list.damage {
+            console::message(format_args!("cairn: backup verify: {damage}; make a new backup, then remove this list"));
+            self.damaged_lists.push(path);
+            return Ok(());
+        }
+        for record in ListReader::open(&list.path)? {
+            match record? {
+                Record::File(file) => references.push((file.uuid.clone(), file.fingerprint(), file.key))?,
+                Record::Value(_) => {}
+                Record::Unsaved(unsaved) => {
+                    console::message(format_args!("cairn: backup verify: {path} is partial: {unsaved}"));
+                }
+            }
+        }
+        if list.is_partial {
+            self.partial_lists.push(path);
+        } else if list.header.is_none() {
+            console::message(format_args!(
+                "cairn: backup verify: {path} has no checksum, so missing or altered lines cannot be detected; \
+                 make a new backup"
+            ));
+            self.unchecked_lists.push(path);
+        }
+        Ok(())
+    }
+
+    /// Reads each blob once, and reports every key that names a bad one.
+    fn check_blobs(&mut self, directory: &BackupDirectory, references: Sorter<Reference>) -> Result<(), Failure> {
+        let mut progress = Progress::new("verify", None);
+        let (mut previous, mut outcome): (Option<Reference>, _) = (None, Ok(()));
+        for reference in references.finish()? {
+            let reference = reference?;
+            let (uuid, fingerprint, key) = &reference;
+            let path = directory.blob(uuid);
+            if previous.as_ref().is_none_or(|previous| (&previous.0, &previous.1) != (uuid, fingerprint)) {
+                outcome = fingerprint.check_copy(&path, |read| progress.advance(read));
+                self.blobs += 1;
+                self.bytes += if outcome.is_ok() { fingerprint.size } else { 0 };
+            }
+            if let Some(fault) = outcome.as_ref().err().filter(|_| previous.as_ref() != Some(&reference)) {
+                console::message(format_args!(
+                    "cairn: backup verify {key:?}: {}: {fault}; cairn backup create copies it again if the cluster \
+                     still has this version",
+                    path.display()
+                ));
+                self.damaged_files += 1;
+                report::list_key(&mut self.damaged, key);
+            }
+            previous = Some(reference);
+        }
+        Ok(())
     }
 
     fn text(&self) -> String {
-        format!(
-            "{} backups, {} blobs with {}; damaged: {}",
-            self.backups,
-            self.blobs,
-            size(self.bytes),
-            self.damaged.len()
-        )
+        let Self { backups, blobs, damaged_files, .. } = self;
+        let parts = [
+            Some(format!("{backups} backups, {blobs} blobs with {}; damaged: {damaged_files}", size(self.bytes))),
+            (!self.damaged_lists.is_empty()).then(|| format!("damaged lists: {}", self.damaged_lists.len())),
+            (!self.partial_lists.is_empty()).then(|| format!("partial backups: {}", self.partial_lists.len())),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 }

@@ -116,6 +116,11 @@ impl Client {
         Ok(StampedPage { keys, continue_after: more })
     }
 
+    /// Returns the highest log index in any response so far. No page that this client has listed is newer.
+    pub(crate) fn observed_index(&self) -> u64 {
+        self.connection.open_segments.applied_index()
+    }
+
     /// Deletes a key.
     pub async fn delete(&self, key: &Key, precondition: Precondition) -> Result<(), ClientError> {
         let request =

@@ -5,8 +5,10 @@ use cairn_proto::records::Key;
 use cairn_proto::wire::key_value_client::KeyValueClient;
 use cairn_proto::{VALUE_LIMIT_BYTES, wire};
 use tokio::sync::OwnedSemaphorePermit;
+use tonic::{Code, Response};
 
 use crate::client::error::ClientError;
+use crate::client::master::{Call, CallKind};
 use crate::client::shared::Client;
 
 impl Client {
@@ -36,6 +38,28 @@ impl Client {
             wire::AppendValueRequest { request: Some(id), key: key.as_str().to_owned(), suffix: suffix.clone() }
         });
         answer.await.map(drop)
+    }
+
+    /// Lists one page of the entries under `prefix` that follow `start_after`. Returns `None` if the elected master is of
+    /// an earlier version, which cannot list entries.
+    pub(crate) async fn list_values(
+        &self,
+        prefix: &str,
+        start_after: &str,
+    ) -> Result<Option<wire::ListValuesResponse>, ClientError> {
+        let request = wire::ListValuesRequest { prefix: prefix.to_owned(), start_after: start_after.to_owned() };
+        let what = "list key-value entries";
+        let call = Call { what, deadline: self.connection.deadline(), kind: CallKind::Idempotent };
+        let response = self.connection.masters.call_by(call, |channel| {
+            let request = request.clone();
+            async move {
+                match KeyValueClient::new(channel).list(request).await {
+                    Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+                    response => response.map(|response| response.map(Some)),
+                }
+            }
+        });
+        response.await.map_err(|error| error.into_client_error(what))
     }
 
     /// Waits until the value may be sent. One that is too long is refused here: a message over the limit of all

@@ -1,4 +1,4 @@
-use cairn_proto::records::{Key, StampedEntry};
+use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry};
 use cairn_proto::wire;
 use cairn_proto::wire::metadata_client::MetadataClient;
 
@@ -12,6 +12,16 @@ impl Client {
     /// are reported to the masters as open, so that they are not collected.
     pub async fn look_up(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
         none_if_not_found(self.connection.look_up_key(key).await)
+    }
+
+    /// Looks up the blob of `entry` under whichever key it has now. Returns `None` if no key points at it any more.
+    pub(crate) async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
+        let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
+        match self.connection.look_up(target, Some(entry.into())).await {
+            Ok((found, _)) => Ok(Some(found).filter(|found| found.blob().state == BlobState::Live)),
+            Err(ClientError::BlobNotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 }
 

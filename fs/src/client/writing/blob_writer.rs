@@ -85,6 +85,15 @@ impl BlobWriter {
         self.client.commit(commit).await
     }
 
+    /// As [`Self::commit`], with `precondition` in place of the writer's.
+    pub(crate) async fn commit_if(
+        self,
+        precondition: Precondition,
+        attributes: Attributes,
+    ) -> Result<KeyEntry, ClientError> {
+        Self { precondition, ..self }.commit(attributes).await
+    }
+
     /// Gives up what was written.
     pub async fn abort(self) {
         if let Some(segment) = self.segment {

@@ -1,0 +1,151 @@
+//! Comparison of a local copy with the size and digest of a blob.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+
+use cairn_codec::{Digest, row_digest};
+use serde::{Deserialize, Serialize};
+
+use crate::client::FoundBlob;
+
+/// Most bytes read from a copy at a time.
+const READ_BYTES: usize = 1 << 20;
+/// Fewest bytes read at a time, however short the copy should be.
+const SMALLEST_READ_BYTES: usize = 4096;
+
+/// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) size: u64,
+    pub(super) digest: String,
+    /// 0 for an empty blob.
+    pub(super) row_bytes: u64,
+}
+
+/// The reason why a copy cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CopyFault {
+    #[error("the copy cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("the copy is damaged: its size or digest differs from the recorded one")]
+    Damaged,
+}
+
+/// Digests bytes in pieces of any length, for comparison with a [`Fingerprint`].
+pub(super) struct RowCheck<'a> {
+    expected: &'a Fingerprint,
+    row: Vec<u8>,
+    rows: u64,
+    size: u64,
+    digest: Digest,
+}
+
+impl Fingerprint {
+    pub(super) fn of(found: &FoundBlob) -> Self {
+        Self {
+            size: found.blob().size_bytes,
+            digest: hex(found.blob().digest),
+            row_bytes: found.layout().map_or(0, |layout| layout.row_size_bytes() as u64),
+        }
+    }
+
+    /// Returns a buffer size for reading a copy.
+    pub(super) fn read_bytes(&self) -> usize {
+        usize::try_from(self.size).unwrap_or(READ_BYTES).clamp(SMALLEST_READ_BYTES, READ_BYTES)
+    }
+
+    pub(super) fn check(&self) -> RowCheck<'_> {
+        RowCheck { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
+    }
+
+    /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
+    pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyFault> {
+        let mut copy = BufReader::with_capacity(self.read_bytes(), File::open(path)?);
+        let mut check = self.check();
+        loop {
+            let piece = copy.fill_buf()?;
+            let length = piece.len();
+            if length == 0 {
+                return check.finish();
+            }
+            check.add(piece);
+            copy.consume(length);
+            on_read(length);
+        }
+    }
+
+    /// Runs [`Self::check_copy`] on a thread that may block.
+    pub(super) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyFault> {
+        let (expected, path) = (self.clone(), path.to_owned());
+        tokio::task::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
+    }
+}
+
+impl RowCheck<'_> {
+    pub(super) fn add(&mut self, mut bytes: &[u8]) {
+        let row_bytes = usize::try_from(self.expected.row_bytes).unwrap_or(usize::MAX).max(1);
+        self.size += bytes.len() as u64;
+        while !bytes.is_empty() {
+            let (taken, rest) = bytes.split_at(bytes.len().min(row_bytes - self.row.len()));
+            self.row.extend_from_slice(taken);
+            bytes = rest;
+            if self.row.len() == row_bytes {
+                self.end_row();
+            }
+        }
+    }
+
+    fn end_row(&mut self) {
+        self.digest.add(&row_digest(self.rows, &self.row));
+        self.rows += 1;
+        self.row.clear();
+    }
+
+    /// Fails unless the added bytes have the expected size and digest.
+    pub(super) fn finish(mut self) -> Result<(), CopyFault> {
+        if !self.row.is_empty() {
+            self.end_row();
+        }
+        let matches = self.size == self.expected.size && hex(*self.digest.as_bytes()) == self.expected.digest;
+        if matches { Ok(()) } else { Err(CopyFault::Damaged) }
+    }
+}
+
+fn hex(digest: [u8; 32]) -> String {
+    blake3::Hash::from_bytes(digest).to_hex().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_codec::{Digest, row_digest};
+
+    use super::{Fingerprint, hex};
+
+    fn fingerprint(bytes: &[u8], row_bytes: usize) -> Fingerprint {
+        let mut digest = Digest::ZERO;
+        for (row, piece) in (0..).zip(bytes.chunks(row_bytes)) {
+            digest.add(&row_digest(row, piece));
+        }
+        Fingerprint { size: bytes.len() as u64, digest: hex(*digest.as_bytes()), row_bytes: row_bytes as u64 }
+    }
+
+    #[test]
+    fn only_the_same_bytes_match_in_pieces_of_any_length() {
+        let bytes: Vec<u8> = (0..100).collect();
+        let expected = fingerprint(&bytes, 16);
+        for piece in [1, 7, 16, 33, 100] {
+            let mut check = expected.check();
+            bytes.chunks(piece).for_each(|piece| check.add(piece));
+            assert!(check.finish().is_ok(), "pieces of {piece}");
+        }
+        let mut short = expected.check();
+        short.add(&bytes[..99]);
+        assert!(short.finish().is_err());
+        let mut changed = expected.check();
+        changed.add(&[bytes[0] ^ 1]);
+        changed.add(&bytes[1..]);
+        assert!(changed.finish().is_err());
+        assert!(fingerprint(&[], 16).check().finish().is_ok());
+    }
+}

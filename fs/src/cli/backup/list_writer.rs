@@ -1,0 +1,55 @@
+//! Writes the list of a new backup.
+
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use cairn_proto::storage::{DraftFile, parent_of, sync_dir};
+use serde::Serialize;
+
+use super::list_format::{FORMAT, Frame, Header, Record};
+use super::scope::Scope;
+use crate::cli::output::Failure;
+
+/// A list that is being written. It has no name until [`Self::publish`], so an interrupted run leaves no list.
+pub(super) struct ListWriter {
+    draft: BufWriter<DraftFile>,
+    checksum: blake3::Hasher,
+    path: PathBuf,
+}
+
+impl ListWriter {
+    pub(super) fn create(path: &Path, cluster: String, scope: Scope) -> Result<Self, Failure> {
+        let draft = DraftFile::create(path).map_err(Failure::file("create", path))?;
+        let mut list = Self { draft: BufWriter::new(draft), checksum: blake3::Hasher::new(), path: path.to_owned() };
+        list.write_line(&Frame::Backup(Header { format: FORMAT, cluster, scope }))?;
+        Ok(list)
+    }
+
+    pub(super) fn add(&mut self, record: &Record) -> Result<(), Failure> {
+        self.write_line(record)
+    }
+
+    /// Makes all blobs and their names durable, then the list.
+    pub(super) fn publish(mut self) -> Result<(), Failure> {
+        self.write_line(&Frame::End { blake3: self.checksum.finalize().to_hex().to_string() })?;
+        let publish = || {
+            let draft = self.draft.into_inner().map_err(io::IntoInnerError::into_error)?;
+            draft.as_file().sync_all()?;
+            // Also covers reused copies that an interrupted run of an earlier version never synced.
+            nix::unistd::syncfs(draft.as_file())?;
+            draft.publish()?;
+            sync_dir(parent_of(&self.path))
+        };
+        publish().map_err(Failure::file("write", &self.path))
+    }
+
+    fn write_line(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+        let mut write = || {
+            let mut line = serde_json::to_vec(value)?;
+            line.push(b'\n');
+            self.checksum.update(&line);
+            self.draft.write_all(&line)
+        };
+        write().map_err(|error| Failure::file("write", &self.path)(error))
+    }
+}

@@ -1,0 +1,75 @@
+//! Chooses the lists that a restore reads: each key comes from the newest intact backup whose scope contains it.
+
+use super::list_reader::ListInfo;
+use super::scope::Scope;
+
+/// The lists for one restore, newest first.
+#[derive(Debug, Default)]
+pub(super) struct RestorePlan {
+    pub(super) sources: Vec<ListInfo>,
+    /// Damaged lists that may hold newer versions of wanted keys than the sources.
+    pub(super) skipped: Vec<ListInfo>,
+}
+
+impl RestorePlan {
+    /// Consumes `lists`, which are ordered newest first, until one covers `wanted`.
+    pub(super) fn new(lists: impl Iterator<Item = ListInfo>, wanted: &Scope) -> Self {
+        let mut plan = Self::default();
+        for list in lists {
+            let is_superseded = plan.sources.iter().any(|newer| newer.scope().covers(list.scope()));
+            // The scope in a damaged list may be wrong, so it never proves the list irrelevant to `wanted`.
+            if is_superseded || (list.damage.is_none() && !list.scope().overlaps(wanted)) {
+                continue;
+            }
+            if list.damage.is_some() {
+                plan.skipped.push(list);
+                continue;
+            }
+            let is_last = list.scope().covers(wanted);
+            plan.sources.push(list);
+            if is_last {
+                break;
+            }
+        }
+        plan
+    }
+
+    /// Returns true if no source that is newer than the one at `index` contains `key` in its scope.
+    pub(super) fn is_newest_for(&self, index: usize, key: &str) -> bool {
+        !self.sources[..index].iter().any(|newer| newer.scope().contains(key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ListInfo, RestorePlan, Scope};
+    use crate::cli::backup::list_format::{FORMAT, Header};
+
+    fn prefix(text: &str) -> Scope {
+        Scope::Prefix(text.into())
+    }
+
+    #[test]
+    fn each_key_comes_from_the_newest_intact_backup_that_covers_it() {
+        let scopes = [prefix("a/"), prefix("a/b"), prefix("c/"), Scope::All, Scope::All, Scope::All];
+        let lists = scopes.into_iter().enumerate().map(|(index, scope)| ListInfo {
+            path: index.to_string().into(),
+            header: Some(Header { format: FORMAT, cluster: String::new(), scope }),
+            damage: (index == 3).then(String::new),
+            is_partial: false,
+        });
+        let names = |lists: &[ListInfo]| lists.iter().map(|list| list.path.to_str().unwrap()).collect::<String>();
+        for (wanted, sources, skipped) in [
+            (Scope::All, "024", "3"),
+            (prefix("a"), "04", "3"),
+            (prefix("a/b"), "0", ""),
+            (Scope::Key("c/1".into()), "2", ""),
+            (Scope::Key("d".into()), "4", "3"),
+        ] {
+            let plan = RestorePlan::new(lists.clone(), &wanted);
+            assert_eq!((names(&plan.sources), names(&plan.skipped)), (sources.into(), skipped.into()), "{wanted}");
+        }
+        let plan = RestorePlan::new(lists, &Scope::All);
+        assert!(plan.is_newest_for(0, "a/1") && !plan.is_newest_for(2, "a/1") && plan.is_newest_for(2, "d"));
+    }
+}

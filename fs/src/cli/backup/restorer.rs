@@ -1,0 +1,190 @@
+//! Stores one saved file or key-value entry in the cluster.
+
+use std::path::Path;
+
+use cairn_codec::Layout;
+use cairn_proto::records::Key;
+use tokio::fs::File;
+use tokio::io::AsyncReadExt;
+
+use super::directory::BackupDirectory;
+use super::fingerprint::{CopyFault, Fingerprint};
+use super::list_format::SavedValue;
+use super::saved_file::SavedFile;
+use crate::cli::output::Failure;
+use crate::client::{BlobWriter, Client, ClientError, FoundBlob, Precondition};
+
+pub(super) struct Restorer<'a> {
+    pub(super) client: &'a Client,
+    pub(super) directory: &'a BackupDirectory,
+    pub(super) overwrite: bool,
+    pub(super) is_write_once: bool,
+    /// Most chunks of a saved layout that is used. Other files get the cluster's default layout.
+    pub(super) chunks_limit: usize,
+}
+
+pub(super) enum RestoreOutcome {
+    StoredFile {
+        size: u64,
+        /// The file got the default layout in place of its saved one.
+        lost_layout: bool,
+    },
+    StoredValue,
+    /// The cluster already had exactly the saved data.
+    Present,
+    /// The key exists and was left. The text gives the reason and the next step.
+    Conflict(&'static str),
+}
+
+/// An existing file, compared with the saved one.
+#[derive(Debug, Clone, Copy)]
+struct Comparison {
+    same_bytes: bool,
+    same_attributes: bool,
+    is_readable: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Action {
+    Keep,
+    SetAttributes,
+    Replace,
+    Refuse,
+}
+
+const DIFFERS: &str = "the key exists and differs from the backup; replace it with --overwrite";
+const WRITE_ONCE: &str = "the key exists and the cluster is write-once; delete it with cairn rm, then restore again";
+
+/// Decides what to do with an existing file. Only `overwrite` permits a change of bytes or attributes.
+fn decide(existing: Comparison, overwrite: bool) -> Action {
+    match existing {
+        Comparison { same_bytes: true, same_attributes: true, is_readable: true } => Action::Keep,
+        Comparison { same_bytes: true, same_attributes: true, is_readable: false } => Action::Replace,
+        _ if !overwrite => Action::Refuse,
+        Comparison { same_bytes: true, is_readable: true, .. } => Action::SetAttributes,
+        _ => Action::Replace,
+    }
+}
+
+impl Restorer<'_> {
+    pub(super) async fn store_value(&self, saved: &SavedValue) -> Result<RestoreOutcome, Failure> {
+        let key = Key::try_from(saved.key.as_str())?;
+        let value = saved.bytes().map_err(|why| self.directory.failure(why))?;
+        match self.client.get_value(&key).await? {
+            Some(existing) if existing == value => Ok(RestoreOutcome::Present),
+            Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(DIFFERS)),
+            _ => {
+                self.client.put_value(&key, value.into()).await?;
+                Ok(RestoreOutcome::StoredValue)
+            }
+        }
+    }
+
+    /// Stores a file. A precondition ensures that it replaces only the version that was compared.
+    pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+        let key = Key::try_from(file.key.as_str())?;
+        let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
+        match decide(self.compare(file, &found).await?, self.overwrite) {
+            Action::Keep => Ok(RestoreOutcome::Present),
+            Action::Refuse => Ok(RestoreOutcome::Conflict(DIFFERS)),
+            Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE)),
+            Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob)).await,
+            Action::SetAttributes => {
+                self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
+                Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout: false })
+            }
+        }
+    }
+
+    /// Stores a file whose key was missing. Succeeds also if another restore has stored the same file meanwhile.
+    async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
+        let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
+        if matches!(outcome, Err(Failure::Client(ClientError::KeyExists { .. })))
+            && let Some(found) = self.client.look_up(&key).await?
+            && decide(self.compare(file, &found).await?, false) == Action::Keep
+        {
+            return Ok(RestoreOutcome::Present);
+        }
+        outcome
+    }
+
+    async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
+        Ok(Comparison {
+            same_bytes: self.has_same_bytes(file, found).await?,
+            same_attributes: found.entry().attributes == file.attributes(),
+            is_readable: found.is_readable(),
+        })
+    }
+
+    async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
+        let (saved, existing) = (file.fingerprint(), Fingerprint::of(found));
+        if saved.size != existing.size || saved.row_bytes == existing.row_bytes {
+            return Ok(saved == existing);
+        }
+        // Digests over rows of different lengths cannot be compared, so the copy is digested with both lengths.
+        let path = self.directory.blob(&file.uuid);
+        saved.check_copy_in_background(&path).await.map_err(unusable(&path))?;
+        match existing.check_copy_in_background(&path).await {
+            Ok(()) => Ok(true),
+            Err(CopyFault::Damaged) => Ok(false),
+            Err(fault) => Err(unusable(&path)(fault)),
+        }
+    }
+
+    async fn upload(&self, key: Key, file: &SavedFile, precondition: Precondition) -> Result<RestoreOutcome, Failure> {
+        let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
+        let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
+        let default = self.client.default_layout().await?;
+        // Opening with `Absent` would reserve the key, and a killed restore would block the next until its session ends.
+        let mut writer = self.client.writer(key, Precondition::None, layout);
+        if let Err(failure) = self.write_verified(file, &mut writer).await {
+            writer.abort().await;
+            return Err(failure);
+        }
+        writer.commit_if(precondition, file.attributes()).await?;
+        let lost_layout = saved.is_some_and(|saved| saved != layout.unwrap_or(default));
+        Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout })
+    }
+
+    /// Writes the copy to `writer`. Fails if the copy does not match its digest.
+    async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
+        let (path, expected) = (self.directory.blob(&file.uuid), file.fingerprint());
+        let mut copy = File::open(&path).await.map_err(Failure::file("open", &path))?;
+        let (mut check, mut buffer) = (expected.check(), vec![0; expected.read_bytes()]);
+        loop {
+            let read = copy.read(&mut buffer).await.map_err(Failure::file("read", &path))?;
+            if read == 0 {
+                return check.finish().map_err(unusable(&path));
+            }
+            check.add(&buffer[..read]);
+            writer.write(&buffer[..read]).await?;
+        }
+    }
+}
+
+fn unusable(path: &Path) -> impl FnOnce(CopyFault) -> Failure {
+    move |fault| Failure::Backup { path: path.to_owned(), why: format!("{fault}; try an earlier backup") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Action::{Keep, Refuse, Replace, SetAttributes};
+    use super::{Comparison, decide};
+
+    #[test]
+    fn only_overwrite_changes_bytes_or_attributes() {
+        for (same_bytes, same_attributes, is_readable, actions) in [
+            (true, true, true, [Keep, Keep]),
+            (true, true, false, [Replace, Replace]),
+            (true, false, true, [Refuse, SetAttributes]),
+            (true, false, false, [Refuse, Replace]),
+            (false, true, true, [Refuse, Replace]),
+            (false, true, false, [Refuse, Replace]),
+            (false, false, true, [Refuse, Replace]),
+            (false, false, false, [Refuse, Replace]),
+        ] {
+            let existing = Comparison { same_bytes, same_attributes, is_readable };
+            assert_eq!([false, true].map(|overwrite| decide(existing, overwrite)), actions, "{existing:?}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Deletes expired backups, and the blobs that no remaining backup names.
+//!
+//! A *series* is the backups of one cluster and scope. A backup expires only because of newer ones in its own series.
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::storage::sync_dir;
+use serde::{Deserialize, Serialize};
+
+use super::directory::{BackupDirectory, is_temporary, list_time};
+use super::list_reader::{ListInfo, ListReader};
+use super::locks;
+use super::scope::Scope;
+use super::sorter::Sorter;
+use crate::cli::output::{Failure, console};
+
+/// One pass over a directory. The caller holds the writer's lock.
+pub(super) struct Pruner<'a> {
+    pub(super) directory: &'a BackupDirectory,
+    /// Directory for temporary files.
+    pub(super) scratch: &'a Path,
+    /// Complete backups to keep in each series.
+    pub(super) keep: u32,
+    /// Expires backups only in the series of the newest backup.
+    pub(super) only_newest_series: bool,
+    /// False for a preview.
+    pub(super) deletes: bool,
+}
+
+pub(super) enum Pruned {
+    Done(Removal),
+    /// Nothing was deleted, for this reason.
+    Blocked(String),
+}
+
+/// The data that a pass deleted or would delete.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Removal {
+    /// Paths of lists.
+    pub(super) backups: Vec<String>,
+    pub(super) blobs: u64,
+    pub(super) bytes: u64,
+}
+
+/// Tags a blob id in a merge of two sets. `First` sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Side {
+    First,
+    Second,
+}
+
+impl Pruner<'_> {
+    pub(super) fn run(&self) -> Result<Pruned, Failure> {
+        let lists: Vec<ListInfo> = self.directory.required_lists()?.iter().map(|path| ListInfo::read(path)).collect();
+        if let Some(damage) = lists.iter().find_map(|list| list.damage.as_ref()) {
+            return Ok(Pruned::Blocked(format!("{damage}; its blobs are unknown, so repair or remove that list")));
+        }
+        let series = assign_series(&lists, |one, other| self.share_a_blob(one, other))?;
+        let mut is_expired =
+            expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
+        if self.only_newest_series {
+            is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
+            report_other_clusters(&lists, &series);
+        }
+
+        let lock = if self.deletes { locks::try_lock_for_deleting(self.directory)? } else { None };
+        if self.deletes && lock.is_none() {
+            return Ok(Pruned::Blocked("a restore or verify is reading the directory; try again later".to_owned()));
+        }
+        let (mut removal, mut blobs) = (Removal::default(), Sorter::new(self.scratch));
+        let selected =
+            |wanted| lists.iter().zip(&is_expired).filter(move |(_, is)| **is == wanted).map(|(list, _)| list);
+        for list in selected(false) {
+            add_blobs(&mut blobs, list, Side::First)?;
+        }
+        // Lists are deleted first and durably, so that a crash leaves no list without its blobs.
+        for list in selected(true) {
+            self.delete(&list.path)?;
+            removal.backups.push(list.path.display().to_string());
+        }
+        sync_dir(self.directory.root()).map_err(Failure::file("sync", self.directory.root()))?;
+        self.sweep(blobs, &mut removal)?;
+        Ok(Pruned::Done(removal))
+    }
+
+    /// Deletes temporary files, and the copies that are not in `blobs`. Files with other names are left.
+    fn sweep(&self, mut blobs: Sorter<(String, Side)>, removal: &mut Removal) -> Result<(), Failure> {
+        for shard in self.directory.shards()? {
+            for entry in fs::read_dir(&shard).map_err(Failure::file("read", &shard))? {
+                let entry = entry.map_err(Failure::file("read", &shard))?;
+                let name = entry.file_name().to_string_lossy().into_owned();
+                if is_temporary(&name) {
+                    self.delete_blob(&entry.path(), removal)?;
+                } else if name.parse::<BlobId>().is_ok() && self.directory.blob(&name) == entry.path() {
+                    blobs.push((name, Side::Second))?;
+                }
+            }
+        }
+        let mut named = None;
+        for blob in blobs.finish()? {
+            match blob? {
+                (uuid, Side::First) => named = Some(uuid),
+                (uuid, Side::Second) if named.as_ref() == Some(&uuid) => {}
+                (uuid, Side::Second) => self.delete_blob(&self.directory.blob(&uuid), removal)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn delete_blob(&self, path: &Path, removal: &mut Removal) -> Result<(), Failure> {
+        removal.blobs += 1;
+        removal.bytes += fs::symlink_metadata(path).map_err(Failure::file("read", path))?.len();
+        self.delete(path)
+    }
+
+    fn delete(&self, path: &Path) -> Result<(), Failure> {
+        if self.deletes { fs::remove_file(path).map_err(Failure::file("remove", path)) } else { Ok(()) }
+    }
+
+    fn share_a_blob(&self, one: &ListInfo, other: &ListInfo) -> Result<bool, Failure> {
+        let mut blobs = Sorter::new(self.scratch);
+        add_blobs(&mut blobs, one, Side::First)?;
+        add_blobs(&mut blobs, other, Side::Second)?;
+        let mut blobs = blobs.finish()?;
+        while let Some((uuid, side)) = blobs.next().transpose()? {
+            if blobs.peek().is_some_and(|(next, next_side)| *next == uuid && *next_side != side) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn add_blobs(blobs: &mut Sorter<(String, Side)>, list: &ListInfo, side: Side) -> Result<(), Failure> {
+    ListReader::open(&list.path)?.files().try_for_each(|file| blobs.push((file?.uuid, side)))
+}
+
+/// Returns the series of each list, as the index of its newest list. `lists` is ordered newest first.
+///
+/// A list of format 1 names no cluster. It joins the next newer backup of all keys if they share a blob, which proves
+/// that both are of one cluster. A list that a user renamed is a series of its own, and so never expires.
+fn assign_series(
+    lists: &[ListInfo],
+    share_a_blob: impl Fn(&ListInfo, &ListInfo) -> Result<bool, Failure>,
+) -> Result<Vec<usize>, Failure> {
+    let mut series: Vec<usize> = Vec::new();
+    for (index, list) in lists.iter().enumerate() {
+        let newer = &lists[..index];
+        let joined = if list_time(&list.path).is_none() {
+            None
+        } else if list.header.is_some() {
+            newer.iter().position(|other| other.header == list.header)
+        } else {
+            match newer.iter().rposition(|other| *other.scope() == Scope::All) {
+                Some(next) if share_a_blob(list, &newer[next])? => Some(next),
+                _ => None,
+            }
+        };
+        series.push(joined.map_or(index, |joined| series[joined]));
+    }
+    Ok(series)
+}
+
+/// Returns for each backup whether `keep` newer complete backups are in its series. The input is each backup's series and
+/// whether it is partial, newest first.
+fn expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<bool> {
+    let mut newer_complete: HashMap<usize, u32> = HashMap::new();
+    let is_expired = |(series, is_partial): (usize, bool)| {
+        let count = newer_complete.entry(series).or_default();
+        let is_expired = *count >= keep;
+        *count += u32::from(!is_partial);
+        is_expired
+    };
+    backups.map(is_expired).collect()
+}
+
+/// Names the backups of the newest scope that `--keep` leaves because they may be of another cluster.
+fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
+    for (list, series) in lists.iter().zip(series) {
+        if *series != 0 && list.scope() == lists[0].scope() && list_time(&list.path).is_some() {
+            console::message(format_args!(
+                "cairn: backup create: keeping {}, which may be of another cluster; remove it when it is not needed",
+                list.path.display()
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ListInfo, Scope, assign_series, expired};
+    use crate::cli::backup::list_format::{FORMAT, Header};
+
+    #[test]
+    fn only_complete_backups_of_the_same_series_expire_a_backup() {
+        let backups = [(0, true), (1, false), (0, false), (0, true), (0, false), (0, true), (1, false)];
+        assert_eq!(expired(backups.into_iter(), 1), [false, false, false, true, true, true, true]);
+        assert_eq!(expired(backups.into_iter(), 2), [false, false, false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_series_has_one_cluster_and_scope() {
+        let list = |name: &str, header: Option<(&str, Scope)>| ListInfo {
+            path: format!("keys-{name}.jsonl").into(),
+            header: header.map(|(cluster, scope)| Header { format: FORMAT, cluster: cluster.into(), scope }),
+            damage: None,
+            is_partial: false,
+        };
+        let dated = |second: u32, header| list(&format!("2026-01-01T00-00-0{second}.000Z"), header);
+        let lists = [
+            dated(7, Some(("new", Scope::All))),
+            dated(6, Some(("old", Scope::All))),
+            dated(5, Some(("new", Scope::All))),
+            dated(4, Some(("new", Scope::Prefix("p".into())))),
+            dated(3, None),
+            dated(2, None),
+            dated(1, None),
+            list("pinned", Some(("new", Scope::All))),
+        ];
+        let series = assign_series(&lists, |older, _| Ok(*older != lists[5])).unwrap();
+        assert_eq!(series, [0, 1, 0, 3, 0, 5, 5, 7]);
+    }
+}

@@ -1,0 +1,118 @@
+//! The keys that a backup covers or a restore selects.
+
+use std::fmt;
+
+use cairn_proto::records::{InvalidKey, Key};
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+/// Characters with a meaning in a shell pattern.
+const PATTERN_CHARACTERS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
+
+/// A set of keys. It applies to both files and key-value entries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Scope {
+    All,
+    Prefix(String),
+    Key(String),
+}
+
+/// Options that select a [`Scope`].
+#[derive(Debug, Args)]
+pub(super) struct ScopeArguments {
+    /// Only the keys that begin with this text
+    #[arg(long, conflicts_with = "key")]
+    prefix: Option<String>,
+
+    /// Only this key
+    #[arg(long)]
+    key: Option<String>,
+}
+
+impl ScopeArguments {
+    pub(super) fn scope(&self) -> Result<Scope, InvalidKey> {
+        match (&self.key, &self.prefix) {
+            (Some(key), _) => Key::check(key).map(|()| Scope::Key(key.clone())),
+            (None, Some(prefix)) if !prefix.is_empty() => Key::check(prefix).map(|()| Scope::Prefix(prefix.clone())),
+            (None, _) => Ok(Scope::All),
+        }
+    }
+}
+
+impl Scope {
+    pub(super) fn contains(&self, key: &str) -> bool {
+        match self {
+            Self::Key(only) => key == only,
+            Self::All | Self::Prefix(_) => key.starts_with(self.start()),
+        }
+    }
+
+    /// Returns true if this scope contains every key of `other`.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        match self {
+            Self::Key(_) => self == other,
+            Self::All | Self::Prefix(_) => self.contains(other.start()),
+        }
+    }
+
+    /// Returns true if some key is in both scopes.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.covers(other) || other.covers(self)
+    }
+
+    /// Returns the text that all keys of the scope begin with.
+    pub(super) fn start(&self) -> &str {
+        match self {
+            Self::All => "",
+            Self::Prefix(text) | Self::Key(text) => text,
+        }
+    }
+
+    /// Returns the shell pattern for listing and watching the scope.
+    pub(super) fn pattern(&self) -> String {
+        let mut pattern = String::new();
+        for character in self.start().chars() {
+            pattern.extend(PATTERN_CHARACTERS.contains(&character).then_some('\\'));
+            pattern.push(character);
+        }
+        pattern.extend(matches!(self, Self::Prefix(_)).then_some('*'));
+        pattern
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => formatter.write_str("all keys"),
+            Self::Prefix(prefix) => write!(formatter, "prefix {prefix:?}"),
+            Self::Key(key) => write!(formatter, "key {key:?}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Scope;
+
+    #[test]
+    fn covering_and_overlapping_agree_with_the_keys_of_each_scope() {
+        let keys = ["a", "ab", "abc", "ac", "b", "bc", "c"];
+        let narrow = ["a", "ab", "b"].map(|text| [Scope::Prefix(text.into()), Scope::Key(text.into())]);
+        let scopes: Vec<Scope> = narrow.into_iter().flatten().chain([Scope::All]).collect();
+        for one in &scopes {
+            for other in &scopes {
+                let covers = keys.iter().all(|key| !other.contains(key) || one.contains(key));
+                let overlaps = keys.iter().any(|key| other.contains(key) && one.contains(key));
+                assert_eq!((one.covers(other), one.overlaps(other)), (covers, overlaps), "{one} and {other}");
+            }
+        }
+    }
+
+    #[test]
+    fn patterns_match_special_characters_literally() {
+        assert_eq!(Scope::All.pattern(), "");
+        assert_eq!(Scope::Prefix("a[1]/".into()).pattern(), r"a\[1\]/*");
+        assert_eq!(Scope::Key("*".into()).pattern(), r"\*");
+    }
+}
