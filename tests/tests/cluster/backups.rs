@@ -1,5 +1,15 @@
 //! Goal: what was backed up comes back, and so does what was written since, as long as the nodes have it.
 
+mod damage;
+mod earlier_format;
+mod interruptions;
+mod renames;
+mod restores;
+mod retention;
+mod seeded;
+mod site;
+mod teams;
+
 use std::fs;
 use std::process::Command;
 use std::time::Duration;

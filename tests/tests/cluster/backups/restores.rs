@@ -1,0 +1,83 @@
+//! Goal: a restore brings back bytes, attributes, layouts and key-value entries, and only its owner can read a backup.
+
+use std::os::unix::fs::PermissionsExt;
+
+use cairn_proto::VALUE_LIMIT_BYTES;
+use cairn_proto::records::Attributes;
+use cairn_tests::{ClusterOptions, Machine, workload};
+use serde_json::Value;
+
+use super::site::{Contents, PRIVATE, Site, assert_says, key, large, paths_in};
+
+#[test]
+fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
+    let _machine = Machine::shared();
+    let site = Site::small();
+    let names = ["wrong", "wrong-in-other-layout", "right-in-other-layout", "other-mode"];
+    let files: Contents = names.into_iter().map(|name| (name.to_owned(), large(1))).collect();
+    site.put_all(&files);
+    site.backup("create", &[]).expect_success();
+    site.put("wrong", &large(2));
+    site.put_in_layout("wrong-in-other-layout", &large(2), "1+1");
+    site.put_in_layout("right-in-other-layout", &large(1), "1+1");
+    let entry = || site.runtime.block_on(site.client.entry(&key("other-mode"))).unwrap().unwrap();
+    let public = Attributes { mode: 0o644, ..PRIVATE };
+    site.runtime.block_on(site.client.set_attributes(&key("other-mode"), entry().blob, public)).unwrap();
+
+    let refused: Value = site.backup("restore", &["--json"]).expect_code(4).json();
+    let restored: Value = site.backup("restore", &["--overwrite", "--json"]).expect_success().json();
+    site.assert_holds(&files);
+    assert_eq!(entry().attributes, PRIVATE);
+    assert_eq!([&refused["left"], &restored["files"], &restored["present"]], [3, 3, 1]);
+}
+
+#[test]
+fn only_the_owner_can_read_a_backup() {
+    let _machine = Machine::shared();
+    let site = Site::small();
+    site.put("secret", b"secret");
+    site.backup("create", &[]).expect_success();
+    for path in [paths_in(&site.directory), site.copies(), vec![site.directory.clone()]].concat() {
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+}
+
+#[test]
+fn layouts_values_and_odd_keys_are_restored_to_a_write_once_cluster() {
+    let _machine = Machine::shared();
+    let source = Site::start(ClusterOptions::small().nodes(4));
+    let odd = ["../up", "-dash", "line\nbreak", "quote\"\\", "*", "ü/{a,b}[1]", " ", &"k".repeat(1024)];
+    for name in odd {
+        source.put(name, name.as_bytes());
+    }
+    source.put_in_layout("copies", &large(1), "1+2");
+    source.put_in_layout("wide", &large(2), "3+1");
+    let values = [("copies", vec![0, 255]), ("empty", vec![]), ("big", workload::random_bytes(3, VALUE_LIMIT_BYTES))];
+    for (name, value) in &values {
+        source.runtime.block_on(source.client.put_value(&key(name), value.clone().into())).unwrap();
+    }
+    source.backup("create", &[]).expect_success();
+
+    let target = source.another(ClusterOptions::small().write_once());
+    let restored: Value = target.backup("restore", &["--json"]).expect_success().json();
+    target.assert_holds(&source.contents());
+    assert_eq!([target.layout("copies"), target.layout("wide")], ["1+2", "2+1"]);
+    assert_eq!([&restored["changed_layouts"], &restored["values"]], [1, 3]);
+    let value = |name| target.runtime.block_on(target.client.get_value(&key(name))).unwrap().unwrap();
+    assert!(values.iter().all(|(name, saved)| value(name) == *saved));
+
+    target.remove("copies");
+    target.runtime.block_on(target.client.put_value(&key("copies"), "newer".into())).unwrap();
+    assert_says(&target.backup("restore", &["--key", "copies", "--default-layout"]).expect_code(4), "--overwrite");
+    assert_eq!((target.layout("copies"), value("copies")), ("2+1".into(), "newer".into()));
+    target.remove("wide");
+    target.put("wide", &large(4));
+    assert_says(&target.backup("restore", &["--overwrite"]).expect_code(4), "write-once");
+    assert!(target.get("wide") == large(4) && value("copies") == values[0].1);
+
+    for (option, text) in [("--key", "*"), ("--prefix", "ü/{a,b}["), ("--prefix", "line"), ("--prefix", "quote\"\\")] {
+        source.backup("create", &[option, text]).expect_success();
+        let expected: Vec<&str> = odd.into_iter().filter(|name| name.starts_with(text)).collect();
+        assert_eq!(source.saved_contents().keys().collect::<Vec<_>>(), expected);
+    }
+}

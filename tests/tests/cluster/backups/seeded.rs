@@ -1,0 +1,150 @@
+//! Goal: whatever happens to a backup directory, each command restores the right bytes or fails with the cause.
+//!
+//! A seed draws a history of changes and backups, interrupts runs, and damages the directory. It fixes everything but
+//! the moment at which a killed run ends.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use cairn_tests::sample::some_of;
+use cairn_tests::{Finished, Machine, wait, workload};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::site::{Contents, Site, flip_bit};
+
+/// Seeds at full size, and in a normal run.
+const ALL_SEEDS: u64 = 100;
+const DRAWN_SEEDS: usize = 3;
+/// Faults tried on the directory of one seed, one after the other.
+const FAULTS: usize = 4;
+const KEYS: [&str; 6] = ["a", "b/1", "b/2", "c d", "é", "z"];
+const SIZES: [usize; 5] = [0, 1, 4097, 131_072, 200_000];
+/// A command is killed at most this long after its start.
+const KILL_WITHIN_MS: u64 = 200;
+
+struct History<'a> {
+    site: &'a Site,
+    random: StdRng,
+    /// The seed and the steps so far, for failure messages.
+    steps: Vec<String>,
+}
+
+#[test]
+fn damaged_cut_and_interrupted_directories_restore_the_right_bytes_or_fail_with_the_cause() {
+    let _machine = Machine::shared();
+    let mut site = Site::small();
+    for seed in some_of(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
+        site.directory.set_file_name(format!("seed-{seed}"));
+        let mut history =
+            History { site: &site, random: StdRng::seed_from_u64(seed), steps: vec![format!("seed {seed}")] };
+        for _ in 0..FAULTS {
+            history.change_files();
+            history.kill_during("create", &["--keep", "2", "--bandwidth", "2MB"]);
+            let saved = history.back_up();
+            history.damage_directory();
+            history.check_restore(&saved);
+        }
+    }
+}
+
+impl History<'_> {
+    fn change_files(&mut self) {
+        let existing = self.site.keys();
+        for name in KEYS {
+            let exists = existing.iter().any(|key| key.as_str() == name);
+            match self.random.random_range(0..4) {
+                0 if exists => self.site.remove(name),
+                1 if exists => {}
+                _ => {
+                    let size = *SIZES.choose(&mut self.random).unwrap();
+                    self.site.put(name, &workload::random_bytes(self.random.random(), size));
+                }
+            }
+        }
+        // Every backup then has a copy that can be damaged.
+        self.site.put("always", &workload::random_bytes(self.random.random(), 100));
+    }
+
+    fn kill_during(&mut self, command: &str, options: &[&str]) {
+        let delay = Duration::from_millis(self.random.random_range(0..KILL_WITHIN_MS));
+        self.steps.push(format!("{command} killed after {delay:?}"));
+        let mut run = self.site.spawn(command, options);
+        wait::within(delay, || run.ended());
+    }
+
+    /// Makes a backup, which must succeed after any earlier fault, and returns the files that it must hold.
+    fn back_up(&mut self) -> Contents {
+        let created = self.site.backup("create", &["--keep", "2"]);
+        assert!(created.succeeded(), "{:?}: {created}", self.steps);
+        let files = self.site.contents();
+        assert!(self.site.saved_contents() == files, "{:?}: the backup differs from the cluster", self.steps);
+        files
+    }
+
+    fn damage_directory(&mut self) {
+        let lists = self.site.lists();
+        let candidates = match self.random.random_range(0..6) {
+            0 | 1 => lists[lists.len() - 1..].to_vec(),
+            2 => lists.clone(),
+            3 => ["cluster", "lock", "readers"].map(|name| self.site.directory.join(name)).to_vec(),
+            _ => self.site.copies(),
+        };
+        let path = candidates.choose(&mut self.random).unwrap();
+        let bytes = if path.exists() { fs::read(path).unwrap() } else { Vec::new() };
+        let position = self.random.random_range(0..bytes.len().max(1));
+        let line_start = bytes[..position].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let fault = match self.random.random_range(0..6) {
+            // A flipped digit in this file names another cluster, which rightly refuses the next backup.
+            0 if !bytes.is_empty() && !path.ends_with("cluster") => {
+                flip_bit(path, position * 8 + self.random.random_range(0..8));
+                "flipped"
+            }
+            1 => cut(path, position),
+            2 => cut(path, line_start),
+            3 => {
+                fs::write(path, vec![0; bytes.len()]).unwrap();
+                "zeroed"
+            }
+            // A deleted list is a deleted backup, not a damaged one.
+            4 if path.exists() && !lists.contains(path) => {
+                fs::remove_file(path).unwrap();
+                "removed"
+            }
+            _ => {
+                fs::write(path, [&bytes, b"x".as_slice()].concat()).unwrap();
+                "extended"
+            }
+        };
+        self.steps.push(format!("{} {fault} near byte {position}", path.display()));
+    }
+
+    /// Restores to an empty or a full cluster, and checks the exit codes against the result.
+    fn check_restore(&mut self, saved: &Contents) {
+        let verified = self.site.backup("verify", &[]);
+        self.assert_names_cause(&verified);
+        if self.random.random_bool(0.7) {
+            self.site.remove_all();
+        }
+        self.kill_during("restore", &["--overwrite", "--bandwidth", "2MB"]);
+        let restored = self.site.backup("restore", &["--overwrite"]);
+        self.assert_names_cause(&restored);
+        let (found, steps) = (self.site.contents(), &self.steps);
+        assert!(found.iter().all(|(key, bytes)| saved.get(key) == Some(bytes)), "{steps:?}: wrong bytes: {restored}");
+        assert!(!restored.succeeded() || found == *saved, "{steps:?}: files are missing: {restored}");
+        assert!(!verified.succeeded() || restored.succeeded(), "{steps:?}: {verified}\n{restored}");
+    }
+
+    /// Checks that a command succeeded, or exited with 1 and named a list or copy.
+    fn assert_names_cause(&self, finished: &Finished) {
+        let names_file = ["/keys-", "/blobs/"].iter().any(|name| finished.stderr.contains(name));
+        assert!(finished.succeeded() || (finished.code() == Some(1) && names_file), "{:?}: {finished}", self.steps);
+    }
+}
+
+fn cut(path: &Path, length: usize) -> &'static str {
+    File::options().write(true).create(true).truncate(false).open(path).unwrap().set_len(length as u64).unwrap();
+    "cut"
+}
