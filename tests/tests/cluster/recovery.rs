@@ -1,4 +1,4 @@
-//! Restoring the masters from a backup destroys no file that the nodes still have.
+//! Goal: restoring the masters from a backup destroys no file that the nodes still have.
 
 mod seeded;
 mod site;
