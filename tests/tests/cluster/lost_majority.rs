@@ -73,6 +73,8 @@ fn excluded_masters_harm_no_chunk_and_never_serve_again_once_they_know() {
     wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());
     cluster.run(&["ready", "--wait"]).expect_success();
     put("file").expect_success();
+    // The heartbeats that report these chunks also carry the accepted state to the nodes.
+    wait::until_true("all nodes were polled", DEADLINE, || cluster.stored_chunks() == CHUNKS_PER_FILE);
     let second_recovery = recover(&cluster, "master-2", &[]);
 
     // They return while the survivor is down and elect a master, but the nodes know a later epoch of the cluster.
