@@ -156,6 +156,15 @@ impl Node {
         self.orders.obey(&order).await
     }
 
+    /// Checks a request for the inventory. Any epoch may list: masters with an older copy of their data need the inventory
+    /// to show what accepting that copy would delete.
+    pub(crate) async fn permit_listing(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
+        match self.obey(order).await {
+            Err(Refusal::StaleOrder { .. }) => Ok(()),
+            checked => checked,
+        }
+    }
+
     /// Checks a question of the elected master, which may not know the incarnation yet, and takes note
     /// that it polls. A master whose epoch is over gets an answer too: if the masters' data was put back, that tells it so.
     pub(crate) async fn answer(&self, mut order: Option<wire::Order>) -> Result<(), Refusal> {

@@ -117,7 +117,7 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::ListBlobsResponse>, Status> {
         let request = request.into_inner();
         let start_after = SegmentId::from_wire_opt(&request.start_after).map_err(Refusal::from)?;
-        self.node.obey(request.order).await?;
+        self.node.permit_listing(request.order).await?;
         let session = (request.session != 0).then_some(SessionId(request.session));
         let limit = if request.limit == 0 { PAGE_CHUNKS } else { request.limit.min(PAGE_CHUNKS) };
         let stores = Arc::clone(&self.node.stores);

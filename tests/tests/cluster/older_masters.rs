@@ -54,6 +54,12 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
         copy_folder(&data, &copy);
     }
     cluster.start_again();
+    // Elections that the copy lacks: its masters will have a lower epoch than the nodes have seen.
+    for _ in 0..3 {
+        let elected = cluster.elected();
+        let next = cluster.master_names().into_iter().find(|name| *name != elected).unwrap();
+        cluster.run(&["master", "transfer-leader", next.trim_start_matches("master-")]).expect_success();
+    }
     let later = put_files(&cluster, "later");
     for file in &deleted {
         cluster.run(&["rm", &file.name]).expect_success();
@@ -90,6 +96,7 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
 
     let asked = cluster.run(&["master", "accept-older-state"]).expect_success().text();
     assert!(asked.contains("accept-older-state --yes"), "{asked}");
+    assert!(later.iter().all(|file| asked.contains(&file.name)), "{asked}");
     let undecided = cluster.run(&["ready"]).expect_code(5);
     assert!(undecided.stderr.contains("older copy"), "{undecided}");
     cluster.run(&["master", "accept-older-state", "--yes"]).expect_success();
