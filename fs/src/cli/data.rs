@@ -15,7 +15,7 @@ mod watch;
 pub(crate) use cat::CatArguments;
 pub(crate) use get::GetArguments;
 pub(crate) use kv::KvArguments;
-pub(crate) use ls::LsArguments;
+pub(crate) use ls::{LsArguments, mtime};
 pub(crate) use mv::MvArguments;
 pub(crate) use put::PutArguments;
 pub(crate) use rm::RmArguments;

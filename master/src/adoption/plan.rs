@@ -45,19 +45,17 @@ enum Conflict {
 }
 
 impl Conflict {
-    fn of(orphan: &CommitRequest, own: SegmentId, current: &Blob, is_unreadable: bool) -> Self {
-        let (used, mut segments) = (orphan.segments(), current.extents.iter().map(|extent| extent.segment));
-        // Segment ids rise with time. A wrong clock can only swap the two files' keys.
-        if segments.clone().max() > Some(own) {
-            Self::OrphanIsOlder
-        } else if is_unreadable
-            || orphan.precondition == Precondition::Blob(current.id)
-            || segments.all(|segment| used.contains(&segment))
-        {
-            Self::Superseded
-        } else {
-            Self::OrphanIsNewer
+    fn of(orphan: &CommitRequest, current: &Blob, is_unreadable: bool) -> Self {
+        if orphan.precondition == Precondition::Blob(current.id) {
+            return Self::Superseded;
         }
+        // A blob id has the writer's time of the commit. A wrong clock can only swap the two files' keys.
+        if current.id > orphan.blob {
+            return Self::OrphanIsOlder;
+        }
+        let used = orphan.segments();
+        let is_contained = current.extents.iter().all(|extent| used.contains(&extent.segment));
+        if is_unreadable || is_contained { Self::Superseded } else { Self::OrphanIsNewer }
     }
 }
 
@@ -80,7 +78,7 @@ pub(super) fn plan_adoption(
         let entry = State(session).entry(&commit.key)?.map(|entry| entry.record);
         let current = entry.map(|entry| State(session).blob(entry.blob)).transpose()?.flatten();
         if let Some(current) = current.map(|current| current.record) {
-            match Conflict::of(&commit, file.own.id(), &current, file.unreadable == Some(current.id)) {
+            match Conflict::of(&commit, &current, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
                     let key = keys::key(&commit.key);
                     retired.add(session, current.id, &key)?;

@@ -72,6 +72,19 @@ async fn an_orphan_never_takes_the_key_of_a_newer_file() {
     assert_eq!((blob_of(&world, "a").await, blob_of(&world, &adopted.key).await), (new.blob, old.blob));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_file_that_was_closed_last_gets_the_key_although_it_was_opened_first() {
+    let world = World::new(6).await;
+    let slow = lose_commit(&world, "a", Precondition::None).await;
+    let quick = lose_commit(&world, "a", Precondition::None).await;
+    let slow = wire::CommitBlobRequest { blob: BlobId::generate().to_wire(), ..slow };
+    world.nodes.note_commit(&slow);
+    for commit in [&slow, &quick] {
+        world.leader.adoption().adopt(segment(commit), true).await.unwrap();
+    }
+    assert_eq!(blob_of(&world, "a").await, slow.blob);
+}
+
 #[test]
 fn a_recovery_key_is_as_usable_as_its_key() {
     for (length, limit) in [(1, 20), (254, 255), (256, 275), (KEY_LIMIT_BYTES, KEY_LIMIT_BYTES)] {

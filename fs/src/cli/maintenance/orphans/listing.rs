@@ -1,9 +1,11 @@
 use std::collections::BTreeSet;
 
 use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::records::Attributes;
 use cairn_proto::wire::Orphan;
 use serde::{Serialize, Serializer};
 
+use crate::cli::data::mtime;
 use crate::cli::output::{console, number, plain_table, size};
 use crate::client::{Client, ClientError};
 
@@ -81,11 +83,19 @@ impl OrphanListing {
     }
 
     pub(super) fn table(&self) -> String {
-        let mut table = plain_table(&["KEY", "SIZE", "CHUNKS", "READABLE"]);
+        let mut table = plain_table(&["KEY", "SIZE", "MODIFIED", "CHUNKS", "READABLE"]);
         for orphan in &self.orphans {
             let key = orphan.key.clone().unwrap_or_else(|| format!("unknown ({})", orphan.segment));
             let readable = if orphan.readable { "yes" } else { "no" };
-            table.add_row([key.into(), number(size(orphan.size)), number(orphan.chunks), readable.into()]);
+            let attributes = Attributes { mtime_seconds: orphan.mtime_s, ..Attributes::default() };
+            let modified = if orphan.key.is_some() { mtime(&attributes) } else { String::new() };
+            table.add_row([
+                key.into(),
+                number(size(orphan.size)),
+                modified.into(),
+                number(orphan.chunks),
+                readable.into(),
+            ]);
         }
         table.trim_fmt()
     }
