@@ -191,7 +191,8 @@ impl Tally {
                 Step::Attempted(outcome, key) => self.count(&key, outcome)?,
                 Step::Unsaved(unsaved) => {
                     self.restored.unsaved_files += u64::from(unsaved.key.is_some());
-                    self.report(format_args!("the backup is partial: {unsaved}"), ExitStatus::NotReady);
+                    let message = format!("the backup is partial, so also try the list of an earlier one: {unsaved}");
+                    self.report(message, ExitStatus::NotReady);
                 }
                 Step::DamagedLine(damage) => self.report(damage, ExitStatus::Failed),
             }

@@ -36,8 +36,8 @@ fn the_recorded_backup_verifies_restores_whole_and_is_continued() {
         let found = site.runtime.block_on(site.client.entry(&key(&name))).unwrap().unwrap().attributes;
         // The sample records the names that a mount shows.
         let name = name.replace('/', "%2F");
-        let (size, mode, mtime) = (bytes.len(), found.mode, found.mtime_seconds);
-        attributes.push(format!("{name}|{size}|{mode:o}|{}|{}|{mtime}\n", found.uid, found.gid));
+        let (length, mode, mtime) = (bytes.len(), found.mode, found.mtime_seconds);
+        attributes.push(format!("{name}|{length}|{mode:o}|{}|{}|{mtime}\n", found.uid, found.gid));
         fs::write(restored.join(name), bytes).unwrap();
     }
     assert_eq!(attributes.concat(), fs::read_to_string(sample.with_extension("attributes")).unwrap());

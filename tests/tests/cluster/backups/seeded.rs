@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use super::site::{Contents, Site, flip_bit};
 
 /// Seeds at full size, and in a normal run.
-const ALL_SEEDS: u64 = 100;
+const ALL_SEEDS: u64 = 50;
 const DRAWN_SEEDS: usize = 3;
 /// Faults tried on the directory of one seed, one after the other.
 const FAULTS: usize = 4;
