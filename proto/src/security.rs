@@ -5,15 +5,19 @@
 //! and each end checks the certificate of the other.
 
 mod authority;
+mod authority_certificate;
 mod caller;
 mod credentials;
+mod credentials_file;
 mod current_tls;
 mod door;
 mod grants;
 mod needs;
 mod peer;
 mod pem_file;
+mod pem_sections;
 mod protection;
+mod redaction;
 mod rewound;
 mod secured_connector;
 mod segment_tokens;
@@ -21,8 +25,10 @@ mod sparse_log;
 mod tls;
 
 pub use authority::{Authority, AuthorityError};
+pub use authority_certificate::AuthorityCertificate;
 pub use caller::{Caller, Guard};
 pub use credentials::{Credentials, CredentialsError};
+pub use credentials_file::CredentialsFile;
 pub use door::Door;
 pub use grants::{Right, is_granted};
 pub(crate) use needs::Guarded;
@@ -30,5 +36,6 @@ pub use needs::{Needs, Role};
 pub use peer::Peer;
 pub use pem_file::{SecretFileError, write_secret};
 pub use protection::Protection;
+pub use redaction::redact;
 use secured_connector::SecuredConnector;
 use sparse_log::SparseLog;

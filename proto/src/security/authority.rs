@@ -3,12 +3,13 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PublicKeyData,
 };
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
-use super::Peer;
+use super::authority_certificate::distinct_name;
 use super::pem_file::{SecretFileError, read_secret};
+use super::pem_sections::PemSections;
+use super::{AuthorityCertificate, Peer};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 /// What it signs is good for so long: no cluster stops because of a date that nobody remembers. Whoever is not to be let in
@@ -17,14 +18,13 @@ const CREDENTIALS_LIFE: Duration = YEAR.saturating_mul(20);
 const AUTHORITY_LIFE: Duration = YEAR.saturating_mul(30);
 /// Clocks may be so far behind.
 const BACKDATED: Duration = Duration::from_hours(24);
-const NAME: &str = "Cairn authority";
-/// Behind the certificate in the authority's file.
-const KEY_MARK: &str = "-----BEGIN PRIVATE KEY";
 
 /// Signs the certificates of one cluster.
 #[derive(Debug)]
 pub struct Authority {
-    certificate: String,
+    certificate: AuthorityCertificate,
+    /// PEM of the authorities that issued credentials trust: this one, and others in its file.
+    trusted: String,
     key: KeyPair,
 }
 
@@ -48,27 +48,46 @@ pub enum AuthorityError {
 }
 
 impl Authority {
-    /// A new one.
+    /// Creates an authority with a new key and a name that no other has.
     pub fn create() -> Result<Self, AuthorityError> {
+        Self::create_named(distinct_name)
+    }
+
+    fn create_named(name_of: fn(&[u8]) -> String) -> Result<Self, AuthorityError> {
         let key = KeyPair::generate()?;
-        let certificate = authority_parameters()?.self_signed(&key)?.pem();
-        Ok(Self { certificate, key })
+        let certificate = authority_parameters(name_of(&key.subject_public_key_info()))?.self_signed(&key)?.pem();
+        Self::parse(&format!("{certificate}{}", key.serialize_pem()))
+            .map_err(|why| AuthorityError::Invalid { path: "the new certificate".to_owned(), why: why.to_owned() })
     }
 
     /// Reads the file that [`Self::to_pem`] gave.
     pub fn read(path: &Path) -> Result<Self, AuthorityError> {
-        let text = read_secret(path)?;
-        let invalid = |why: String| AuthorityError::Invalid { path: path.display().to_string(), why };
-        let (certificate, key) = text.split_at(text.find(KEY_MARK).unwrap_or(text.len()));
-        let key = KeyPair::from_pem(key).map_err(|_| invalid("there is no secret key in it".to_owned()))?;
-        CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { certificate: certificate.to_owned(), key })
+        Self::parse(&read_secret(path)?)
+            .map_err(|why| AuthorityError::Invalid { path: path.display().to_string(), why: why.to_owned() })
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        let sections = PemSections::parse(text)?;
+        let key = sections.keys.first().ok_or("there is no secret key in it")?;
+        let key = KeyPair::try_from(&key.der).map_err(|_| "its secret key is damaged; copy the file again")?;
+        let certificates: Vec<_> =
+            sections.certificates.iter().map(AuthorityCertificate::of).collect::<Result<_, _>>()?;
+        let trusted = certificates.iter().map(AuthorityCertificate::to_pem).collect();
+        let own = certificates.into_iter().find(|found| found.public_key() == key.subject_public_key_info());
+        let certificate = own.ok_or("no certificate in it matches its secret key")?.require_authority()?;
+        Ok(Self { certificate, trusted, key })
+    }
+
+    /// Returns the public part.
+    #[must_use]
+    pub fn certificate(&self) -> &AuthorityCertificate {
+        &self.certificate
     }
 
     /// Certificate and secret key.
     #[must_use]
     pub fn to_pem(&self) -> String {
-        format!("{}{}", self.certificate, self.key.serialize_pem())
+        format!("{}{}", self.trusted, self.key.serialize_pem())
     }
 
     /// New credentials, as they stand in a file.
@@ -81,10 +100,18 @@ impl Authority {
         parameters.distinguished_name.push(DnType::CommonName, peer.name().unwrap_or_default());
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         (parameters.not_before, parameters.not_after) = ((now - BACKDATED).into(), (now + CREDENTIALS_LIFE).into());
+        // Both key identifiers: OpenSSL selects among several authorities by them.
+        (parameters.is_ca, parameters.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
         let key = KeyPair::generate()?;
-        let issuer = Issuer::new(authority_parameters()?, &self.key);
+        let issuer = Issuer::new(authority_parameters(self.certificate.name())?, &self.key);
         let certificate = parameters.signed_by(&key, &issuer)?;
-        Ok(format!("{}{}{}", certificate.pem(), key.serialize_pem(), self.certificate))
+        Ok(format!("{}{}{}", certificate.pem(), key.serialize_pem(), self.trusted))
+    }
+
+    /// Creates an authority with the name that earlier versions gave to all.
+    #[cfg(test)]
+    pub(super) fn create_legacy() -> Self {
+        Self::create_named(|_| super::authority_certificate::NAME_PREFIX.to_owned()).unwrap()
     }
 
     /// Credentials that were good long ago.
@@ -95,9 +122,9 @@ impl Authority {
 }
 
 /// The same at each use: what is signed refers to the authority by its name.
-fn authority_parameters() -> Result<CertificateParams, rcgen::Error> {
+fn authority_parameters(name: String) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::new(Vec::new())?;
-    parameters.distinguished_name.push(DnType::CommonName, NAME);
+    parameters.distinguished_name.push(DnType::CommonName, name);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let now = SystemTime::now();
@@ -122,5 +149,11 @@ mod tests {
         let other = folder.path().join("node.pem");
         write_secret(&other, "nothing").unwrap();
         assert!(Authority::read(&other).unwrap_err().to_string().ends_with("there is no secret key in it"));
+    }
+
+    #[test]
+    fn credentials_are_no_authority() {
+        let credentials = Authority::create().unwrap().issue(Peer::Administrator).unwrap();
+        assert!(Authority::parse(&credentials).unwrap_err().starts_with("it belongs to a daemon or a client"));
     }
 }

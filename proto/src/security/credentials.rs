@@ -3,11 +3,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::Peer;
 use super::pem_file::{SecretFileError, read_secret};
+use super::pem_sections::PemSections;
 
 /// A certificate, its secret key, and the authorities whose certificates its holder trusts.
 ///
@@ -17,6 +17,7 @@ pub struct Credentials {
     peer: Peer,
     certificate: CertificateDer<'static>,
     key: Arc<PrivateKeyDer<'static>>,
+    has_extra_key: bool,
     authorities: Arc<RootCertStore>,
 }
 
@@ -37,6 +38,10 @@ pub enum CredentialsError {
 }
 
 impl Credentials {
+    /// The warning for credentials with [`Self::has_extra_key`].
+    pub const EXTRA_KEY_WARNING: &'static str = "the credentials contain a second private key, probably an authority's; \
+        remove it with `cairn security trust`, and replace that authority if others could read the file";
+
     /// Reads a file that others cannot read.
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
         let text = read_secret(path)?;
@@ -49,20 +54,32 @@ impl Credentials {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let mut certificates = certificates.map_err(|error| error.to_string())?.into_iter();
-        let certificate = certificates.next().ok_or("there is no certificate in it")?;
-        let key =
-            PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| "there is no secret key in it".to_owned())?;
+        Self::of_sections(&PemSections::parse(text)?)
+    }
+
+    pub(super) fn of_sections(sections: &PemSections) -> Result<Self, String> {
+        let (own, trusted) = sections.certificates.split_first().ok_or("there is no certificate in it")?;
+        let key = sections.keys.first().ok_or("there is no secret key in it")?;
         let mut authorities = RootCertStore::empty();
-        for authority in certificates {
-            authorities.add(authority).map_err(|error| error.to_string())?;
+        for authority in trusted {
+            authorities.add(authority.der.clone()).map_err(|error| error.to_string())?;
         }
         if authorities.is_empty() {
             return Err("the authority's certificate is missing".to_owned());
         }
-        let peer = peer_of(&certificate)?;
-        Ok(Self { peer, certificate, key: Arc::new(key), authorities: Arc::new(authorities) })
+        Ok(Self {
+            peer: peer_of(&own.der)?,
+            certificate: own.der.clone(),
+            key: Arc::new(key.der.clone_key()),
+            has_extra_key: sections.keys.iter().any(|other| other.pem != key.pem),
+            authorities: Arc::new(authorities),
+        })
+    }
+
+    /// Returns whether the text had a second private key, as it does after an authority's file was appended.
+    #[must_use]
+    pub fn has_extra_key(&self) -> bool {
+        self.has_extra_key
     }
 
     /// Whose they are.

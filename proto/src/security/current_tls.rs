@@ -94,6 +94,9 @@ impl CurrentTls {
 
 fn read(file: &Path, wanted: Peer) -> Result<Tls, CredentialsError> {
     let credentials = Credentials::read(file)?;
+    if credentials.has_extra_key() {
+        tracing::warn!(file = %file.display(), "{}", Credentials::EXTRA_KEY_WARNING);
+    }
     if credentials.peer() == wanted {
         return Tls::try_from(&credentials);
     }

@@ -1,8 +1,11 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use tempfile::NamedTempFile;
+
+use super::redaction::looks_like_credentials;
 use crate::storage::{parent_of, sync_dir};
 
 /// More than any file of credentials has.
@@ -29,17 +32,53 @@ pub enum SecretFileError {
     },
 }
 
-/// The text of a file that only its owner, and perhaps a group, may read.
+/// Reads a file that only its owner, and perhaps a group, may read.
 pub(super) fn read_secret(path: &Path) -> Result<String, SecretFileError> {
-    let name = || path.display().to_string();
-    let unreadable = |source| SecretFileError::Unreadable { path: name(), source };
-    let file = File::open(path).map_err(unreadable)?;
-    if file.metadata().map_err(unreadable)?.permissions().mode() & OTHERS != 0 {
-        return Err(SecretFileError::Exposed { path: name() });
+    let (text, mode) = read_with_mode(path)?;
+    if mode & OTHERS == 0 { Ok(text) } else { Err(SecretFileError::Exposed { path: path.display().to_string() }) }
+}
+
+/// Reads a file that may be public.
+pub(super) fn read_text(path: &Path) -> Result<String, SecretFileError> {
+    Ok(read_with_mode(path)?.0)
+}
+
+fn read_with_mode(path: &Path) -> Result<(String, u32), SecretFileError> {
+    let read = || {
+        let (file, mut bytes) = (File::open(path)?, Vec::new());
+        let mode = file.metadata()?.permissions().mode();
+        file.take(LIMIT_BYTES).read_to_end(&mut bytes)?;
+        // PEM is ASCII, so this also decodes UTF-16.
+        bytes.retain(|byte| *byte != 0);
+        Ok((String::from_utf8_lossy(&bytes).into_owned(), mode))
+    };
+    read().map_err(|source| unreadable(path, source))
+}
+
+/// Leaves out a file name that seems to be the credentials themselves.
+fn unreadable(path: &Path, source: io::Error) -> SecretFileError {
+    let path = path.display().to_string();
+    if !looks_like_credentials(&path) {
+        return SecretFileError::Unreadable { path, source };
     }
-    let mut text = String::new();
-    file.take(LIMIT_BYTES).read_to_string(&mut text).map_err(unreadable)?;
-    Ok(text)
+    let why = format!(
+        "{source}; the file name looks like the contents of a key and is not shown. Save the contents in a file and \
+         name that file; clients also accept the contents in CAIRN_ACCESS_KEY"
+    );
+    SecretFileError::Unreadable { path: "the credentials".to_owned(), source: io::Error::new(source.kind(), why) }
+}
+
+/// Replaces the contents of a file atomically and durably. Keeps its owner and mode, and follows symbolic links.
+pub(super) fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let before = path.metadata()?;
+    let mut temporary = NamedTempFile::new_in(parent_of(&path))?;
+    fchown(temporary.as_file(), Some(before.uid()), Some(before.gid()))?;
+    temporary.as_file().set_permissions(before.permissions())?;
+    temporary.write_all(text.as_bytes())?;
+    temporary.as_file().sync_all()?;
+    temporary.persist(&path)?;
+    sync_dir(parent_of(&path))
 }
 
 /// Writes a new file that only its owner may read. When this returns, it is on stable storage under its name.

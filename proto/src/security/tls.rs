@@ -15,7 +15,7 @@ const HTTP_2: &[u8] = b"h2";
     deprecated,
     reason = "keys that quantum computers cannot find take a library that is six times as large to compile"
 )]
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

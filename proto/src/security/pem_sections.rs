@@ -1,0 +1,113 @@
+//! Lenient PEM parser. Its errors are fixed texts, because the input may contain a private key.
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+const BEGIN: &str = "-----BEGIN ";
+const DASHES: &str = "-----";
+const LINE_CHARACTERS: usize = 64;
+
+const TRUNCATED: &str = "a PEM section has no END line; copy the whole file again";
+const DAMAGED: &str = "a PEM section is not valid base64; copy the file again";
+
+/// The certificates and private keys of a PEM text.
+#[derive(Default)]
+pub(super) struct PemSections {
+    pub(super) certificates: Vec<Section<CertificateDer<'static>>>,
+    pub(super) keys: Vec<Section<PrivateKeyDer<'static>>>,
+}
+
+/// One decoded section.
+pub(super) struct Section<T> {
+    pub(super) der: T,
+    /// The section in standard form.
+    pub(super) pem: String,
+}
+
+impl PemSections {
+    /// Parses `text`. Accepts byte order marks, indentation, quotes, CRLF, and line ends that became blanks or `\n` or
+    /// were lost. Skips sections that are commented out.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        let text = text.replace("\\r", "\n").replace("\\n", "\n");
+        let (mut sections, mut rest) = (Self::default(), text.as_str());
+        while let Some((before, after)) = rest.split_once(BEGIN) {
+            rest = after;
+            if !before.chars().rev().take_while(|character| !matches!(character, '\n' | '\r')).all(is_padding) {
+                continue;
+            }
+            let (label, after) = rest.split_once(DASHES).ok_or(TRUNCATED)?;
+            let (body, after) = after.split_once(&format!("-----END {label}-----")).ok_or(TRUNCATED)?;
+            rest = after;
+            if label == "CERTIFICATE" {
+                sections.certificates.push(Section::decode(label, body)?);
+            } else if matches!(label, "PRIVATE KEY" | "EC PRIVATE KEY" | "RSA PRIVATE KEY") {
+                sections.keys.push(Section::decode(label, body)?);
+            }
+        }
+        Ok(sections)
+    }
+}
+
+impl<T: PemObject> Section<T> {
+    fn decode(label: &str, body: &str) -> Result<Self, &'static str> {
+        let body: Vec<char> = body.chars().filter(|character| !character.is_whitespace()).collect();
+        if body.is_empty() || !body.iter().copied().all(is_base64) {
+            return Err(DAMAGED);
+        }
+        let lines: String = body.chunks(LINE_CHARACTERS).flat_map(|line| line.iter().chain(&['\n'])).collect();
+        let pem = format!("{BEGIN}{label}-----\n{lines}-----END {label}-----\n");
+        // The library's error quotes its input.
+        let der = T::from_pem_slice(pem.as_bytes()).map_err(|_| DAMAGED)?;
+        Ok(Self { der, pem })
+    }
+}
+
+pub(super) fn is_base64(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '+' | '/' | '=')
+}
+
+/// The byte order mark of UTF-16 is read as replacement characters.
+fn is_padding(character: char) -> bool {
+    character.is_whitespace() || matches!(character, '\u{feff}' | char::REPLACEMENT_CHARACTER | '"' | '\'')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DAMAGED, PemSections, TRUNCATED};
+    use crate::security::{Authority, Peer};
+
+    fn standard_form(text: &str) -> Result<String, &'static str> {
+        let PemSections { certificates, keys } = PemSections::parse(text)?;
+        Ok(certificates.into_iter().map(|found| found.pem).chain(keys.into_iter().map(|found| found.pem)).collect())
+    }
+
+    #[test]
+    fn pem_is_read_as_editors_and_shells_leave_it() {
+        let text = Authority::create().unwrap().issue(Peer::Node).unwrap();
+        let expected = standard_form(&text).unwrap();
+        assert_eq!(expected.len(), text.len());
+        let mut forms = vec![format!("\u{feff}{text}"), format!(" {text}"), format!("\"{text}\"")];
+        forms.extend(
+            ["\r\n", "\r", "\n    ", "\n\t", " \n\n", " ", "", "\\n", "\\r\\n"].map(|end| text.replace('\n', end)),
+        );
+        for (index, form) in forms.iter().enumerate() {
+            assert_eq!(standard_form(form).as_ref(), Ok(&expected), "form {index}");
+        }
+    }
+
+    #[test]
+    fn commented_out_section_is_skipped() {
+        let text = Authority::create().unwrap().issue(Peer::Node).unwrap();
+        let distrusted = Authority::create().unwrap().certificate().to_pem();
+        for comment in [format!("# {distrusted}"), format!("; {}", distrusted.replace('\n', "\n; "))] {
+            assert_eq!(standard_form(&format!("{text}{comment}")), standard_form(&text));
+        }
+    }
+
+    #[test]
+    fn damage_is_reported_without_the_input() {
+        let text = Authority::create().unwrap().to_pem();
+        assert_eq!(standard_form(&text[..text.len() - 40]), Err(TRUNCATED));
+        assert_eq!(standard_form(&text.replace("KEY-----\nM", "KEY-----\n*")), Err(DAMAGED));
+    }
+}
