@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use cairn_proto::Refusal;
+use cairn_proto::security::Rejection;
 use tokio::time::Instant;
 
 use crate::client::error::ClientError;
@@ -70,4 +71,6 @@ pub(crate) enum AttemptFailure {
     Connecting,
     /// The master took no connection, or its time.
     Unresponsive,
+    /// The TLS handshake failed because of a certificate.
+    Rejected(Rejection),
 }

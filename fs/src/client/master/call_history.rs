@@ -1,3 +1,7 @@
+use std::collections::BTreeMap;
+
+use cairn_proto::security::Rejection;
+
 use super::call::{AttemptFailure, Call, CallKind};
 use crate::client::error::ClientError;
 
@@ -11,6 +15,8 @@ pub(crate) struct CallHistory {
     not_ready: Option<String>,
     /// The master that the last attempt was sent to, if it got lost.
     lost_at: Option<String>,
+    /// The masters whose latest handshake failed because of a certificate.
+    rejections: BTreeMap<String, Rejection>,
 }
 
 impl CallHistory {
@@ -29,6 +35,10 @@ impl CallHistory {
     pub(crate) fn no_answer(&mut self, address: &str, why: &str, maybe_ran: bool, failure: AttemptFailure) {
         self.maybe_ran |= maybe_ran;
         self.last = format!("{address}: {why}");
+        match failure {
+            AttemptFailure::Rejected(rejection) => self.rejections.insert(address.to_owned(), rejection),
+            _ => self.rejections.remove(address),
+        };
         if failure == AttemptFailure::NotReady {
             self.reached = true;
             self.not_ready = Some(self.last.clone());
@@ -41,6 +51,11 @@ impl CallHistory {
         let is_first = failure == AttemptFailure::Lost && lost_before.as_deref() != Some(address);
         self.lost_at = is_first.then(|| address.to_owned());
         is_first
+    }
+
+    /// Returns whether the handshake with each of `masters` failed because of a certificate, so that retrying is useless.
+    pub(crate) fn is_rejected_by_all(&self, masters: &[String]) -> bool {
+        !self.reached && masters.iter().all(|master| self.rejections.contains_key(master))
     }
 
     /// Whether some master has answered, be it that it cannot.
@@ -60,6 +75,9 @@ impl CallHistory {
             return ClientError::OutcomeUnknown { what, why: self.not_ready.unwrap_or(self.last) };
         }
         if !self.reached {
+            if let Some((master, rejection)) = self.rejections.first_key_value() {
+                return ClientError::NotAuthenticated { what, why: explain(master, *rejection) };
+            }
             return ClientError::Unreachable { what, masters: masters.join(", "), why: self.last };
         }
         let none_elected =
@@ -68,8 +86,19 @@ impl CallHistory {
     }
 }
 
+fn explain(master: &str, rejection: Rejection) -> String {
+    match rejection {
+        Rejection::PeerUntrusted | Rejection::UntrustedByPeer => format!(
+            "the credentials belong to another cluster or authority than the master at {master} ({rejection}); check \
+             the masters' addresses, or get a new access key from this cluster's administrator"
+        ),
+        _ => format!("the TLS handshake with the master at {master} failed: {rejection}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use cairn_proto::security::Rejection;
     use tokio::time::Instant;
 
     use super::CallHistory;
@@ -109,6 +138,20 @@ mod tests {
         history.no_answer("a:1", "refused", false, AttemptFailure::Unresponsive);
         let error = history.into_error(Call { what: "act", deadline: Instant::now(), kind: CallKind::Mutation }, &[]);
         assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    }
+
+    #[test]
+    fn one_foreign_master_neither_ends_a_call_nor_hides_an_election() {
+        let (mut history, masters) = (CallHistory::default(), ["a:1", "b:1"].map(str::to_owned));
+        let rejected = AttemptFailure::Rejected(Rejection::PeerUntrusted);
+        history.no_answer("a:1", "rejected", false, rejected);
+        history.no_answer("b:1", "refused", false, AttemptFailure::Unresponsive);
+        assert!(!history.is_rejected_by_all(&masters));
+        history.no_answer("b:1", "rejected", false, rejected);
+        assert!(history.is_rejected_by_all(&masters));
+        history.not_elected("b:1", "");
+        assert!(!history.is_rejected_by_all(&masters));
+        assert!(told(history, CallKind::Idempotent).contains("none is elected"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::security::Rejection;
 use cairn_proto::transport::{AnyMessage, Calls, Connector, DirectChannel, Liveness, Method, WireMessage};
 use cairn_proto::{Refusal, WireRefusal};
 use futures_util::future::join_all;
@@ -142,6 +143,10 @@ impl MasterClient {
                     if self.is_worth_asking_again(&address, failure, &mut history) {
                         continue;
                     }
+                    // A mutation waits for the masters' credentials to be corrected: its data is lost if it fails.
+                    if call.kind != CallKind::Mutation && history.is_rejected_by_all(self.ring.lock().addresses()) {
+                        return Err(self.gave_up(call, history));
+                    }
                 }
             }
             let end = self.end(call.kind, start, if history.reached() { deadline } else { unanswered });
@@ -216,7 +221,9 @@ impl MasterClient {
             AttemptFailure::Lost | AttemptFailure::NotReady | AttemptFailure::Connecting => {
                 self.ring.lock().unanswered(address, Instant::now());
             }
-            AttemptFailure::Unresponsive => self.ring.lock().failed(address, Instant::now()),
+            AttemptFailure::Unresponsive | AttemptFailure::Rejected(_) => {
+                self.ring.lock().failed(address, Instant::now());
+            }
         }
         false
     }
@@ -281,7 +288,13 @@ async fn attempt<T>(
     let connecting = channel.connect_unless_overtaken(others);
     let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT), connecting).await {
         Ok(Ok(())) => return exchange(channel, request, call).await,
-        Ok(Err(error)) => transport::describe(&Status::from_error(error.into())),
+        Ok(Err(error)) => {
+            if let Some(rejection) = Rejection::find(&error) {
+                let failure = AttemptFailure::Rejected(rejection);
+                return Attempt::NoAnswer { why: rejection.to_string(), maybe_ran: false, failure };
+            }
+            transport::describe(&Status::from_error(error.into()))
+        }
         Err(_) => "no connection in time".to_owned(),
     };
     let failure = if channel.is_connecting() { AttemptFailure::Connecting } else { AttemptFailure::Unresponsive };

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use super::Protection;
 use crate::Refusal;
 use crate::ids::AccessKeyId;
-use crate::security::{Authority, Credentials, Guard, Needs, Peer, Right, Role, write_secret};
+use crate::security::{Authority, Credentials, Guard, Needs, Peer, Rejection, Right, Role, write_secret};
 use crate::transport::{Connector, DirectChannel, Liveness, Services, TcpConnector, channel, serve_all};
 use crate::wire::key_value_client::KeyValueClient;
 use crate::wire::key_value_server::{KeyValue, KeyValueServer};
@@ -119,6 +119,24 @@ async fn certificates_of_another_authority_or_time_are_refused() {
     }
     assert!(guard.0.lock().is_empty(), "no request came through");
     ask(by(&own, Peer::Master), &address, "a").await.unwrap();
+}
+
+#[tokio::test]
+async fn foreign_credentials_fail_the_connection_with_their_cause() {
+    for create in [|| Authority::create().unwrap(), Authority::create_legacy] {
+        let (authority, other) = (create(), create());
+        let address = serve(&authority, Arc::default()).await;
+        let rejection = async |pem: &str| {
+            let channel = DirectChannel::new(by(pem, Peer::Master), &address, Liveness::USUAL).unwrap();
+            channel.connect_unless_overtaken(Vec::new).await.map_err(|error| Rejection::find(&error))
+        };
+        let foreign = other.issue(Peer::Administrator).unwrap();
+        assert_eq!(rejection(&foreign).await, Err(Some(Rejection::PeerUntrusted)));
+        let trusting = format!("{foreign}{}", authority.certificate().to_pem());
+        assert_eq!(rejection(&trusting).await, Err(Some(Rejection::UntrustedByPeer)));
+        assert_eq!(rejection(&authority.issue_expired(Peer::Node)).await, Err(Some(Rejection::OutOfDate)));
+        assert_eq!(rejection(&authority.issue(Peer::Node).unwrap()).await, Ok(()));
+    }
 }
 
 #[tokio::test]
