@@ -31,7 +31,7 @@ pub(crate) use measured_method::MeasuredMethod;
 pub(crate) use messages::wire_message;
 pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub use served_connection::serve_connection;
-pub use server::{serve, serve_all, tcp_incoming};
+pub use server::{serve, serve_all, serve_tcp, tcp_incoming};
 pub use services::Services;
 pub use traffic::stalled;
 pub use vigil::{Gone, Vigil};

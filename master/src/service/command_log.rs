@@ -1,21 +1,20 @@
 use std::fmt::Display;
 
-use cairn_proto::security;
+use cairn_proto::security::{AUDIT_TARGET, Requester};
 use tonic::Request;
 
-/// Who asks for something: program, user and machine, as they say themselves, and whose credentials they have.
+/// The sender of an administrative command.
 #[derive(Debug, Clone)]
-pub(super) struct Caller(String);
+pub(super) struct Caller(Requester);
 
 impl Caller {
     pub(super) fn of<T>(request: &Request<T>) -> Self {
-        let said = request.metadata().get(http::header::USER_AGENT.as_str()).and_then(|agent| agent.to_str().ok());
-        let peer = request.extensions().get::<security::Caller>().and_then(|caller| caller.peer().name());
-        Self([said, peer.as_deref()].into_iter().flatten().collect::<Vec<_>>().join(" as "))
+        Self(Requester::of(request))
     }
 
-    /// Writes a command of an administrator into the log.
+    /// Writes a command to the audit trail before it runs. The transport adds a line if it fails.
     pub(super) fn commands(&self, command: &str, what: impl Display) {
-        tracing::info!(by = self.0, command, %what, "an administrator's command");
+        let (identity, address, by, what) = (self.0.identity(), self.0.address(), self.0.agent(), what.to_string());
+        tracing::info!(target: AUDIT_TARGET, identity, address, by, command, what, "an administrator's command");
     }
 }

@@ -1,7 +1,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Needs, Peer, Right, SparseLog};
+use tonic::Request;
+
+use super::{Guarded, Needs, Peer, RefusalLog, Requester, Right};
 use crate::Refusal;
 
 /// Decides who may ask for what.
@@ -15,11 +17,11 @@ pub trait Guard: Send + Sync {
 pub struct Caller {
     peer: Peer,
     guard: Arc<dyn Guard>,
-    refusals: Arc<SparseLog>,
+    refusals: Arc<RefusalLog>,
 }
 
 impl Caller {
-    pub(super) fn new(peer: Peer, guard: Arc<dyn Guard>, refusals: Arc<SparseLog>) -> Self {
+    pub(super) fn new(peer: Peer, guard: Arc<dyn Guard>, refusals: Arc<RefusalLog>) -> Self {
         Self { peer, guard, refusals }
     }
 
@@ -35,11 +37,20 @@ impl Caller {
         self.guard.admit(self.peer, &Needs::keys([(right, key)])).is_ok()
     }
 
-    pub(crate) fn admit(&self, needs: &Needs<'_>) -> Result<(), Refusal> {
-        self.guard.admit(self.peer, needs).inspect_err(|refusal| {
-            if let Some(left_out) = self.refusals.turn() {
-                tracing::info!(by = ?self.peer, %refusal, left_out, "a request was refused");
+    /// Writes a refusal of `call` to the audit trail.
+    pub fn log_refusal(&self, by: &Requester, call: &str, why: &str) {
+        self.refusals.request_refused(by, call, why);
+    }
+
+    /// Asks the guard whether `message` may be sent, and logs a refusal for credentials or rights. Redirects, outdated
+    /// segment tokens and a connection probe without the right to list are routine, and are not logged.
+    pub(crate) fn admit<T>(&self, request: &Request<T>, call: &str, message: &impl Guarded) -> Result<(), Refusal> {
+        self.guard.admit(self.peer, &message.needs()).inspect_err(|refusal| match refusal {
+            Refusal::AccessDenied { .. } if message.is_connection_probe() => {}
+            Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why } => {
+                self.log_refusal(&Requester::of(request), call, why);
             }
+            _ => {}
         })
     }
 }

@@ -77,6 +77,16 @@ impl<'a> Needs<'a> {
 pub(crate) trait Guarded {
     /// What its sender must have.
     fn needs(&self) -> Needs<'_>;
+
+    /// Returns whether only administrators may send it.
+    fn is_administrative(&self) -> bool {
+        self.needs().role == Role::Administrator
+    }
+
+    /// Returns whether every client sends this request when it connects, regardless of its rights.
+    fn is_connection_probe(&self) -> bool {
+        false
+    }
 }
 
 macro_rules! needed {
@@ -149,7 +159,6 @@ needs! {
         Some(look_up_request::Target::Blob(id)) => Needs { blob: BlobId::from_wire(id).ok(), ..Needs::of(Role::Client) },
         None => Needs::of(Role::Client),
     };
-    ListRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);
     WatchRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);
     DeleteRequest: |it| Needs::keys([(Right::Delete, it.key.as_str())]).asked_by(it.request.as_ref());
     SetAttributesRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
@@ -162,6 +171,16 @@ needs! {
     ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
     PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
     AppendValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
+}
+
+impl Guarded for ListRequest {
+    fn needs(&self) -> Needs<'_> {
+        Needs::keys([(Right::List, literal_start(&self.pattern))])
+    }
+
+    fn is_connection_probe(&self) -> bool {
+        *self == Self { limit: 1, ..Self::default() }
+    }
 }
 
 fn needs_of_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {

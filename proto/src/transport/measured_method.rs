@@ -35,6 +35,10 @@ impl MeasuredMethod {
         Self { service, method, successes: OnceLock::new() }
     }
 
+    pub(super) fn name(&self) -> &'static str {
+        self.method
+    }
+
     /// A request came in.
     pub(super) fn begin(&'static self) -> MeasuredRequest {
         UNDER_WAY.inc();

@@ -1,4 +1,6 @@
 use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -30,7 +32,7 @@ pub fn tcp_incoming(listener: TcpListener) -> TcpIncoming {
 /// Serves at a socket for as long as this runs.
 pub async fn serve_all(services: Services, listener: TcpListener) {
     const STREAMS_LIMIT: u32 = 1024;
-    serve(services, STREAMS_LIMIT, tcp_incoming(listener), CancellationToken::new(), Duration::ZERO).await;
+    serve_tcp(services, STREAMS_LIMIT, tcp_incoming(listener), CancellationToken::new(), Duration::ZERO).await;
 }
 
 /// Serves all connections that come in, until there will be no more or it is told to stop. Requests under way have
@@ -40,6 +42,36 @@ pub async fn serve<I, T>(
     services: Services,
     streams_limit: u32,
     incoming: I,
+    stop: CancellationToken,
+    drain_limit: Duration,
+) where
+    I: Stream<Item = io::Result<T>>,
+    T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    serve_from(services, streams_limit, incoming, |_| None, stop, drain_limit).await;
+}
+
+/// Serves sockets as [`serve`] does, and names their peers' addresses in the audit trail.
+pub async fn serve_tcp<I, T>(
+    services: Services,
+    streams_limit: u32,
+    incoming: I,
+    stop: CancellationToken,
+    drain_limit: Duration,
+) where
+    I: Stream<Item = io::Result<T>>,
+    T: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static,
+{
+    // A socket that was reset already has no peer.
+    let address_of = |socket: &T| SockRef::from(socket).peer_addr().ok()?.as_socket();
+    serve_from(services, streams_limit, incoming, address_of, stop, drain_limit).await;
+}
+
+async fn serve_from<I, T>(
+    services: Services,
+    streams_limit: u32,
+    incoming: I,
+    address_of: fn(&T) -> Option<SocketAddr>,
     stop: CancellationToken,
     drain_limit: Duration,
 ) where
@@ -62,7 +94,8 @@ pub async fn serve<I, T>(
             };
             match accepted {
                 Some(Ok(stream)) => {
-                    connections.spawn(serve_stream(services.clone(), Box::new(stream), streams_limit, closing.clone()));
+                    let services = services.clone().for_address(address_of(&stream));
+                    connections.spawn(serve_stream(services, Box::new(stream), streams_limit, closing.clone()));
                 }
                 Some(Err(error)) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -80,6 +113,9 @@ pub async fn serve<I, T>(
     };
     if timeout(drain_limit, closed).await.is_err() {
         tracing::info!("requests under way were cut off");
+    }
+    if let Some(door) = services.door() {
+        door.flush_log();
     }
 }
 
@@ -103,7 +139,7 @@ async fn serve_stream(
             serve_connection_with(services.to(caller), stream, streams_limit, liveness, stop).await
         }
         Ok(Err(error)) => {
-            door.refused(&error);
+            door.log_failed_entry(services.address(), error);
             Ok(())
         }
         Err(_) => Ok(()),

@@ -1,5 +1,6 @@
 use std::convert::Infallible;
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -10,7 +11,7 @@ use tonic::server::NamedService;
 
 use super::Liveness;
 use super::serving::{self, ResponseFuture};
-use crate::security::{Caller, Door};
+use crate::security::{Caller, Door, RemoteAddress};
 
 /// The gRPC services of one server, each found by its name.
 ///
@@ -22,6 +23,8 @@ pub struct Services {
     liveness: Option<Liveness>,
     /// Whose requests they are, on one connection that came by the door.
     caller: Option<Caller>,
+    /// The peer's address, on one TCP connection.
+    address: Option<SocketAddr>,
 }
 
 /// A service without its type.
@@ -81,6 +84,14 @@ impl Services {
         Self { caller: Some(caller), ..self }
     }
 
+    pub(super) fn for_address(self, address: Option<SocketAddr>) -> Self {
+        Self { address, ..self }
+    }
+
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.address
+    }
+
     /// By a path of the form `/<service>/<method>`.
     fn find(&self, path: &str) -> Option<&dyn Serve> {
         let (wanted, _) = path.strip_prefix('/')?.split_once('/')?;
@@ -107,6 +118,9 @@ impl Service<Request<Body>> for Services {
     fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());
+        }
+        if let Some(address) = self.address {
+            request.extensions_mut().insert(RemoteAddress(address));
         }
         if let Some(service) = self.find(request.uri().path()) {
             return service.serve(request);

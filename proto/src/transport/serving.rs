@@ -13,12 +13,13 @@ use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::server::Grpc;
-use tonic::{Extensions, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use tower::service_fn;
 
 use super::messages::{UntypedCodec, answer_body};
 use super::{AnyMessage, MeasuredMethod, MessageStream, WireMessage};
-use crate::security::{Caller, Guarded};
+use crate::Refusal;
+use crate::security::{AUDIT_TARGET, Caller, Guarded, Requester, clipped};
 
 /// The answer to a request, as soon as there is one.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
@@ -27,10 +28,18 @@ pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse
 type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyAnswering + Send>;
 type AnyAnswering = Pin<Box<dyn Future<Output = Result<Response<AnyMessage>, Status>> + Send>>;
 
-/// Refuses a message that its sender may not send.
-fn admit<Q: Guarded>(extensions: &Extensions, message: &Q) -> Result<(), Status> {
-    // Where nothing is secured nobody is asked who they are.
-    extensions.get::<Caller>().map_or(Ok(()), |caller| Ok(caller.admit(&message.needs())?))
+/// Refuses a request unless its sender has what it needs. A server without credentials admits all.
+fn admit<T>(method: &MeasuredMethod, request: &Request<T>, message: &impl Guarded) -> Result<(), Status> {
+    request.extensions().get::<Caller>().map_or(Ok(()), |caller| Ok(caller.admit(request, method.name(), message)?))
+}
+
+/// Writes the failure of an administrative call to the audit trail, unless the client is going to repeat the call.
+fn log_failed_command(by: &Requester, call: &str, status: &Status) {
+    let refusal = Refusal::from_status(status);
+    if !matches!(refusal, Some(Refusal::NotElected { .. } | Refusal::NotLeading { .. } | Refusal::NotReady { .. })) {
+        let (identity, address, why) = (by.identity(), by.address(), clipped(status.message()));
+        tracing::info!(target: AUDIT_TARGET, identity, address, call, why, "an administrator's call failed");
+    }
 }
 
 /// Has `method` answer a request of one message with one.
@@ -47,9 +56,20 @@ where
 {
     let method = move |request: Request<Bytes>| -> AnyAnswering {
         let (metadata, extensions, message) = request.into_parts();
-        let admitted = Q::read_from(message).and_then(|message| admit(&extensions, &message).map(|()| message));
-        let answering = admitted.map(|message| method(Request::from_parts(metadata, extensions, message)));
-        Box::pin(async move { Ok(answering?.await?.map(|answer| Arc::new(answer) as AnyMessage)) })
+        let answering = Q::read_from(message).and_then(|message| {
+            let request = Request::from_parts(metadata, extensions, message);
+            admit(measured, &request, request.get_ref())?;
+            let administrator = request.get_ref().is_administrative().then(|| Requester::of(&request));
+            Ok((method(request), administrator))
+        });
+        Box::pin(async move {
+            let (answering, administrator) = answering?;
+            let answer = answering.await;
+            if let (Err(status), Some(by)) = (&answer, &administrator) {
+                log_failed_command(by, measured.name(), status);
+            }
+            Ok(answer?.map(|answer| Arc::new(answer) as AnyMessage))
+        })
     };
     Box::pin(answer_unary(measured, limit_bytes, request, Box::new(method)))
 }
@@ -81,9 +101,10 @@ where
 {
     answer_stream(measured, limit_bytes, async move {
         let (metadata, extensions, body) = Request::from_http(request).into_parts();
-        let message = MessageStream::of_request(body, limit_bytes).only().await?;
-        admit(&extensions, &message)?;
-        method(Request::from_parts(metadata, extensions, message)).await
+        let message: Q = MessageStream::of_request(body, limit_bytes).only().await?;
+        let request = Request::from_parts(metadata, extensions, message);
+        admit(measured, &request, request.get_ref())?;
+        method(request).await
     })
 }
 
@@ -116,9 +137,10 @@ where
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
 {
     answer_stream(measured, limit_bytes, async move {
+        let request = Request::from_http(request);
         // Messages of a stream name no keys, so that all of a kind need the same.
-        admit(request.extensions(), &Q::default())?;
-        method(Request::from_http(request).map(|body| MessageStream::of_request(body, limit_bytes))).await
+        admit(measured, &request, &Q::default())?;
+        method(request.map(|body| MessageStream::of_request(body, limit_bytes))).await
     })
 }
 

@@ -1,0 +1,70 @@
+use std::net::SocketAddr;
+
+use http::HeaderValue;
+use http::header::USER_AGENT;
+use tonic::Request;
+
+use super::{Caller, Peer};
+
+/// Log target of the audit trail.
+pub const AUDIT_TARGET: &str = "cairn_audit";
+/// Longest text of a client that one field of an audit line repeats. Holds the longest key name.
+const TEXT_LIMIT_BYTES: usize = 2048;
+
+/// The TCP address that a request came from; one of its extensions.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RemoteAddress(pub(crate) SocketAddr);
+
+/// The sender of a request, as the audit trail names it.
+#[derive(Debug, Clone)]
+pub struct Requester {
+    pub(super) peer: Peer,
+    pub(super) address: Option<SocketAddr>,
+    agent: Option<HeaderValue>,
+}
+
+impl Default for Requester {
+    fn default() -> Self {
+        Self::at(Peer::Stranger, None)
+    }
+}
+
+impl Requester {
+    /// Returns the sender of `request`.
+    #[must_use]
+    pub fn of<T>(request: &Request<T>) -> Self {
+        let extensions = request.extensions();
+        Self {
+            peer: extensions.get::<Caller>().map_or(Peer::Stranger, Caller::peer),
+            address: extensions.get::<RemoteAddress>().map(|address| address.0),
+            agent: request.metadata().as_ref().get(USER_AGENT).cloned(),
+        }
+    }
+
+    pub(super) fn at(peer: Peer, address: Option<SocketAddr>) -> Self {
+        Self { peer, address, agent: None }
+    }
+
+    /// Returns the name in the sender's verified certificate, or `anonymous`.
+    #[must_use]
+    pub fn identity(&self) -> String {
+        self.peer.name().unwrap_or_else(|| "anonymous".to_owned())
+    }
+
+    /// Returns the sender's IP address and port, or `unknown` if the connection is not TCP.
+    #[must_use]
+    pub fn address(&self) -> String {
+        self.address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
+    }
+
+    /// Returns the program, user and host that the sender claims to be. Nothing verifies them.
+    #[must_use]
+    pub fn agent(&self) -> &str {
+        clipped(self.agent.as_ref().and_then(|agent| agent.to_str().ok()).unwrap_or_default())
+    }
+}
+
+/// Shortens a client's text for an audit line.
+pub(crate) fn clipped(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_LIMIT_BYTES)]
+}
