@@ -165,7 +165,7 @@ pub(crate) async fn serve(services: Services, listener: TcpListener, stop: Cance
         return divided::serve(services, listener, stop).await;
     }
     let incoming = transport::tcp_incoming(listener);
-    transport::serve(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE).await;
+    transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE).await;
     Ok(())
 }
 

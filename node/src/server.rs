@@ -210,7 +210,7 @@ async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop:
     let control = NodeControlServer::new(ControlService::new(node));
     let services =
         Services::default().with(chunks).with(control).behind(door).with_liveness(transport::Liveness::NODE_CLIENTS);
-    transport::serve(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, STOP_LIMIT).await;
+    transport::serve_tcp(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, STOP_LIMIT).await;
 }
 
 fn ended_early(outcome: Result<(), tokio::task::JoinError>) -> String {

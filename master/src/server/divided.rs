@@ -27,7 +27,7 @@ pub(super) async fn serve(services: Services, listener: TcpListener, stop: Cance
     let (handed_over, connections) = mpsc::channel(HANDED_OVER_LIMIT);
     let thread = ServingThread::start(services.clone(), connections, stop_thread)?;
     let here = Box::pin(kept_here(transport::tcp_incoming(listener), handed_over));
-    let serving = transport::serve(services, STREAMS_PER_CONNECTION, here, stop, DRAIN_DEADLINE);
+    let serving = transport::serve_tcp(services, STREAMS_PER_CONNECTION, here, stop, DRAIN_DEADLINE);
     tokio::try_join!(serving.map(Ok), thread.ended())?;
     Ok(())
 }

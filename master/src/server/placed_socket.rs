@@ -1,5 +1,6 @@
 use std::io;
 use std::io::IoSlice;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -20,6 +21,12 @@ impl PlacedSocket {
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
         Pin::new(&mut self.get_mut().socket)
+    }
+}
+
+impl AsFd for PlacedSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 }
 

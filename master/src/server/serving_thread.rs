@@ -48,7 +48,7 @@ fn run(
     stop: CancellationToken,
 ) {
     let incoming = ReceiverStream::new(connections).map(TcpStream::from_std);
-    runtime.block_on(transport::serve(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE));
+    runtime.block_on(transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE));
     // Returns when work that requests handed to other threads is done: it may use the store, which ends scans when it stops.
     drop(runtime);
 }
