@@ -1,18 +1,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_node::Identity;
-use cairn_proto::Refusal;
 use cairn_proto::ids::{BootId, NodeId};
-use cairn_proto::security::{Credentials, CredentialsError, Protection};
+use cairn_proto::security::{Credentials, CredentialsError, Peer, Protection};
 use cairn_proto::transport::{Liveness, TcpConnector, channel};
 use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::wire::{GetLeaderRequest, GetStatusResponse, MasterState, NodeEvent, NodeEventKind, NodeState};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::Status;
 
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
@@ -142,7 +141,8 @@ impl Observer {
     pub(crate) fn of(directory: &ClusterDirectory, settings: &DevSettings) -> Self {
         let nodes = daemons(directory, settings).into_iter().filter(|daemon| daemon.kind == DaemonKind::Node);
         let nodes = nodes.map(|node| (node.name.clone(), directory.data(&node.name))).collect();
-        let credentials = || Credentials::read(&directory.credentials().administrator());
+        // The administrator's credentials may be disabled.
+        let credentials = || Credentials::read(&directory.credentials().master());
         let protection = settings.secure.then(|| Protection::new(&credentials()?, false)).transpose();
         let protection = protection.unwrap_or_else(|error: CredentialsError| {
             console::message(error);
@@ -203,9 +203,9 @@ async fn is_removed(client: &Client, node: NodeId) -> bool {
 
 /// Whether a daemon serves at its address, or is mounted there. A node listens once its data is open; a master listens
 /// before that, so it is asked a question.
-pub(crate) async fn answers(daemon: &Daemon) -> bool {
+pub(crate) async fn answers(directory: &ClusterDirectory, daemon: &Daemon) -> bool {
     match daemon.kind {
-        DaemonKind::Master => accepts(daemon).await && says_who_is_elected(daemon).await,
+        DaemonKind::Master => accepts(daemon).await && says_who_is_elected(directory, daemon).await,
         DaemonKind::Node => accepts(daemon).await,
         DaemonKind::Mount => is_mounted(Path::new(&daemon.address)),
     }
@@ -216,13 +216,14 @@ async fn accepts(daemon: &Daemon) -> bool {
 }
 
 /// Any master can say who is elected, or that it knows of none; a client would wait until one is.
-async fn says_who_is_elected(master: &Daemon) -> bool {
-    let Ok(channel) = channel(&TcpConnector, &master.address, Liveness::USUAL) else { return false };
+async fn says_who_is_elected(directory: &ClusterDirectory, master: &Daemon) -> bool {
+    // A probe without credentials would be logged as a refusal. Those of the masters cannot be disabled.
+    let file = Some(directory.credentials().master()).filter(|file| file.exists());
+    let Ok(protection) = Protection::of_daemon(file.as_deref(), Peer::Master, true) else { return false };
+    let connector = Protection::over(protection.as_ref(), Arc::new(TcpConnector), Peer::Master);
+    let Ok(channel) = channel(&*connector, &master.address, Liveness::USUAL) else { return false };
     let mut metadata = MetadataClient::new(channel);
-    let asked = timeout(LOOK_DEADLINE, metadata.get_leader(GetLeaderRequest {}));
-    // One that asks for an access key serves as well.
-    let serves = |status: Status| matches!(Refusal::from_status(&status), Some(Refusal::NotAuthenticated { .. }));
-    asked.await.is_ok_and(|answer| answer.map_or_else(serves, |_| true))
+    timeout(LOOK_DEADLINE, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|answer| answer.is_ok())
 }
 
 fn is_mounted(path: &Path) -> bool {

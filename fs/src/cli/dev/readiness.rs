@@ -58,7 +58,7 @@ pub(crate) async fn wait_answers(
         loop {
             tokio::select! {
                 end = supervision.next_end() => return Err(supervision.early_end(&end?, directory)),
-                _ = looks.tick() => if answers(daemon).await {
+                _ = looks.tick() => if answers(directory, daemon).await {
                     board.settle(daemon, ServiceState::Ready, "");
                     return Ok(());
                 },
@@ -88,7 +88,7 @@ async fn look(
             Some(ServiceState::Removed) => {
                 board.settle(daemon, ServiceState::Removed, &how_to_return(directory, daemon));
             }
-            Some(service_state) if answers(daemon).await => {
+            Some(service_state) if answers(directory, daemon).await => {
                 remember_life(directory, daemon, &seen)?;
                 board.settle(daemon, service_state, if seen.is_elected(daemon) { "elected" } else { "" });
             }

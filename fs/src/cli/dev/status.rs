@@ -89,7 +89,7 @@ async fn look_at(directory: &ClusterDirectory, daemon: Daemon, seen: &Observatio
     let process = daemon.process(directory)?;
     let service_state = match seen.service_state(&daemon) {
         Some(ServiceState::Removed) => Some(ServiceState::Removed),
-        Some(service_state) if process.is_some() && answers(&daemon).await => Some(service_state),
+        Some(service_state) if process.is_some() && answers(directory, &daemon).await => Some(service_state),
         _ => None,
     };
     let state = DaemonState::of(process.is_some(), service_state, daemon.was_started(directory));
