@@ -2,6 +2,8 @@
 
 mod guard;
 mod keys;
+mod validity;
 
 pub use guard::AccessGuard;
 pub use keys::{AccessKeys, own_prefixes, rights};
+pub use validity::time_text;

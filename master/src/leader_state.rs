@@ -165,7 +165,7 @@ impl LeaderState {
                 Arc::clone(&reconstruction),
             ),
             cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&nodes)),
-            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(nodes.orders().tokens())),
+            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.orders().tokens())),
             blobs: Blobs::new(
                 ledger.clone(),
                 Arc::clone(&clock),
@@ -214,6 +214,7 @@ impl LeaderState {
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).watch(stop.clone()));
         tasks.spawn(Arc::clone(self.nodes.orders().tokens()).keep_renewed(stop.clone()));
+        tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
         tasks.spawn(Arc::clone(&self.nodes).keep_records(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));

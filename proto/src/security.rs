@@ -4,6 +4,7 @@
 //! name in the certificate says what its holder is, and no host, so that hosts can move. Connections are encrypted by TLS 1.3,
 //! and each end checks the certificate of the other.
 
+mod access_key;
 mod authority;
 mod authority_certificate;
 mod caller;

@@ -3,10 +3,12 @@ mod tests;
 
 use std::sync::Arc;
 
+use cairn_proto::Refusal;
 use cairn_proto::ids::{AccessKeyId, SessionId};
 use cairn_proto::security::{Guard, Needs, Peer, Right, Role, is_granted};
-use cairn_proto::{Refusal, wire};
 
+use super::keys::record;
+use super::validity::check_valid;
 use crate::failure::Failure;
 use crate::keys;
 use crate::leadership::Leadership;
@@ -29,7 +31,7 @@ impl AccessGuard {
     fn check_records(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Failure> {
         if self.leadership.leader().is_err() {
             let elected = self.leadership.elected_elsewhere().unwrap_or_default();
-            let needs_record = matches!(peer, Peer::Key(_)) && needs.role != Role::Member;
+            let needs_record = needs.role != Role::Member && !self.is_trusted_without_election(peer)?;
             return if needs_record { Err(Refusal::NotElected { elected }.into()) } else { Ok(()) };
         }
         let view = self.leadership.dependencies().store.view()?;
@@ -37,10 +39,21 @@ impl AccessGuard {
         if let Some(session) = needs.session {
             check_session(&state, session, peer)?;
         }
-        match peer {
-            Peer::Key(id) => check_key(&state, id, needs),
-            Peer::Stranger | Peer::Master | Peer::Node | Peer::Administrator => Ok(()),
+        peer.access_key().map_or(Ok(()), |id| check_key(&state, id, needs, self.now_ms()))
+    }
+
+    /// The initial administrator must be able to repair a group that elects no master, so this master's own copy of
+    /// the record decides. Holders of access keys always need the elected master.
+    fn is_trusted_without_election(&self, peer: Peer) -> Result<bool, Failure> {
+        if peer != Peer::Administrator {
+            return Ok(peer.access_key().is_none());
         }
+        let (id, view) = (Peer::ADMINISTRATOR_KEY, self.leadership.dependencies().store.view()?);
+        Ok(record(&State(view.as_ref()), id)?.is_some_and(|key| check_valid(id, &key, self.now_ms()).is_ok()))
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.leadership.dependencies().clock.unix_ms()
     }
 }
 
@@ -78,16 +91,12 @@ fn check_session(state: &State<'_>, id: SessionId, peer: Peer) -> Result<(), Fai
     if is_own { Ok(()) } else { Err(denied("the session is another's").into()) }
 }
 
-fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>) -> Result<(), Failure> {
-    let Some(found) = state.message::<wire::AccessKey>(&keys::access_key(id))? else {
+fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64) -> Result<(), Failure> {
+    let Some(key) = record(state, id)? else {
         let why = format!("the masters do not know access key {id}; make one with cairn key create");
         return Err(Refusal::NotAuthenticated { why }.into());
     };
-    let key = found.record;
-    if key.disabled {
-        let why = format!("access key {:?} ({id}) is disabled; an administrator can enable it", key.name);
-        return Err(Refusal::NotAuthenticated { why }.into());
-    }
+    check_valid(id, &key, now_ms)?;
     if key.administrator {
         return Ok(());
     }

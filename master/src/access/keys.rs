@@ -1,10 +1,18 @@
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::records::KEY_LIMIT_BYTES;
-use cairn_proto::security::Peer;
+use cairn_proto::security::{AUDIT_TARGET, Peer};
 use cairn_proto::{Refusal, wire};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
+use super::validity::{EXPIRY_LIMIT_MS, is_permanent_administrator, time_text};
+use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::Ledger;
@@ -18,44 +26,137 @@ const KEYS_LIMIT: usize = 10_000;
 const GRANTS_LIMIT: usize = 64;
 /// Longest name of a key.
 const NAME_LIMIT_BYTES: usize = 256;
+/// Longest pause between two searches for expired keys. It bounds the delay after a jump of the wall clock.
+const EXPIRY_PAUSE_LIMIT: Duration = Duration::from_secs(30);
+/// Pause after expired keys could not be disabled.
+const EXPIRY_RETRY: Duration = Duration::from_secs(1);
 
 /// The access keys on record.
+#[derive(Clone)]
 pub struct AccessKeys {
     ledger: Ledger,
+    clock: Arc<dyn Clock>,
     tokens: Arc<SegmentTokens>,
+    changed: Arc<Notify>,
 }
 
 impl AccessKeys {
     /// For the state of one election.
-    pub fn new(ledger: Ledger, tokens: Arc<SegmentTokens>) -> Self {
-        Self { ledger, tokens }
+    pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, tokens: Arc<SegmentTokens>) -> Self {
+        Self { ledger, clock, tokens, changed: Arc::default() }
     }
 
     /// All of them, the oldest first.
     pub async fn list(&self) -> Result<wire::ListAccessKeysResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
-        Ok(wire::ListAccessKeysResponse { keys: all(&State(view.as_ref()))? })
+        Ok(wire::ListAccessKeysResponse { keys: all(&State(view.as_ref()))?, now_ms: self.clock.unix_ms().max(1) })
     }
 
-    /// Puts one on record. A majority has it on stable storage when this returns. If it was known, its holder may be allowed
-    /// less now, so everybody has to ask the masters again before they read.
+    /// Records an access key durably. Changing a known one ends all segment tokens, since its holder may have fewer
+    /// rights now. Refuses to enable an expired key, or to remove the last permanent administrator.
     pub async fn put(&self, key: wire::AccessKey) -> Result<wire::PutAccessKeyResponse, Failure> {
         let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
-        check(&key)?;
-        let plan = |session: &mut StoreSession| {
-            let at = keys::access_key(id);
-            let is_known = State(session).exists(&at)?;
-            if !is_known && all(&State(session))?.len() >= KEYS_LIMIT {
-                return Err(invalid(format!("there are {KEYS_LIMIT} access keys, which is the limit")).into());
-            }
-            session.put(at, encode(&key));
-            Ok(is_known)
-        };
-        if self.ledger.transact(plan).await?.result {
+        check(id, &key)?;
+        let now_ms = self.clock.unix_ms();
+        let was_known = self.ledger.transact(|session| plan_put(session, id, key.clone(), now_ms)).await?.result;
+        self.changed.notify_one();
+        if was_known {
             self.tokens.revoke().await?;
         }
         Ok(wire::PutAccessKeyResponse {})
     }
+
+    /// Disables access keys as they expire, until `stop`. The guard refuses them without this task. It ends their
+    /// segment tokens, and makes the expiry hold under a later master whose clock is behind.
+    pub async fn disable_expired(self, stop: CancellationToken) {
+        loop {
+            let pause = self.disable_expired_now().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot disable expired access keys; retrying");
+                EXPIRY_RETRY
+            });
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Returns the pause until the next search.
+    async fn disable_expired_now(&self) -> Result<Duration, Failure> {
+        let now_ms = self.clock.unix_ms();
+        let mut enabled = all(&State(self.ledger.view()?.as_ref()))?;
+        enabled.retain(|key| !key.disabled);
+        let (expired, valid): (Vec<_>, Vec<_>) = enabled.into_iter().partition(|key| key.is_expired(now_ms));
+        if !expired.is_empty() {
+            // Before the keys are disabled: after a crash in between, the next elected master repeats both steps.
+            self.tokens.revoke().await?;
+        }
+        for key in expired {
+            let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
+            if self.ledger.transact(|session| plan_expiry(session, id, now_ms)).await?.result {
+                tracing::info!(target: AUDIT_TARGET, name = key.name, %id, "an access key expired");
+            }
+        }
+        let next_ms = valid.iter().filter_map(wire::AccessKey::expiry_ms).min().unwrap_or(u64::MAX);
+        Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(EXPIRY_PAUSE_LIMIT))
+    }
+}
+
+/// Returns the record of an access key. The initial administrator has one even if none is stored.
+pub(super) fn record(state: &State<'_>, id: AccessKeyId) -> Result<Option<wire::AccessKey>, StateError> {
+    let stored = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record);
+    Ok(stored.or_else(|| (id == Peer::ADMINISTRATOR_KEY).then(wire::AccessKey::of_initial_administrator)))
+}
+
+/// Stores `key`. Returns whether it was known.
+fn plan_put(
+    session: &mut StoreSession,
+    id: AccessKeyId,
+    mut key: wire::AccessKey,
+    now_ms: u64,
+) -> Result<bool, Failure> {
+    let state = State(session);
+    let before = record(&state, id)?;
+    if before.is_none() && all(&state)?.len() >= KEYS_LIMIT {
+        return Err(invalid(format!("there are {KEYS_LIMIT} access keys, which is the limit")).into());
+    }
+    key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
+    key.expires_at_ms = key.expiry_ms();
+    if !key.disabled && key.is_expired(now_ms) {
+        let (name, at) = (&key.name, time_text(key.expires_at_ms()));
+        return Err(invalid(format!("access key {name:?} expired at {at}; set a later time with --expires")).into());
+    }
+    let is_demoted = before.as_ref().is_some_and(is_permanent_administrator) && !is_permanent_administrator(&key);
+    if is_demoted && !has_other_permanent_administrator(&state, id)? {
+        let why = format!(
+            "{:?} is the last administrator without an expiry; first create another with: cairn key create NAME \
+             --administrator",
+            key.name
+        );
+        return Err(invalid(why).into());
+    }
+    session.put(keys::access_key(id), encode(&key));
+    Ok(before.is_some())
+}
+
+fn has_other_permanent_administrator(state: &State<'_>, id: AccessKeyId) -> Result<bool, Failure> {
+    let stored = all(state)?.into_iter().filter(is_permanent_administrator).map(|key| AccessKeyId::from_wire(&key.id));
+    for other in stored.chain([Ok(Peer::ADMINISTRATOR_KEY)]) {
+        let other = other.map_err(Refusal::from)?;
+        // Read singly, so that the command fails if this one is disabled concurrently.
+        if other != id && record(state, other)?.as_ref().is_some_and(is_permanent_administrator) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Disables an access key unless it was extended meanwhile. Returns whether it did.
+fn plan_expiry(session: &mut StoreSession, id: AccessKeyId, now_ms: u64) -> Result<bool, Failure> {
+    let Some(key) = record(&State(session), id)?.filter(|key| key.is_expired(now_ms)) else { return Ok(false) };
+    session.put(keys::access_key(id), encode(&wire::AccessKey { disabled: true, ..key }));
+    Ok(true)
 }
 
 /// Returns the grants of `peer`, or `None` if it may do everything.
@@ -81,7 +182,13 @@ fn all(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError> {
     Ok(found)
 }
 
-fn check(key: &wire::AccessKey) -> Result<(), Refusal> {
+fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
+    if id == Peer::ADMINISTRATOR_KEY && !key.administrator {
+        return Err(invalid("cannot limit the rights of administrator.cairn; disable it instead".to_owned()));
+    }
+    if key.expires_at_ms() > EXPIRY_LIMIT_MS {
+        return Err(invalid("the expiry is after the year 9999; choose an earlier one".to_owned()));
+    }
     if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {
         return Err(invalid(format!("the name of an access key has 1 to {NAME_LIMIT_BYTES} bytes")));
     }

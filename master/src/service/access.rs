@@ -1,11 +1,13 @@
 use std::sync::Arc;
 
+use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire;
 use cairn_proto::wire::access_server::{Access, AccessServer};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log::Caller;
 use super::request_gate::RequestGate;
+use crate::access::time_text;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
@@ -38,10 +40,22 @@ impl Access for AccessService {
     async fn put_access_key(&self, request: Request<wire::PutAccessKeyRequest>) -> Answer<wire::PutAccessKeyResponse> {
         let caller = Caller::of(&request);
         let key = request.into_inner().key.unwrap_or_default();
-        caller.commands(
-            if key.disabled { "disable access key" } else { "put access key" },
-            format_args!("{:?}", key.name),
-        );
-        self.0.change(|leader: Arc<LeaderState>| async move { leader.access_keys().put(key).await }).await
+        let put = |leader: Arc<LeaderState>| async move {
+            caller.commands(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
+            leader.access_keys().put(key).await
+        };
+        self.0.change(put).await
     }
+}
+
+/// Describes an access key and its rights for the audit trail.
+fn describe(key: &wire::AccessKey) -> String {
+    let id = AccessKeyId::from_wire(&key.id).map_or_else(|_| "invalid id".to_owned(), |id| id.to_string());
+    let rights = if key.administrator { "administrator".to_owned() } else { format!("{:?}", key.grants) };
+    let expiry = match key.expires_at_ms {
+        None => String::new(),
+        Some(0) => ", never expires".to_owned(),
+        Some(at_ms) => format!(", expires at {}", time_text(at_ms)),
+    };
+    format!("{} ({id}): {rights}{expiry}", key.name)
 }

@@ -17,10 +17,23 @@ pub enum Peer {
 
 const MASTER: &str = "master.cairn";
 const NODE: &str = "node.cairn";
-const ADMINISTRATOR: &str = "administrator.cairn";
+pub(super) const ADMINISTRATOR: &str = "administrator.cairn";
 const KEY_DOMAIN: &str = ".key.cairn";
 
 impl Peer {
+    /// The id under which the masters record a revocation of [`Self::Administrator`]. No generated id equals it.
+    pub const ADMINISTRATOR_KEY: AccessKeyId = AccessKeyId::from_bytes([0xff; 16]);
+
+    /// Returns the id of the access key record that applies to this peer; none for daemons and strangers.
+    #[must_use]
+    pub fn access_key(self) -> Option<AccessKeyId> {
+        match self {
+            Self::Key(id) => Some(id),
+            Self::Administrator => Some(Self::ADMINISTRATOR_KEY),
+            Self::Stranger | Self::Master | Self::Node => None,
+        }
+    }
+
     /// The name that stands for it in a certificate; none for a stranger.
     #[must_use]
     pub fn name(self) -> Option<String> {

@@ -1,5 +1,6 @@
 //! Who may do what.
 
+use cairn_proto::security::Peer;
 use cairn_proto::wire;
 use cairn_proto::wire::access_client::AccessClient;
 
@@ -9,14 +10,38 @@ use crate::client::shared::Client;
 impl Client {
     /// The access keys that the masters know, the oldest first.
     pub async fn access_keys(&self) -> Result<Vec<wire::AccessKey>, ClientError> {
+        Ok(self.access_key_listing().await?.keys)
+    }
+
+    /// Returns the access keys together with the elected master's time, which decides whether they have expired.
+    pub async fn access_key_listing(&self) -> Result<wire::ListAccessKeysResponse, ClientError> {
         let request = wire::ListAccessKeysRequest {};
-        let answer = self.connection.overview("list access keys", AccessClient::LIST_ACCESS_KEYS, request);
-        Ok(answer.await?.keys)
+        self.connection.overview("list access keys", AccessClient::LIST_ACCESS_KEYS, request).await
+    }
+
+    /// Returns the time by which access keys expire, in milliseconds since 1970. Fails with
+    /// [`ClientError::Unavailable`] if the elected master's version knows no expiry.
+    pub async fn access_clock_ms(&self) -> Result<u64, ClientError> {
+        match self.access_key_listing().await?.now_ms {
+            0 => {
+                let why =
+                    "the elected master runs an earlier version that would not enforce it; upgrade all masters first";
+                Err(ClientError::Unavailable {
+                    what: "set an expiry or disable administrator.cairn",
+                    why: why.to_owned(),
+                })
+            }
+            now_ms => Ok(now_ms),
+        }
     }
 
     /// Puts an access key on record, or changes what it may do. When this returns, a majority of masters has it on stable
-    /// storage, and it counts.
+    /// storage, and it counts. Fails if the elected master's version would ignore a restriction in it.
     pub async fn put_access_key(&self, key: wire::AccessKey) -> Result<(), ClientError> {
+        let is_initial_administrator = key.id == Peer::ADMINISTRATOR_KEY.to_wire();
+        if (key.disabled && is_initial_administrator) || (!key.disabled && key.expiry_ms().is_some()) {
+            self.access_clock_ms().await?;
+        }
         let request = wire::PutAccessKeyRequest { key: Some(key) };
         self.connection.ask("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
         Ok(())

@@ -131,6 +131,17 @@ async fn a_master_that_is_not_elected_takes_no_access_key_for_what_it_cannot_loo
 }
 
 #[tokio::test]
+async fn master_that_is_not_elected_redirects_a_revoked_administrator() {
+    let elected = leadership().await;
+    put(&elected, AccessKey { administrator: true, ..key("boss") }).await;
+    put(&elected, AccessKey { disabled: true, ..AccessKey::of_initial_administrator() }).await;
+    let guard = AccessGuard::new(Arc::new(Leadership::new(elected.dependencies().clone(), settings())), false);
+    let refused = guard.admit(Peer::Administrator, &needs(Role::Administrator)).unwrap_err();
+    assert!(matches!(refused, Refusal::NotElected { .. }), "{refused}");
+    assert_eq!(guard.admit(Peer::Master, &needs(Role::Administrator)), Ok(()));
+}
+
+#[tokio::test]
 async fn while_a_cluster_changes_over_strangers_may_do_what_they_could() {
     let guard = AccessGuard::new(leadership().await, true);
     for role in [Role::Member, Role::Client, Role::Administrator, Role::Node, Role::Master] {
