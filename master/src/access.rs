@@ -1,9 +1,11 @@
 //! Who may do what: access keys on record, and the guard that holds every request against them.
 
+mod deletion_log;
 mod guard;
 mod keys;
 mod validity;
 
+pub use deletion_log::{Cause, Removal, log_removals};
 pub use guard::AccessGuard;
 pub use keys::{AccessKeys, own_prefixes, rights};
 pub use validity::time_text;

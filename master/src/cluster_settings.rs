@@ -11,7 +11,7 @@ mod settings;
 mod tests;
 
 pub use contradictions::{contradictions, tell_contradictions};
-pub use manager::{SettingsManager, establish};
+pub use manager::{SettingsManager, current, establish};
 pub use named::{merged, texts};
 pub use settings::ClusterSettings;
 pub(crate) use settings::whole_ms;

@@ -193,6 +193,7 @@ impl Config {
             overwrite: self.overwrite.map(|overwrite| wire::OverwritePolicy::from(overwrite).into()),
             collection_grace_ms: self.timing.collection_grace.map(whole_ms),
             repair_grace_ms: self.timing.repair_grace.map(whole_ms),
+            log_deletions: None,
         })
     }
 

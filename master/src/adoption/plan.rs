@@ -11,6 +11,7 @@ use cairn_proto::{Refusal, wire};
 
 use super::found_segment::FoundSegment;
 use super::refused;
+use crate::access::Cause;
 use crate::blobs::{
     CommitContext, CommitRequest, RenameRequest, Retired, plan_commit, plan_rename, plan_unused_segment,
 };
@@ -80,9 +81,8 @@ pub(super) fn plan_adoption(
         if let Some(current) = current.map(|current| current.record) {
             match Conflict::of(&commit, &current, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
-                    let key = keys::key(&commit.key);
-                    retired.add(session, current.id, &key)?;
-                    session.delete(key);
+                    retired.add(session, current.id, &commit.key, Cause::Overwrite)?;
+                    session.delete(keys::key(&commit.key));
                 }
                 Conflict::OrphanIsNewer => {
                     let to = recovery_key(&commit.key, current.id)?;

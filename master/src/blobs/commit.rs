@@ -10,6 +10,7 @@ use cairn_proto::{Refusal, wire};
 use super::extents::{Extended, check_extents};
 use super::sealed::check_sealed;
 use super::{CommitRequest, Retired};
+use crate::access::Cause;
 use crate::failure::Failure;
 use crate::garbage::garbage_record;
 use crate::keys;
@@ -81,7 +82,7 @@ pub fn plan_commit(
     }
     let key = keys::key(&request.key);
     if let Some(old) = &entry {
-        retired.add(session, old.blob, &key)?;
+        retired.add(session, old.blob, &request.key, if request.appends { Cause::Append } else { Cause::Overwrite })?;
     }
     let (file, grown_since) = lineage(request, entry.as_ref(), context.serial)?;
     let new = KeyEntry {

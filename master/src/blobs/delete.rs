@@ -2,6 +2,7 @@ use cairn_proto::records::{Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::Retired;
+use crate::access::Cause;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::State;
@@ -18,8 +19,7 @@ pub fn plan_delete(
         return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
     };
     precondition.check(key, Some(&entry.record))?;
-    let at = keys::key(key);
-    retired.add(session, entry.record.blob, &at)?;
-    session.delete(at);
+    retired.add(session, entry.record.blob, key, Cause::Delete)?;
+    session.delete(keys::key(key));
     Ok(wire::DeleteResponse::default())
 }

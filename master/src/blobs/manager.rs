@@ -3,6 +3,7 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
+use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
 use super::change_names::given_attributes;
@@ -11,9 +12,10 @@ use super::{
     CommitContext, CommitRequest, ListRequest, LookUpTarget, NameChange, Origin, RenameRequest, Retired, list, look_up,
     plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
 };
+use crate::access::log_removals;
 use crate::clock::Clock;
 use crate::failure::Failure;
-use crate::ledger::{Ledger, RequestId};
+use crate::ledger::{Ledger, Reply, RequestId};
 use crate::nodes::Nodes;
 use crate::serials::Serials;
 use crate::state::State;
@@ -21,12 +23,15 @@ use crate::store::StoreSession;
 use crate::transactions::TransactionTable;
 
 /// Changes and finds keys and blobs.
+#[derive(Clone)]
 pub struct Blobs {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     serials: Arc<Serials>,
     transactions: Arc<TransactionTable>,
     nodes: Arc<Nodes>,
+    /// Named in the log of deletions.
+    requester: Requester,
 }
 
 impl Blobs {
@@ -38,7 +43,32 @@ impl Blobs {
         transactions: Arc<TransactionTable>,
         nodes: Arc<Nodes>,
     ) -> Self {
-        Self { ledger, clock, serials, transactions, nodes }
+        Self { ledger, clock, serials, transactions, nodes, requester: Requester::default() }
+    }
+
+    /// Returns a copy that attributes its deletions and overwrites to `requester`.
+    #[must_use]
+    pub fn on_behalf_of(&self, requester: Requester) -> Self {
+        Self { requester, ..self.clone() }
+    }
+
+    /// Runs a command that may mark blobs deleted exactly once, and reports those blobs to the audit trail.
+    async fn transact_retiring<R: Reply>(
+        &self,
+        id: RequestId,
+        now_ms: u64,
+        plan: impl Fn(&mut StoreSession, &mut Retired) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        let mut removals = Vec::new();
+        let retiring = |session: &mut StoreSession| {
+            removals.clear();
+            Retired::by(session, now_ms, |session, retired| {
+                plan(session, retired).inspect(|_| removals.extend_from_slice(retired.removals()))
+            })
+        };
+        let reply = self.ledger.transact_once(id, retiring).await;
+        log_removals(&self.ledger, &self.requester, &removals, reply.is_ok());
+        reply
     }
 
     /// Makes a blob visible. When this returns, a majority of masters has it on stable storage.
@@ -63,15 +93,13 @@ impl Blobs {
             allowed_holes: Layout::most_holes,
             origin,
         };
-        let plan = |session: &mut StoreSession| {
+        let plan = |session: &mut StoreSession, retired: &mut Retired| {
             self.ledger.check_room()?;
-            Retired::by(session, context.now_ms, |session, retired| {
-                let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), retired)?;
-                let reply = plan_commit(session, &request, &context, retired)?;
-                Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
-            })
+            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), retired)?;
+            let reply = plan_commit(session, &request, &context, retired)?;
+            Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
-        match self.ledger.transact_once(id, plan).await {
+        match self.transact_retiring(id, context.now_ms, plan).await {
             Ok(reply) => {
                 self.close_transactions(id.client, &request);
                 Ok(reply)
@@ -107,10 +135,7 @@ impl Blobs {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let precondition = Precondition::try_from(request.precondition)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession| {
-            Retired::by(session, now_ms, |session, retired| plan_delete(session, &key, precondition, retired))
-        };
-        self.ledger.transact_once(id, plan).await
+        self.transact_retiring(id, now_ms, |session, retired| plan_delete(session, &key, precondition, retired)).await
     }
 
     /// Moves a key.
@@ -118,15 +143,13 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let request = RenameRequest::try_from(request)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession| {
+        let plan = |session: &mut StoreSession, retired: &mut Retired| {
             if request.is_longer() {
                 self.ledger.check_room()?;
             }
-            Retired::by(session, now_ms, |session, retired| {
-                plan_rename(session, &request, ChangeTime::at(now_ms), retired)
-            })
+            plan_rename(session, &request, ChangeTime::at(now_ms), retired)
         };
-        self.ledger.transact_once(id, plan).await
+        self.transact_retiring(id, now_ms, plan).await
     }
 
     /// Makes several changes of names by one command. When this returns, a majority of masters has all on stable storage
@@ -135,12 +158,12 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let changes = NameChange::all(request.changes)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession| {
+        let plan = |session: &mut StoreSession, retired: &mut Retired| {
             let room = self.ledger.check_room();
             let now = ChangeTime::at(now_ms);
-            Retired::by(session, now_ms, |session, retired| plan_change_names(session, &changes, &room, now, retired))
+            plan_change_names(session, &changes, &room, now, retired)
         };
-        self.ledger.transact_once(id, plan).await
+        self.transact_retiring(id, now_ms, plan).await
     }
 
     /// Changes the attributes of a key.

@@ -2,6 +2,7 @@ use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
 use super::{Overwrite, Retired};
+use crate::access::Cause;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::{State, encode};
@@ -53,7 +54,7 @@ pub fn plan_rename(
     }
     let to = keys::key(&request.to);
     if let Some(replaced) = &target {
-        retired.add(session, replaced.record.blob, &to)?;
+        retired.add(session, replaced.record.blob, &request.to, Cause::Rename)?;
     }
     let moved = wire::KeyEntry::from(StampedEntry { changed: now.after(moved.changed), ..moved });
     session.put(to, encode(&moved));

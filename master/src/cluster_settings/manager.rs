@@ -3,7 +3,7 @@ use std::sync::Arc;
 use cairn_proto::{Refusal, wire};
 
 use super::{ClusterSettings, merged};
-use crate::failure::Failure;
+use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
 use crate::nodes::Nodes;
@@ -27,6 +27,12 @@ pub async fn establish(ledger: &Ledger, configured: &wire::ClusterSettings) -> R
     ledger.transact(plan).await.map(drop)
 }
 
+/// Returns all settings, including those that [`ClusterSettings`] omits.
+pub fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateError> {
+    let recorded = state.message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
+    Ok(merged(&recorded.unwrap_or_default(), &state.cluster_settings()?.into()))
+}
+
 /// Tells and changes the settings.
 pub struct SettingsManager {
     ledger: Ledger,
@@ -42,8 +48,7 @@ impl SettingsManager {
     /// The settings at some moment between call and answer.
     pub async fn get(&self) -> Result<wire::GetSettingsResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
-        let settings = State(view.as_ref()).cluster_settings()?;
-        Ok(wire::GetSettingsResponse { settings: Some(settings.into()) })
+        Ok(wire::GetSettingsResponse { settings: Some(current(&State(view.as_ref()))?) })
     }
 
     /// Changes what the request names.
@@ -62,7 +67,7 @@ impl SettingsManager {
         change: &wire::ClusterSettings,
     ) -> Result<wire::ChangeSettingsResponse, Failure> {
         let before = State(session).cluster_settings()?;
-        let settings = merged(change, &before.into());
+        let settings = merged(change, &current(&State(session))?);
         let after = ClusterSettings::try_from(settings)?;
         if after.layout.chunks() > before.layout.chunks() {
             self.check_nodes(after.layout.chunks())?;

@@ -12,6 +12,7 @@ pub fn merged(first: &wire::ClusterSettings, second: &wire::ClusterSettings) -> 
         overwrite: first.overwrite.or(second.overwrite),
         collection_grace_ms: first.collection_grace_ms.or(second.collection_grace_ms),
         repair_grace_ms: first.repair_grace_ms.or(second.repair_grace_ms),
+        log_deletions: first.log_deletions.or(second.log_deletions),
     }
 }
 
@@ -30,6 +31,7 @@ pub fn texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, String)> {
         ("overwrite", overwrite),
         ("collection_grace", settings.collection_grace_ms.map(time_text)),
         ("repair_grace", settings.repair_grace_ms.map(time_text)),
+        ("log_deletions", settings.log_deletions.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
     ];
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
 }

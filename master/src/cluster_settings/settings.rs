@@ -66,6 +66,7 @@ impl From<ClusterSettings> for wire::ClusterSettings {
             overwrite: Some(wire::OverwritePolicy::from(settings.overwrite).into()),
             collection_grace_ms: Some(whole_ms(settings.collection_grace)),
             repair_grace_ms: Some(whole_ms(settings.repair_grace)),
+            log_deletions: None,
         }
     }
 }

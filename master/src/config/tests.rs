@@ -37,6 +37,7 @@ fn every_field_can_be_written() {
         overwrite: Some(wire::OverwritePolicy::Worm.into()),
         collection_grace_ms: Some(10_000),
         repair_grace_ms: Some(3_600_000),
+        log_deletions: None,
     };
     assert_eq!(settings.cluster, cluster);
     assert_eq!(settings.session_timeout, Duration::from_secs(10));

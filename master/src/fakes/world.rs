@@ -37,6 +37,7 @@ pub(crate) fn settings() -> Settings {
             overwrite: None,
             collection_grace_ms: Some(10_000),
             repair_grace_ms: Some(60_000),
+            log_deletions: None,
         },
         score: Score::Hybrid,
         datacenter_labels: vec!["datacenter".to_owned()],

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::literal_start;
-use cairn_proto::security::{Caller, Peer, Right};
-use cairn_proto::wire;
+use cairn_proto::records::{Precondition, literal_start};
+use cairn_proto::security::{Caller, Peer, Requester, Right};
 use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
+use cairn_proto::{Refusal, wire};
 use futures_util::future::ready;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use prost::Message;
@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, async_trait};
 
+use super::command_log;
 use super::request_gate::RequestGate;
 use crate::blobs::Origin;
 use crate::failure::Failure;
@@ -56,6 +57,17 @@ fn peer_of<T>(request: &Request<T>) -> Peer {
 /// Whether the sender of a request has a right on a key; everybody has where nobody is asked.
 fn may<T>(request: &Request<T>, right: Right, key: &str) -> bool {
     request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
+}
+
+/// Returns a function that logs a `KeyExists` failure as the refusal of an overwrite, if `is_denied`.
+fn overwrite_audit<T>(request: &Request<T>, call: &'static str, is_denied: bool) -> impl FnOnce(&Failure) + use<T> {
+    let caller = request.extensions().get::<Caller>().filter(|_| is_denied);
+    let denied = caller.map(|caller| (caller.clone(), Requester::of(request)));
+    move |failure| {
+        if let (Some((caller, by)), Failure::Refused(Refusal::KeyExists { key })) = (denied, failure) {
+            caller.log_refusal(&by, call, &format!("the access key may not overwrite {key:?}"));
+        }
+    }
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -118,8 +130,12 @@ impl Metadata for MetadataService {
             names_source: matches!(peer_of(&request), Peer::Key(_)),
             may_replace: may(&request, Right::Delete, &request.get_ref().key),
         };
+        let precondition = Precondition::try_from(request.get_ref().precondition.clone());
+        let only_creates = matches!(precondition, Ok(Precondition::Absent));
+        let audit = overwrite_audit(&request, "CommitBlob", !origin.may_replace && !only_creates);
         let commit = move |leader: Arc<LeaderState>| async move {
-            leader.blobs().commit_from(origin, request.into_inner()).await
+            let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
+            blobs.commit_from(origin, request.into_inner()).await.inspect_err(audit)
         };
         self.gate.change(commit).await
     }
@@ -146,7 +162,8 @@ impl Metadata for MetadataService {
     }
 
     async fn delete(&self, request: Request<wire::DeleteRequest>) -> Answer<wire::DeleteResponse> {
-        self.gate.change(|leader| async move { leader.blobs().delete(request.into_inner()).await }).await
+        let (by, request) = (Requester::of(&request), request.into_inner());
+        self.gate.change(|leader| async move { leader.blobs().on_behalf_of(by).delete(request).await }).await
     }
 
     async fn set_attributes(
@@ -158,15 +175,23 @@ impl Metadata for MetadataService {
 
     async fn rename(&self, request: Request<wire::RenameRequest>) -> Answer<wire::RenameResponse> {
         let may_replace = may(&request, Right::Delete, &request.get_ref().to);
-        let mut request = request.into_inner();
+        let audit = overwrite_audit(&request, "Rename", !may_replace && !request.get_ref().no_replace);
+        let (by, mut request) = (Requester::of(&request), request.into_inner());
         request.no_replace |= !may_replace;
-        self.gate.change(|leader| async move { leader.blobs().rename(request).await }).await
+        self.gate
+            .change(|leader| async move { leader.blobs().on_behalf_of(by).rename(request).await.inspect_err(audit) })
+            .await
     }
 
     async fn change_names(&self, request: Request<wire::ChangeNamesRequest>) -> Answer<wire::ChangeNamesResponse> {
-        let request = request.into_inner();
+        let (by, request) = (Requester::of(&request), request.into_inner());
         let size_bytes = request.encoded_len();
-        self.gate.change_with(size_bytes, |leader| async move { leader.blobs().change_names(request).await }).await
+        self.gate
+            .change_with(
+                size_bytes,
+                |leader| async move { leader.blobs().on_behalf_of(by).change_names(request).await },
+            )
+            .await
     }
 
     async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> Answer<wire::GetStatusResponse> {
@@ -189,14 +214,19 @@ impl Metadata for MetadataService {
         self.gate.read(|leader| async move { Ok(leader.reconstruction().report()) }).await
     }
 
-    async fn start_healing(&self, _request: Request<wire::StartHealingRequest>) -> Answer<wire::StartHealingResponse> {
-        self.gate.change(|leader| async move { leader.start_healing().await }).await
+    async fn start_healing(&self, request: Request<wire::StartHealingRequest>) -> Answer<wire::StartHealingResponse> {
+        let start = |leader: Arc<LeaderState>| async move {
+            command_log::Caller::of(&request).commands("heal", "cluster");
+            leader.start_healing().await
+        };
+        self.gate.change(start).await
     }
 
     type FsckStream = ReceiverStream<Result<wire::FsckResponse, Status>>;
 
-    async fn fsck(&self, _request: Request<wire::FsckRequest>) -> Answer<Self::FsckStream> {
+    async fn fsck(&self, request: Request<wire::FsckRequest>) -> Answer<Self::FsckStream> {
         let begun = self.gate.read(|leader| async move { Ok(leader.inspector().begin()?) }).await?.into_inner();
+        command_log::Caller::of(&request).commands("fsck", "cluster");
         let (messages, stream) = mpsc::channel(MESSAGES);
         tokio::spawn(begun.run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -213,8 +243,15 @@ impl Metadata for MetadataService {
     }
 
     async fn start_scrubs(&self, request: Request<wire::StartScrubsRequest>) -> Answer<wire::StartScrubsResponse> {
-        let request = request.into_inner();
-        self.gate.change(|leader| async move { Ok(leader.nodes().start_scrubs(request).await) }).await
+        let start = |leader: Arc<LeaderState>| async move {
+            let nodes = match request.get_ref().nodes.len() {
+                0 => "all nodes".to_owned(),
+                count => format!("{count} of the nodes"),
+            };
+            command_log::Caller::of(&request).commands("scrub", nodes);
+            Ok(leader.nodes().start_scrubs(request.into_inner()).await)
+        };
+        self.gate.change(start).await
     }
 
     async fn get_leader(&self, _request: Request<wire::GetLeaderRequest>) -> Answer<wire::GetLeaderResponse> {

@@ -37,7 +37,10 @@ impl Settings for SettingsService {
         request: Request<wire::ChangeSettingsRequest>,
     ) -> Answer<wire::ChangeSettingsResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
-        caller.commands("change settings", format_args!("{:?}", request.change.unwrap_or_default()));
-        self.0.change(|leader: Arc<LeaderState>| async move { leader.cluster_settings().change(request).await }).await
+        let change = |leader: Arc<LeaderState>| async move {
+            caller.commands("change settings", format_args!("{:?}", request.change.unwrap_or_default()));
+            leader.cluster_settings().change(request).await
+        };
+        self.0.change(change).await
     }
 }

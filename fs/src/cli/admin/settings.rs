@@ -4,12 +4,14 @@ use bytesize::ByteSize;
 use cairn_codec::Layout;
 use cairn_master::cluster_settings::texts;
 use cairn_proto::wire::{self, ClusterSettings};
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::dev::settings::OverwritePolicy;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
+use crate::client::ClientError;
 
 /// `cairn settings`: what belongs to the cluster and not to each master.
 #[derive(Debug, Args)]
@@ -74,6 +76,10 @@ struct SettingValues {
     /// How long a dead node may be away before its chunks are rebuilt elsewhere
     #[arg(long, value_name = "TIME")]
     repair_grace: Option<humantime::Duration>,
+
+    /// Log each deleted or overwritten file at the elected master, with the client's identity and address
+    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    log_deletions: Option<bool>,
 }
 
 /// What `settings --json` prints.
@@ -85,6 +91,7 @@ struct SettingsShown {
     overwrite: String,
     collection_grace_ms: u64,
     repair_grace_ms: u64,
+    log_deletions: bool,
 }
 
 impl SettingsArguments {
@@ -105,7 +112,13 @@ impl SettingsArguments {
             Some(SettingsCommand::Set(SetArguments { change, shown })) => {
                 let change = ClusterSettings::from(&change);
                 let changing = async |client: &crate::client::Client| client.change_cluster_settings(change).await;
-                shown.show(&shown.cluster.with_client(purpose, changing).await?)
+                let changed = shown.cluster.with_client(purpose, changing).await?;
+                if change.log_deletions() && !changed.log_deletions() {
+                    let why = "the elected master runs an earlier version, and applied only the other settings; \
+                               upgrade all masters first";
+                    return Err(ClientError::Unavailable { what: "log deletions", why: why.to_owned() }.into());
+                }
+                shown.show(&changed)
             }
         }
     }
@@ -115,7 +128,7 @@ impl ShowArguments {
     fn show(&self, settings: &ClusterSettings) -> Result<ExitStatus, Failure> {
         let words = || {
             let mut table = plain_table(&["SETTING", "VALUE"]);
-            for (name, text) in texts(settings) {
+            for (name, text) in texts(&ClusterSettings { log_deletions: Some(settings.log_deletions()), ..*settings }) {
                 table.add_row([name, &text]);
             }
             table.trim_fmt()
@@ -141,6 +154,7 @@ impl From<&SettingValues> for ClusterSettings {
             overwrite: change.overwrite.map(|overwrite| policy(overwrite).into()),
             collection_grace_ms: change.collection_grace.map(whole_ms),
             repair_grace_ms: change.repair_grace.map(whole_ms),
+            log_deletions: change.log_deletions,
         }
     }
 }
@@ -159,6 +173,7 @@ impl From<&ClusterSettings> for SettingsShown {
             overwrite: text("overwrite"),
             collection_grace_ms: settings.collection_grace_ms(),
             repair_grace_ms: settings.repair_grace_ms(),
+            log_deletions: settings.log_deletions(),
         }
     }
 }
@@ -178,12 +193,13 @@ mod tests {
             overwrite: Some(OverwritePolicy::Worm.into()),
             collection_grace_ms: Some(30_000),
             repair_grace_ms: Some(600_000),
+            log_deletions: None,
         };
         assert_eq!(
             serde_json::to_string(&SettingsShown::from(&settings)).unwrap(),
             concat!(
                 r#"{"layout":"4+2","cell_size_bytes":65536,"stripe_size_bytes":67108864,"overwrite":"worm","#,
-                r#""collection_grace_ms":30000,"repair_grace_ms":600000}"#
+                r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false}"#
             )
         );
     }

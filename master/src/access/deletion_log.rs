@@ -1,0 +1,66 @@
+//! Writes deleted and overwritten files to the audit trail, if the setting `log_deletions` is on.
+
+use cairn_proto::ids::BlobId;
+use cairn_proto::records::Key;
+use cairn_proto::security::{AUDIT_TARGET, Requester};
+
+use crate::cluster_settings;
+use crate::failure::StateError;
+use crate::ledger::Ledger;
+use crate::state::State;
+
+/// The operation that removed a blob from its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The key was deleted.
+    Delete,
+    /// A commit replaced the contents.
+    Overwrite,
+    /// A commit that its client declares to be an append. The masters do not verify that, so it is logged too.
+    Append,
+    /// Another key was renamed over it.
+    Rename,
+}
+
+/// A blob that a command removes from its key.
+#[derive(Debug, Clone)]
+pub struct Removal {
+    /// The key that pointed at the blob.
+    pub key: Key,
+    /// The removed blob.
+    pub blob: BlobId,
+    /// The operation.
+    pub cause: Cause,
+}
+
+/// Logs the removals of one command. Unless it `is_confirmed`, the command may still be committed by the next elected
+/// master, which would not log it.
+pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[Removal], is_confirmed: bool) {
+    if removals.is_empty() {
+        return;
+    }
+    match is_enabled(ledger) {
+        Ok(true) => {}
+        Ok(false) => return,
+        Err(error) => tracing::error!(%error, "cannot read the setting log_deletions; logging this deletion"),
+    }
+    let (identity, address, by) = (by.identity(), by.address(), by.agent());
+    let outcome = if is_confirmed { "done" } else { "unknown" };
+    for Removal { key, blob, cause } in removals {
+        let action = match cause {
+            Cause::Delete => "delete",
+            Cause::Overwrite => "overwrite",
+            Cause::Append => "append",
+            Cause::Rename => "rename-over",
+        };
+        tracing::info!(
+            target: AUDIT_TARGET,
+            identity, address, by, action, key = key.as_str(), %blob, outcome,
+            "a file was deleted or replaced"
+        );
+    }
+}
+
+fn is_enabled(ledger: &Ledger) -> Result<bool, StateError> {
+    Ok(cluster_settings::current(&State(ledger.view()?.as_ref()))?.log_deletions())
+}
