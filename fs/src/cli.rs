@@ -23,6 +23,7 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
+use cairn_proto::security::redact;
 use clap::{CommandFactory, Parser, Subcommand};
 use tokio::runtime::{Builder, Runtime};
 
@@ -111,10 +112,23 @@ pub fn main() -> ExitCode {
     let line = leading_options::behind_command(line, &Arguments::command());
     let arguments = match Arguments::try_parse_from(line) {
         Ok(arguments) => arguments,
-        // Help and version are no errors: they go to standard output and end with 0.
-        Err(error) => error.exit(),
+        Err(error) => return report_usage(&error).into(),
     };
     run(arguments.command).into()
+}
+
+/// Prints a usage error, which quotes the argument at fault, without any private key in that argument.
+fn report_usage(error: &clap::Error) -> ExitStatus {
+    let text = error.to_string();
+    let redacted = redact(&text);
+    // Help and version are no errors: they go to standard output and end with 0.
+    if !error.use_stderr() || redacted == text {
+        error.exit();
+    }
+    output::console::message(format_args!(
+        "{redacted}An argument looks like the contents of a key and is not shown. Options expect the name of its file."
+    ));
+    ExitStatus::Usage
 }
 
 fn run(command: Command) -> ExitStatus {
@@ -326,6 +340,7 @@ mod tests {
             "cairn key list --json",
             "cairn key disable web",
             "cairn key enable web",
+            "cairn settings set --log-deletions on",
             "cairn dev --secure",
             "cairn settings",
             "cairn settings --json --masters a:1",

@@ -38,7 +38,7 @@ pub(crate) struct ClusterArguments {
     pub(super) config: Option<PathBuf>,
 
     /// File with the access key, where the masters ask for one; `CAIRN_ACCESS_KEY` may have its text instead
-    #[arg(long, env = "CAIRN_ACCESS_KEY_FILE", value_name = "FILE")]
+    #[arg(long, env = "CAIRN_ACCESS_KEY_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) access_key: Option<PathBuf>,
 
     /// Where this machine is, key=value, widest first: nodes that share more labels are read from first
@@ -83,7 +83,7 @@ impl ClusterArguments {
     pub(crate) fn resolved_arguments(&self) -> Result<Vec<OsString>, Failure> {
         let found = self.whereabouts()?;
         let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
-        let configured = found.access_key.filter(|_| std::env::var(ACCESS_KEY_VARIABLE).is_err());
+        let configured = found.access_key.filter(|_| std::env::var_os(ACCESS_KEY_VARIABLE).is_none());
         if let Some(file) = self.access_key.clone().or(configured) {
             let failed = |source| Failure::System { action: "resolve the path of the access key", source };
             arguments.extend(["--access-key".into(), std::path::absolute(file).map_err(failed)?.into()]);
@@ -93,14 +93,17 @@ impl ClusterArguments {
 
     /// The access key: what the command line says, else the environment, else the configuration file.
     fn protection(&self, configured: Option<&Path>) -> Result<Option<Protection>, CredentialsError> {
-        let credentials = match (&self.access_key, std::env::var(ACCESS_KEY_VARIABLE)) {
+        let credentials = match (&self.access_key, std::env::var_os(ACCESS_KEY_VARIABLE)) {
             (Some(file), _) => Credentials::read(file)?,
-            (None, Ok(text)) => Credentials::of_variable(ACCESS_KEY_VARIABLE, &text)?,
-            (None, Err(_)) => match configured {
+            (None, Some(text)) => Credentials::of_variable(ACCESS_KEY_VARIABLE, &text.to_string_lossy())?,
+            (None, None) => match configured {
                 Some(file) => Credentials::read(file)?,
                 None => return Ok(None),
             },
         };
+        if credentials.has_extra_key() {
+            console::message(format_args!("cairn: warning: {}", Credentials::EXTRA_KEY_WARNING));
+        }
         Protection::new(&credentials, false).map(Some)
     }
 
@@ -116,7 +119,11 @@ impl ClusterArguments {
 
     /// Connects to the elected master, for one command.
     pub(crate) async fn connect(&self, purpose: &str) -> Result<Client, Failure> {
-        let mut options = self.client_options(purpose)?;
+        Self::connect_with(self.client_options(purpose)?, purpose).await
+    }
+
+    /// Connects as [`Self::connect`] does, for a caller that needs the options too.
+    pub(crate) async fn connect_with(mut options: ClientOptions, purpose: &str) -> Result<Client, Failure> {
         options.unanswered_limit = UNANSWERED_LIMIT;
         let masters = options.masters.join(", ");
         let [deadline, limit] = [options.deadline, UNANSWERED_LIMIT].map(humantime::Duration::from);

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_proto::VERSION;
+use cairn_proto::security::redact;
 use clap::Args;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -94,14 +95,16 @@ impl BundleArguments {
 }
 
 impl Bundle {
+    /// Adds a text file, without any private key that was pasted into a configuration or logged.
     fn add(&mut self, name: &str, contents: &[u8]) -> io::Result<()> {
+        let contents = redact(&String::from_utf8_lossy(contents));
         let mut header = tar::Header::new_gnu();
         header.set_size(contents.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(self.seconds);
         header.set_cksum();
         self.bytes += contents.len() as u64;
-        self.archive.append_data(&mut header, format!("cairn-debug/{name}"), contents)
+        self.archive.append_data(&mut header, format!("cairn-debug/{name}"), contents.as_bytes())
     }
 
     /// Adds the ends of all files with an extension. A folder that is not there has none.

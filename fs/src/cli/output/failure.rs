@@ -1,7 +1,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use cairn_proto::security::{AuthorityError, CredentialsError};
+use cairn_proto::security::{AuthorityError, CredentialsError, redact};
 
 use super::exit_status::ExitStatus;
 use crate::cli::config_file::{ConfigFileError, NoMasters};
@@ -198,9 +198,12 @@ impl Failure {
 
     /// The line that people see.
     pub(crate) fn report(&self, subject: &str) -> String {
-        match self.next_step() {
+        let line = match self.next_step() {
             Some(step) => format!("cairn: {subject}: {self} ({step})"),
             None => format!("cairn: {subject}: {self}"),
-        }
+        };
+        // These quote names of keys and data files, which may look like base64. Others may quote settings.
+        let names_data = matches!(self, Self::Client(_) | Self::Key(_) | Self::NoValue(_) | Self::File { .. });
+        if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }
     }
 }
