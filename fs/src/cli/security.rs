@@ -1,8 +1,11 @@
 //! `cairn security` and `cairn key`: credentials of daemons, and of whoever uses the cluster.
 
+mod acceptance;
 mod create;
 mod credentials_folder;
+mod expiry;
 mod keys;
+mod trust;
 
 use std::path::PathBuf;
 
@@ -11,7 +14,8 @@ use clap::{Args, Subcommand};
 use crate::cli::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
 pub(crate) use credentials_folder::CredentialsFolder;
-use keys::{ChangeArguments, ListArguments};
+use keys::{ChangeArguments, EnableArguments, ListArguments};
+use trust::{CertificateArguments, TrustArguments};
 
 /// `cairn security`: credentials of daemons and administrators.
 #[derive(Debug, Args)]
@@ -24,6 +28,12 @@ pub(crate) struct SecurityArguments {
 enum SecurityCommand {
     /// Make an authority for a cluster, and the credentials of its masters, nodes and administrators
     Init(InitArguments),
+    /// Print an authority's certificate, without its private key
+    Certificate(CertificateArguments),
+    /// Add an authority to those that files of credentials trust
+    Trust(TrustArguments),
+    /// Remove an authority from those that files of credentials trust
+    Distrust(TrustArguments),
 }
 
 #[derive(Debug, Args)]
@@ -35,13 +45,27 @@ struct InitArguments {
 
 impl SecurityArguments {
     pub(crate) fn subject(&self) -> String {
-        let SecurityCommand::Init(InitArguments { folder }) = &self.command;
-        format!("security init {}", folder.display())
+        match &self.command {
+            SecurityCommand::Init(InitArguments { folder }) => format!("security init {}", folder.display()),
+            SecurityCommand::Certificate(_) => "security certificate".to_owned(),
+            SecurityCommand::Trust(_) => "security trust".to_owned(),
+            SecurityCommand::Distrust(_) => "security distrust".to_owned(),
+        }
     }
 
     pub(crate) fn run(self) -> Result<ExitStatus, Failure> {
-        let SecurityCommand::Init(InitArguments { folder }) = self.command;
-        let files = CredentialsFolder::at(folder);
+        match self.command {
+            SecurityCommand::Init(init) => init.run(),
+            SecurityCommand::Certificate(certificate) => certificate.run(),
+            SecurityCommand::Trust(trust) => trust.run(true),
+            SecurityCommand::Distrust(distrust) => distrust.run(false),
+        }
+    }
+}
+
+impl InitArguments {
+    fn run(self) -> Result<ExitStatus, Failure> {
+        let files = CredentialsFolder::at(self.folder);
         files.create()?;
         console::line(format_args!(
             "{}  to the masters:  credentials = \"...\" in master.toml\n\
@@ -74,8 +98,8 @@ enum KeyCommand {
     List(ListArguments),
     /// Refuse the holder of an access key from now on
     Disable(ChangeArguments),
-    /// Let the holder of a disabled access key in again
-    Enable(ChangeArguments),
+    /// Enable a disabled or expired access key, or change its expiry
+    Enable(EnableArguments),
 }
 
 impl KeyArguments {
@@ -94,8 +118,8 @@ impl KeyArguments {
             KeyCommand::Create(create) => create.run().await,
             KeyCommand::Rotate(rotate) => rotate.run().await,
             KeyCommand::List(list) => list.run().await,
-            KeyCommand::Disable(change) => change.run(true).await,
-            KeyCommand::Enable(change) => change.run(false).await,
+            KeyCommand::Disable(change) => change.disable().await,
+            KeyCommand::Enable(change) => change.run().await,
         }
     }
 }

@@ -28,6 +28,9 @@ pub(crate) enum Failure {
     /// An access key cannot be made.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
+    /// A change of credentials would leave them unusable.
+    #[error("{0}")]
+    Security(String),
     /// No access key is called so, or several are.
     #[error("{0}")]
     UnknownAccessKey(String),
@@ -148,6 +151,7 @@ impl Failure {
             | Self::NoConfig
             | Self::Credentials(_)
             | Self::Authority(_)
+            | Self::Security(_)
             | Self::Key(_)
             | Self::NoFileName(_)
             | Self::NoKeyForStandardInput

@@ -5,10 +5,12 @@ use cairn_proto::security::{Authority, Peer, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
 
+use super::acceptance::check_accepted;
+use super::expiry::Expiry;
 use super::keys::find;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
-use crate::client::Client;
+use crate::client::{Client, ClientError, ClientOptions};
 
 /// Where the secret comes from, and where it goes.
 #[derive(Debug, Args)]
@@ -20,6 +22,11 @@ struct SecretArguments {
     /// File for the new access key [default: NAME.pem]
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+
+    /// Refuse the access key after a duration (90d) or from a date in UTC (2031-05-01), or never [default: never; a
+    /// rotated key keeps its date]
+    #[arg(long, value_name = "WHEN")]
+    expires: Option<Expiry>,
 
     #[command(flatten)]
     cluster: ClusterArguments,
@@ -111,8 +118,7 @@ impl CreateArguments {
             administrator: self.rights.administrator,
             ..AccessKey::default()
         };
-        let cluster = self.secret.cluster.clone();
-        cluster.with_client("key create", async |client| self.secret.issue(client, key).await).await
+        self.secret.issue("key create", async |_| Ok(key)).await
     }
 }
 
@@ -122,20 +128,51 @@ impl RotateArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let cluster = self.secret.cluster.clone();
-        let rotate = async |client: &Client| self.secret.issue(client, find(client, &self.name).await?).await;
-        cluster.with_client("key rotate", rotate).await
+        let like = async |client: &Client| {
+            let key = find(client, &self.name).await?;
+            if key.id == Peer::ADMINISTRATOR_KEY.to_wire() {
+                let why =
+                    "administrator.cairn cannot be rotated; run cairn key create NAME --administrator, then disable it";
+                return Err(Failure::Security(why.to_owned()));
+            }
+            Ok(key)
+        };
+        self.secret.issue("key rotate", like).await
     }
 }
 
 impl SecretArguments {
-    /// Makes a new access key that may do what `like` says. Its secret is on disk before the masters know it.
-    async fn issue(&self, client: &Client, like: AccessKey) -> Result<ExitStatus, Failure> {
+    /// Makes a new access key with the name and rights that `like` returns.
+    async fn issue(
+        &self,
+        purpose: &str,
+        like: impl AsyncFnOnce(&Client) -> Result<AccessKey, Failure>,
+    ) -> Result<ExitStatus, Failure> {
+        let options = self.cluster.client_options(purpose)?;
+        let client = ClusterArguments::connect_with(options.clone(), purpose).await?;
+        let outcome = async { self.record(&client, &options, like(&client).await?).await }.await;
+        client.close().await;
+        outcome
+    }
+
+    /// The secret is on disk before the masters know the access key.
+    async fn record(&self, client: &Client, options: &ClientOptions, like: AccessKey) -> Result<ExitStatus, Failure> {
         let id = AccessKeyId::generate();
         let secret = Authority::read(&self.authority)?.issue(Peer::Key(id))?;
+        check_accepted(options, &secret, &self.authority).await?;
+        let expires_at_ms = match self.expires {
+            Some(expiry) => Some(expiry.resolve(client).await?),
+            None => like.expires_at_ms,
+        };
         let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", like.name).into());
         write_secret(&path, &secret).map_err(Failure::file("write", &path))?;
-        client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, ..like }).await?;
+        let recorded =
+            client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..like }).await;
+        if matches!(recorded, Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) {
+            // The useless file would block the corrected command.
+            std::fs::remove_file(&path).map_err(Failure::file("remove", &path))?;
+        }
+        recorded?;
         console::line(format_args!("{id}  {}", path.display()))?;
         Ok(ExitStatus::Done)
     }

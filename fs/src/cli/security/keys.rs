@@ -1,8 +1,10 @@
+use cairn_master::access::time_text;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
 use serde::Serialize;
 
+use super::expiry::Expiry;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 use crate::client::Client;
@@ -21,11 +23,22 @@ pub(crate) struct ListArguments {
 /// `cairn key disable` and `enable`.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArguments {
-    /// Name or id of the access key
+    /// Name or id of the access key; administrator.cairn for the credentials in administrator.pem
     name: String,
 
     #[command(flatten)]
     cluster: ClusterArguments,
+}
+
+/// `cairn key enable`.
+#[derive(Debug, Args)]
+pub(crate) struct EnableArguments {
+    #[command(flatten)]
+    key: ChangeArguments,
+
+    /// Refuse the access key after a duration (90d) or from a date in UTC (2031-05-01), or never [default: unchanged]
+    #[arg(long, value_name = "WHEN")]
+    expires: Option<Expiry>,
 }
 
 /// What `key list --json` prints for each.
@@ -37,16 +50,21 @@ struct KeyLine {
     grants: Vec<String>,
     administrator: bool,
     disabled: bool,
+    /// Milliseconds since 1970; null if the key never expires.
+    expires_at_ms: Option<u64>,
+    expired: bool,
 }
 
-impl From<&AccessKey> for KeyLine {
-    fn from(key: &AccessKey) -> Self {
+impl KeyLine {
+    fn at(key: &AccessKey, now_ms: u64) -> Self {
         Self {
             id: id_text(key),
             name: key.name.clone(),
             grants: key.grants.iter().map(grant_text).collect(),
             administrator: key.administrator,
             disabled: key.disabled,
+            expires_at_ms: key.expiry_ms(),
+            expired: key.is_expired(now_ms),
         }
     }
 }
@@ -64,16 +82,22 @@ fn grant_text(grant: &Grant) -> String {
 
 impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let keys = self.cluster.with_client("key list", async |client| client.access_keys().await).await?;
-        let lines: Vec<KeyLine> = keys.iter().map(KeyLine::from).collect();
+        let listing = self.cluster.with_client("key list", async |client| client.access_key_listing().await).await?;
+        let lines: Vec<KeyLine> = listing.keys.iter().map(|key| KeyLine::at(key, listing.now_ms)).collect();
         if self.json {
             lines.iter().try_for_each(console::json)?;
             return Ok(ExitStatus::Done);
         }
-        let mut table = plain_table(&["NAME", "MAY", "STATE", "ID"]);
+        let mut table = plain_table(&["NAME", "MAY", "STATE", "ID", "EXPIRES"]);
         for line in lines {
             let may = if line.administrator { "everything".to_owned() } else { line.grants.join("; ") };
-            table.add_row([line.name, may, if line.disabled { "disabled" } else { "enabled" }.to_owned(), line.id]);
+            let state = match (line.expired, line.disabled) {
+                (true, _) => "expired",
+                (false, true) => "disabled",
+                (false, false) => "enabled",
+            };
+            let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), time_text);
+            table.add_row([line.name, may, state.to_owned(), line.id, expires]);
         }
         console::line(table.trim_fmt())?;
         Ok(ExitStatus::Done)
@@ -85,28 +109,53 @@ impl ChangeArguments {
         &self.name
     }
 
-    pub(crate) async fn run(self, disabled: bool) -> Result<ExitStatus, Failure> {
+    pub(crate) async fn disable(self) -> Result<ExitStatus, Failure> {
+        self.change(true, None).await
+    }
+
+    async fn change(self, disabled: bool, expires: Option<Expiry>) -> Result<ExitStatus, Failure> {
         let change = async |client: &Client| -> Result<AccessKey, Failure> {
-            let key = AccessKey { disabled, ..find(client, &self.name).await? };
+            let mut key = AccessKey { disabled, ..find(client, &self.name).await? };
+            if let Some(expiry) = expires {
+                key.expires_at_ms = Some(expiry.resolve(client).await?);
+            }
             client.put_access_key(key.clone()).await?;
             Ok(key)
         };
         let key = self.cluster.with_client("key", change).await?;
         let state = if disabled { "disabled" } else { "enabled" };
-        console::line(format_args!("{} ({}) is {state}", key.name, id_text(&key)))?;
+        let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", time_text(at_ms)));
+        console::line(format_args!("{} ({}) is {state}{}", key.name, id_text(&key), until.unwrap_or_default()))?;
         Ok(ExitStatus::Done)
+    }
+}
+
+impl EnableArguments {
+    pub(crate) fn name(&self) -> &str {
+        self.key.name()
+    }
+
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
+        self.key.change(false, self.expires).await
     }
 }
 
 /// The access key of this name or id. Several may have a name: one that is enabled is meant then, if it is alone.
 pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
     let mut named = client.access_keys().await?;
+    let initial = AccessKey::of_initial_administrator();
+    if named.iter().all(|key| key.id != initial.id) {
+        named.push(initial);
+    }
     named.retain(|key| key.name == name || id_text(key) == name);
-    if named.len() > 1 {
+    if named.iter().any(|key| !key.disabled) {
         named.retain(|key| !key.disabled);
     }
     match named.len() {
         1 => Ok(named.remove(0)),
+        0 if name.starts_with("administrator") => Err(Failure::UnknownAccessKey(format!(
+            "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
+        ))),
         0 => Err(Failure::UnknownAccessKey(format!("no access key {name:?}; cairn key list shows them"))),
         _ => Err(Failure::UnknownAccessKey(format!("several access keys are called {name:?}; name one by its id"))),
     }
@@ -129,10 +178,11 @@ mod tests {
             ..AccessKey::default()
         };
         assert_eq!(
-            serde_json::to_string(&KeyLine::from(&key)).unwrap(),
+            serde_json::to_string(&KeyLine::at(&key, 1)).unwrap(),
             concat!(
                 r#"{"id":"01010101-0101-0101-0101-010101010101","name":"web","#,
-                r#""grants":["read,list photos/","write every key"],"administrator":false,"disabled":false}"#
+                r#""grants":["read,list photos/","write every key"],"administrator":false,"disabled":false,"#,
+                r#""expires_at_ms":null,"expired":false}"#
             )
         );
     }

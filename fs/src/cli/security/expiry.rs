@@ -1,0 +1,70 @@
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::client::{Client, ClientError};
+
+/// The value of `--expires`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expiry {
+    Never,
+    After(Duration),
+    /// The time since 1970.
+    At(Duration),
+}
+
+impl FromStr for Expiry {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("never") {
+            return Ok(Self::Never);
+        }
+        let time =
+            humantime::parse_rfc3339_weak(text).or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")));
+        if let Ok(time) = time {
+            return Ok(Self::At(time.duration_since(UNIX_EPOCH).unwrap_or_default()));
+        }
+        if text.contains('M') {
+            return Err("M is ambiguous; write m for minutes, or months");
+        }
+        match humantime::parse_duration(text) {
+            Ok(duration) if !duration.is_zero() => Ok(Self::After(duration)),
+            _ => Err("expected a duration (90d), a date or time in UTC (2031-05-01, 2031-05-01T12:00:00Z), or never"),
+        }
+    }
+}
+
+impl Expiry {
+    /// Returns the value for `AccessKey::expires_at_ms`. A duration starts at the elected master's current time.
+    pub(super) async fn resolve(self, client: &Client) -> Result<u64, ClientError> {
+        let now_ms = if self == Self::Never { 0 } else { client.access_clock_ms().await? };
+        Ok(self.unix_ms(now_ms))
+    }
+
+    fn unix_ms(self, now_ms: u64) -> u64 {
+        let whole_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        match self {
+            Self::Never => 0,
+            Self::After(duration) => now_ms.saturating_add(whole_ms(duration)),
+            // 0 would mean never.
+            Self::At(time) => whole_ms(time).max(1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Expiry;
+
+    #[test]
+    fn expiry_is_a_duration_a_time_or_never() {
+        let at = |text: &str| text.parse::<Expiry>().map(|expiry| expiry.unix_ms(5));
+        assert_eq!([at("never"), at("Never"), at("90s"), at(" 1d ")], [Ok(0), Ok(0), Ok(90_005), Ok(86_400_005)]);
+        assert_eq!([at("1970-01-02"), at("1970-01-02T00:00:00Z"), at("1970-01-02 00:00:00")], [Ok(86_400_000); 3]);
+        assert_eq!(at("1970-01-01"), Ok(1));
+        for refused in ["", "0", "0s", "30", "10M", "01/02/2031", "2031-05-01T12:00:00+02:00"] {
+            assert!(at(refused).is_err(), "{refused}");
+        }
+    }
+}

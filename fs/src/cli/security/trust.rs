@@ -1,0 +1,96 @@
+//! The commands that replace a cluster's authority. None of them copies or prints the authority's private key.
+
+use std::path::PathBuf;
+
+use cairn_proto::security::{AuthorityCertificate, CredentialsFile};
+use clap::Args;
+use serde::Serialize;
+
+use crate::cli::output::{ExitStatus, Failure, console};
+
+/// `cairn security certificate`: prints the public part of an authority.
+#[derive(Debug, Args)]
+pub(super) struct CertificateArguments {
+    /// The authority's file, from `cairn security init`
+    #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
+    authority: PathBuf,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// What `security certificate --json` prints.
+#[derive(Debug, Serialize)]
+struct CertificateShown {
+    id: String,
+    certificate: String,
+}
+
+/// `cairn security trust` and `distrust`.
+#[derive(Debug, Args)]
+pub(super) struct TrustArguments {
+    /// The authority's file, or the output of `cairn security certificate`
+    #[arg(long, value_name = "FILE")]
+    authority: PathBuf,
+
+    /// Credentials of daemons, administrators or access keys, which are changed in place
+    #[arg(required = true, value_name = "CREDENTIALS")]
+    files: Vec<PathBuf>,
+
+    /// Print one JSON object a line
+    #[arg(long)]
+    json: bool,
+}
+
+/// What `security trust --json` and `distrust --json` print for each file.
+#[derive(Debug, Serialize)]
+struct TrustLine {
+    file: String,
+    /// Ids of the authorities that the file trusts now.
+    authorities: Vec<String>,
+}
+
+impl CertificateArguments {
+    pub(super) fn run(self) -> Result<ExitStatus, Failure> {
+        let authority = AuthorityCertificate::read(&self.authority)?;
+        let shown = CertificateShown { id: authority.id(), certificate: authority.to_pem() };
+        console::answer(self.json, &shown, || shown.certificate.trim_end())
+    }
+}
+
+impl TrustArguments {
+    /// Adds or removes the authority. Checks all files before it changes the first.
+    pub(super) fn run(self, is_trusted: bool) -> Result<ExitStatus, Failure> {
+        let authority = AuthorityCertificate::read(&self.authority)?;
+        let mut changed = Vec::new();
+        for path in &self.files {
+            let mut file = CredentialsFile::read(path)?;
+            if is_trusted {
+                file.trust(&authority);
+            } else if !file.distrust(&authority) {
+                return Err(Failure::Security(format!(
+                    "{} is signed by authority {}, so no file was changed; first replace it with credentials of the new \
+                     authority",
+                    path.display(),
+                    authority.id()
+                )));
+            }
+            changed.push((path, file));
+        }
+        for (path, file) in changed {
+            file.save().map_err(Failure::file("replace", path))?;
+            if file.has_extra_key() {
+                console::message(format_args!(
+                    "cairn: removed a second private key from {}; if it is an authority's and others could read the \
+                     file, replace that authority",
+                    path.display()
+                ));
+            }
+            let authorities = file.authorities().iter().map(AuthorityCertificate::id).collect();
+            let line = TrustLine { file: path.display().to_string(), authorities };
+            console::answer(self.json, &line, || format!("{} trusts {}", line.file, line.authorities.join(", ")))?;
+        }
+        Ok(ExitStatus::Done)
+    }
+}
