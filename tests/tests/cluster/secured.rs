@@ -1,5 +1,10 @@
 //! Goal: in a secured cluster everybody gets what their access key allows, and nothing else.
 
+mod audit;
+mod authorities;
+mod malformed;
+mod revocation;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
