@@ -26,7 +26,9 @@ pub enum RemovalHindrance {
         name: String,
     },
     /// It is silent, and not for long.
-    #[error("{name} does not answer, and may come back; ask again when it is dead, or start it and drain it")]
+    #[error(
+        "{name} does not answer, and may come back; retry when cairn node list shows it as dead, or start it and drain it"
+    )]
     Silent {
         /// Its name.
         name: String,

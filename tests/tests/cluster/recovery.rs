@@ -81,6 +81,11 @@ fn late_nodes_keep_newer_files_until_they_are_reviewed() {
     });
     site.run(&["orphans", "adopt", "--all"]).expect_success();
     site.assert_reads("since", &since);
+    let files = site.path("files");
+    let partial = site.run(&["backup", "create", files.to_str().unwrap()]).expect_code(5);
+    assert!(partial.stderr.contains("recovery of the masters was unfinished"), "{partial}");
+    let removal = site.run(&["node", "remove", "node-3"]);
+    assert!(removal.stderr.contains("gives up newer files' chunks on node-3"), "{removal}");
 
     site.start_node("node-3");
     site.wait_active();

@@ -119,8 +119,8 @@ async fn back_up(
         created: Created { backup: path.display().to_string(), complete: true, ..Created::default() },
         progress: Progress::new("backup", None),
     };
-    if status.older_state.is_some() {
-        let why = "the masters had an older state, so recent files may be missing; finish the recovery (cairn status)";
+    if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
+        let why = "a recovery of the masters was unfinished, so recent files may be missing; see cairn status";
         backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
     backup.add_values(client, scope).await?;

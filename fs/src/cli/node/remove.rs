@@ -1,3 +1,4 @@
+use cairn_proto::wire::GetStatusResponse;
 use clap::Args;
 use serde::Serialize;
 
@@ -42,6 +43,8 @@ struct Removal {
     /// Why it is refused.
     hindrance: Option<String>,
     removed: bool,
+    /// Consequences that the counts do not show, during a recovery of the masters.
+    warnings: Vec<String>,
 }
 
 impl RemoveArguments {
@@ -51,6 +54,9 @@ impl RemoveArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let removal = self.cluster.with_client("node remove", async |client| self.remove(client).await).await?;
+        for warning in removal.warnings.iter().filter(|_| !self.json) {
+            console::message(format_args!("cairn: {}: {warning}", self.subject()));
+        }
         match removal.hindrance.clone() {
             Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
             hindrance => {
@@ -65,6 +71,7 @@ impl RemoveArguments {
         let plan = client.plan_removal(node.id).await?;
         let is_accepted = self.force && plan.can_be_forced;
         let mut removal = Removal {
+            warnings: recovery_warnings(&client.status().await?, &node.name),
             name: node.name,
             id: node.id.to_string(),
             chunks: plan.chunks,
@@ -79,6 +86,21 @@ impl RemoveArguments {
         }
         Ok(removal)
     }
+}
+
+/// Returns what removing the node `name` means while restored metadata is incomplete.
+fn recovery_warnings(status: &GetStatusResponse, name: &str) -> Vec<String> {
+    let is_unreviewed = status.unreviewed_nodes.iter().any(|node| node == name);
+    let uncounted = (is_unreviewed || status.older_state.is_some()).then(|| {
+        format!(
+            "the metadata was restored, so the counts may be wrong: removal also gives up newer files' chunks on {name}, \
+             and files counted as lost may have moved to nodes that are not started yet"
+        )
+    });
+    let last = (is_unreviewed && status.unreviewed_nodes.len() == 1).then(|| {
+        format!("{name} is the last unreviewed node; its removal deletes the orphans that cairn orphans list shows")
+    });
+    uncounted.into_iter().chain(last).collect()
 }
 
 impl Removal {

@@ -49,7 +49,7 @@ impl Site {
         fuse::is_usable().then(|| Mount::start(&path, &masters, &[], &self.path("mount.log")))
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.cluster.root().join(name)
     }
 
