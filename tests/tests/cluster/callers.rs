@@ -65,6 +65,7 @@ const CALLS: [(For, &[&str]); 8] = [
             "Metadata/SetAttributes",
             "Metadata/Rename",
             "KeyValue/Get",
+            "KeyValue/List",
             "KeyValue/Put",
             "KeyValue/Append",
         ],
