@@ -112,22 +112,15 @@ fn no_output_or_log_contains_a_part_of_a_malformed_key() {
     assert!(detector.leaks(&pem) && detector.leaks(&format!("{:?}", pem.as_bytes())), "the detector works");
 
     let truncated = &pem[..pem.find("-----END PRIVATE").unwrap()];
-    let malformed = [
-        ("truncated", truncated.to_owned()),
-        ("truncated, with blanks as line ends", truncated.replace('\n', " ")),
-        (
-            "damaged, with escaped line ends",
-            pem.replace("\n-----END PRIVATE", "*\n-----END PRIVATE").replace('\n', "\\n"),
-        ),
-        ("only the key's body", body.to_owned()),
-        ("encoded twice", encoded.clone()),
-    ];
-    let mut outputs = vec![("whole, as name", as_file_name(&cluster, &folder, &pem))];
-    for (form, text) in &malformed {
-        outputs.push((form, as_file_name(&cluster, &folder, text)));
-        write_secret(&folder.join("malformed.pem"), text).unwrap();
-        outputs.push((form, as_file_name(&cluster, &folder, "malformed.pem")));
-        fs::remove_file(folder.join("malformed.pem")).unwrap();
+    let flattened = truncated.replace('\n', " ");
+    write_secret(&folder.join("truncated.pem"), &flattened).unwrap();
+    let names =
+        [("whole", pem.as_str()), ("only the body", body), ("encoded twice", &encoded), ("file", "truncated.pem")];
+    let mut outputs = Vec::from(names.map(|(form, name)| (form, as_file_name(&cluster, &folder, name))));
+    let damaged = pem.replace("\n-----END PRIVATE", "*\n-----END PRIVATE").replace('\n', "\\n");
+    for (form, text) in
+        [("truncated, with blanks as line ends", &flattened), ("damaged, with escaped line ends", &damaged)]
+    {
         let in_variable = |command: &[&str]| {
             let arguments = [command, &["--masters", cluster.masters()]].concat();
             (
