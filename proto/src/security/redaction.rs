@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn paths_and_ids_are_kept() {
-        let text = "/home/Alice/Projects/cluster1/credentials/production/gr\u{fc}n.pem \
+        let text = "/srv/Alice/Projects/cluster1/credentials/production/gr\u{fc}n.pem \
                     9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
         assert_eq!(redact(text), text);
     }
