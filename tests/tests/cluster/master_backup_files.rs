@@ -194,3 +194,14 @@ fn an_interrupted_recovery_prevents_a_start_and_can_be_repeated() {
     cluster.dev_start(MASTER).expect_success();
     wait::until_true("it reports an older state", DEADLINE, || cluster.run(&["ready"]).stderr.contains("older copy"));
 }
+
+#[test]
+fn a_new_cluster_does_not_replace_the_backup_of_the_lost_one() {
+    let _machine = Machine::shared();
+    let backed_up = BackedUp::new();
+    let good = fs::read(&backed_up.backup).unwrap();
+    backed_up.lose_master();
+    backed_up.cluster.dev_start(MASTER).expect_success();
+    let refused = backed_up.cluster.run(&["master", "backup", text(&backed_up.backup)]).expect_code(1);
+    assert!(refused.stderr.contains("another cluster") && fs::read(&backed_up.backup).unwrap() == good, "{refused}");
+}

@@ -3,7 +3,7 @@
 mod seeded;
 mod site;
 
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
@@ -127,6 +127,29 @@ fn adoption_keeps_renamed_files_and_files_that_were_synced_in_steps() {
     let kept: Vec<&str> = adopted.split('"').filter(|word| word.starts_with("report.recovered-")).collect();
     assert_eq!(kept.len(), 2, "{adopted}");
     kept.iter().zip(&versions).for_each(|(key, version)| site.assert_reads(key, version));
+}
+
+#[test]
+fn a_file_backup_replaces_a_file_that_only_the_restored_masters_still_list() {
+    let _machine = Machine::shared();
+    let mut site = Site::start("2+1", 3);
+    let (bytes, files) = (random_bytes(1, FILE_BYTES), site.path("files"));
+    let restore = ["backup", "restore", files.to_str().unwrap()];
+    site.put("deleted", &bytes);
+    site.back_up();
+    site.run(&["backup", "create", restore[2]]).expect_success();
+    site.run(&["rm", "deleted"]).expect_success();
+    site.wait_clean();
+    site.lose_and_restore_master();
+    site.start_master();
+    site.wait_active();
+
+    let good = fs::read(site.path("masters")).unwrap();
+    let refused = site.run(&["master", "backup", site.path("masters").to_str().unwrap()]).expect_code(5);
+    assert!(fs::read(site.path("masters")).unwrap() == good, "{refused}");
+    site.run(&["orphans", "delete", "--yes"]).expect_success();
+    site.run(&restore).expect_success();
+    site.assert_reads("deleted", &bytes);
 }
 
 /// Writes the first half, appends the second, and then rewrites the first.

@@ -86,7 +86,7 @@ impl CreateArguments {
             Ok::<_, Failure>((lock, back_up(client, &directory, &scope, self.switch_to).await?))
         };
         let outcome = self.copying.clone().cluster().with_client("backup create", create).await;
-        let (_lock, created) = outcome.map_err(|failure| explain_full_disk(failure, &directory))?;
+        let (_lock, created) = outcome.map_err(|failure| add_next_step(failure, &directory, &scope))?;
         let Some(mut created) = created else {
             let subject = self.subject();
             console::message(format_args!("cairn: {subject}: nothing matches {scope}; no backup was made (cairn ls)"));
@@ -133,8 +133,11 @@ async fn back_up(
     Ok(Some(created))
 }
 
-fn explain_full_disk(failure: Failure, directory: &BackupDirectory) -> Failure {
+fn add_next_step(failure: Failure, directory: &BackupDirectory, scope: &Scope) -> Failure {
     match &failure {
+        Failure::Client(ClientError::AccessDenied { what, why }) if *scope == Scope::All => {
+            ClientError::AccessDenied { what, why: format!("{why}; back up one prefix with --prefix") }.into()
+        }
         Failure::File { source, .. } if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
             directory.failure(format!(
                 "{failure}; earlier backups are unchanged. Add space, or delete old backups with cairn backup prune"

@@ -109,21 +109,45 @@ impl Restorer<'_> {
     }
 
     async fn compare(&self, file: &SavedFile, found: &FoundBlob) -> Result<Comparison, Failure> {
+        let same_bytes = self.has_same_bytes(file, found).await?;
         Ok(Comparison {
-            same_bytes: self.has_same_bytes(file, found).await?,
+            same_bytes,
             same_attributes: found.entry().attributes == file.attributes(),
-            is_readable: found.is_readable(),
+            is_readable: same_bytes && self.has_enough_chunks(found).await?,
         })
     }
 
+    /// Reads the chunks of an existing file. Its record proves nothing: restored masters also list files whose chunks
+    /// were deleted.
+    async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, Failure> {
+        for segment in found.segments().iter().filter(|segment| segment.contents.is_none()) {
+            let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
+            let mut needed = (segment.layout.data as usize).saturating_sub(empty);
+            for (index, chunk) in segment.chunks.iter().enumerate() {
+                if needed > 0 && chunk.cells > 0 && found.chunk_state(chunk).can_be_read() {
+                    needed -= usize::from(self.client.check_chunk(found, segment, index).await?.is_ok());
+                }
+            }
+            if needed > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Also fails if the key has the saved size and the copy is damaged, so that a restore which stores nothing does not
+    /// vouch for a damaged backup.
     async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
         let (saved, existing) = (file.fingerprint(), Fingerprint::of(found));
-        if saved.size != existing.size || saved.row_bytes == existing.row_bytes {
+        if saved.size != existing.size {
+            return Ok(false);
+        }
+        let path = self.directory.blob(&file.uuid);
+        saved.check_copy_in_background(&path).await.map_err(unusable(&path))?;
+        if saved.row_bytes == existing.row_bytes {
             return Ok(saved == existing);
         }
         // Digests over rows of different lengths cannot be compared, so the copy is digested with both lengths.
-        let path = self.directory.blob(&file.uuid);
-        saved.check_copy_in_background(&path).await.map_err(unusable(&path))?;
         match existing.check_copy_in_background(&path).await {
             Ok(()) => Ok(true),
             Err(CopyFault::Damaged) => Ok(false),

@@ -2,7 +2,7 @@
 //!
 //! A *series* is the backups of one cluster and scope. A backup expires only because of newer ones in its own series.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub(super) struct Pruner<'a> {
     pub(super) scratch: &'a Path,
     /// Complete backups to keep in each series.
     pub(super) keep: u32,
-    /// Expires backups only in the series of the newest backup.
+    /// Expires backups only in the series of the newest backup, whose copies the caller has just checked.
     pub(super) only_newest_series: bool,
     /// False for a preview.
     pub(super) deletes: bool,
@@ -64,6 +64,8 @@ impl Pruner<'_> {
         if self.only_newest_series {
             is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
             report_other_clusters(&lists, &series);
+        } else if let Some(fault) = self.damaged_successor(&lists, &series, &is_expired)? {
+            return Ok(Pruned::Blocked(fault));
         }
 
         let lock = if self.deletes { locks::try_lock_for_deleting(self.directory)? } else { None };
@@ -84,6 +86,31 @@ impl Pruner<'_> {
         sync_dir(self.directory.root()).map_err(Failure::file("sync", self.directory.root()))?;
         self.sweep(blobs, &mut removal)?;
         Ok(Pruned::Done(removal))
+    }
+
+    /// Reads the copies of the newest complete backup in each series that loses one. Describes the first damaged copy.
+    fn damaged_successor(
+        &self,
+        lists: &[ListInfo],
+        series: &[usize],
+        is_expired: &[bool],
+    ) -> Result<Option<String>, Failure> {
+        let mut unchecked: HashSet<usize> =
+            series.iter().zip(is_expired).filter(|(_, is_expired)| **is_expired).map(|(series, _)| *series).collect();
+        for (list, _) in lists.iter().zip(series).filter(|(list, series)| !list.is_partial && unchecked.remove(series))
+        {
+            for file in ListReader::open(&list.path)?.files() {
+                let file = file?;
+                if let Err(fault) = file.fingerprint().check_copy(&self.directory.blob(&file.uuid), drop) {
+                    return Ok(Some(format!(
+                        "{} cannot restore {:?}: {fault}; make a new backup, or remove that list",
+                        list.path.display(),
+                        file.key
+                    )));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Deletes temporary files, and the copies that are not in `blobs`. Files with other names are left.

@@ -1,9 +1,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cairn_master::backups::BackupContents;
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::VERSION;
-use cairn_proto::storage::BackupWriter;
+use cairn_proto::storage::{BackupReader, BackupWriter};
 use cairn_proto::wire::BackupHeader;
 use clap::Args;
 use serde::Serialize;
@@ -16,7 +17,8 @@ use crate::client::Client;
 /// `cairn master backup`: writes a verified backup of the masters' state.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
-    /// File to write; an existing one is replaced only after the new backup is verified
+    /// File to write; an existing one is replaced only after the new backup is verified, and never if it is another
+    /// cluster's backup
     file: PathBuf,
 
     /// Print one JSON object
@@ -61,13 +63,30 @@ async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
     }
     // Masters of earlier versions send their state unverified, and only this check covers the file itself.
     let if_damaged = "try again; if the damage recurs, elect another master (cairn master transfer-leader)";
-    verify(path, if_damaged, || file.read_back()).await.map_err(|failure| match failure {
+    let contents = verify(path, if_damaged, || file.read_back()).await.map_err(|failure| match failure {
         // The file at `path` is untouched, so the error must not blame it.
         Failure::Backup { why, .. } => {
             Failure::System { action: "verify the new backup, which was discarded", source: io::Error::other(why) }
         }
         other => other,
     })?;
+    check_replaceable(client, path, &contents).await?;
     file.finish().map_err(Failure::file("write", path))?;
     Ok(Written { file: path.to_owned(), bytes, made_at_ms })
+}
+
+/// Fails if `path` holds a valid backup that `new` does not supersede. After a disaster, a scheduled run would otherwise
+/// replace the only good backup with one of an empty or half-recovered cluster.
+async fn check_replaceable(client: &Client, path: &Path, new: &BackupContents) -> Result<(), Failure> {
+    let Ok(existing) = verify(path, "", || BackupReader::open(path)).await else { return Ok(()) };
+    if let Some(cluster) = existing.cluster.filter(|cluster| Some(*cluster) != new.cluster) {
+        let why = format!("it is a backup of another cluster, {cluster}; write to another file, or remove this one");
+        return Err(Failure::Backup { path: path.to_owned(), why });
+    }
+    if client.status().await?.older_state.is_some() {
+        let why = "the masters have an older state, and the file may hold a newer one; write to another file, or finish \
+                   the recovery";
+        return Err(Failure::NotReady(why.to_owned()));
+    }
+    Ok(())
 }

@@ -113,3 +113,17 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
     assert_says(&site.backup("create", &["--keep", "1"]).expect_code(5), "older state");
     assert_eq!((site.lists().len(), site.copies().len()), (2, 1));
 }
+
+#[test]
+fn a_damaged_copy_stops_prune_and_fails_a_restore_that_stores_nothing() {
+    let _machine = Machine::shared();
+    let site = Site::small();
+    for version in 0..2 {
+        site.put("file", &large(version));
+        site.backup("create", &[]).expect_success();
+    }
+    super::site::flip_bit(&site.copy_of(&super::site::files_of(&site.lists()[1])[0]), 80);
+    assert_says(&site.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
+    assert_eq!((site.lists().len(), site.copies().len()), (2, 2));
+    assert_says(&site.backup("restore", &[]).expect_code(1), "damaged");
+}

@@ -83,7 +83,7 @@ fn of_blob(kind: &'static str, key: &Key, found: &FoundBlob, error: &ClientError
         next_step: if kind == "corrupt" {
             "write it again from its source"
         } else {
-            "bring the nodes that keep it back"
+            "start its nodes; if all run, use cairn backup restore or cairn rm"
         },
     }
 }

@@ -156,7 +156,7 @@ fn named(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
         FsckProblemKind::Orphan => ("orphan", "none: it is deleted by itself; look again"),
         FsckProblemKind::UnreachableNode => ("unreachable", "start the node again"),
-        FsckProblemKind::LostSegment => ("lost", "bring the nodes that keep it back"),
+        FsckProblemKind::LostSegment => ("lost", "start its nodes; if all run, use cairn backup restore or cairn rm"),
         FsckProblemKind::Hole => ("hole", "cairn heal status"),
         FsckProblemKind::WrongUses => ("uses", REPORT),
         FsckProblemKind::KeyWithoutBlob => ("key-without-blob", REPORT),
