@@ -174,7 +174,10 @@ impl OrphanReview {
     }
 
     fn outcome(&self) -> String {
-        match self.listing.silent_names().filter(|_| self.awaits_decision()) {
+        if !self.awaits_decision() {
+            return "No recovery is pending. The masters delete orphans in the background.".to_owned();
+        }
+        match self.listing.silent_names() {
             Some(names) => format!(
                 "The metadata is accepted. All orphans are kept until these nodes are reviewed or removed: {names}. When they \
                  return, run cairn orphans list."
