@@ -158,15 +158,15 @@ impl Adoption {
                     continue;
                 }
             };
-            let (place, mut last) = (ChunkPlace { node: node.id, incarnation: node.incarnation }, None);
+            let (place, mut end) = (ChunkPlace { node: node.id, incarnation: node.incarnation }, None);
             for listed in list.chunks {
                 let commit = listed.commit.clone();
                 let chunk = ListedChunk::try_from(listed)?;
-                last = Some(chunk.segment);
+                end = Some(chunk.segment);
                 let found = page.segments.entry(chunk.segment).or_insert_with(|| FoundSegment::new(chunk.segment));
                 found.add(place, chunk, commit);
             }
-            page.continue_after = page.continue_after.into_iter().chain(last.filter(|_| list.more)).min();
+            page.continue_after = page.continue_after.into_iter().chain(end.filter(|_| list.more)).min();
             page.listed.push(node);
         }
         if let Some(through) = page.continue_after {

@@ -28,8 +28,8 @@ async fn blob_of(world: &World, key: &str) -> bytes::Bytes {
     world.look_up(key).await.unwrap().entry.unwrap().blob
 }
 
-fn ids(numbers: impl IntoIterator<Item = u8>) -> Option<BTreeSet<NodeId>> {
-    Some(numbers.into_iter().map(|number| NodeId::from_bytes([number; 16])).collect())
+fn ids(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
+    numbers.into_iter().map(|number| NodeId::from_bytes([number; 16])).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,14 +99,14 @@ async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
     let world = World::new(6).await;
     let lost = segment(&lose_commit(&world, "a", Precondition::None).await);
     world.become_older().await;
-    world.leader.accept_older_state(ids(1..=5)).await.unwrap();
+    world.leader.accept_older_state(Some(ids(1..=5))).await.unwrap();
     let world = world.elect_again().await;
     for _ in 0..2 {
         world.sweep().await;
     }
     assert_eq!(world.nodes.holders(lost), 6, "neither the revocation nor the sweep deletes it");
     assert_eq!(world.leader.status().await.unwrap().unreviewed_nodes, ["node-6"]);
-    world.leader.accept_older_state(ids([6])).await.unwrap();
+    world.leader.accept_older_state(Some(ids([6]))).await.unwrap();
     world.sweep().await;
     assert_eq!((world.nodes.holders(lost), world.leader.status().await.unwrap().unreviewed_nodes.len()), (0, 0));
 }

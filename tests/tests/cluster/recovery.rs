@@ -40,14 +40,18 @@ fn files_survive_a_restore_although_all_their_chunks_have_moved() {
     site.run(&["orphans", "adopt", "--all"]).expect_success();
     let refused = site.run(&["orphans", "delete", "--yes"]).expect_code(5);
     assert!(refused.stderr.contains("node-1, node-2, node-3"), "{refused}");
-    files.iter().for_each(|(key, bytes)| site.assert_reads(key, bytes));
+    for (key, bytes) in &files {
+        site.assert_reads(key, bytes);
+    }
     for node in &retired {
         // Needs no --force, because no record names the node any more.
         wait::until_true("the node is removed", DEADLINE, || site.run(&["node", "remove", node, "--yes"]).succeeded());
     }
     site.run(&["orphans", "delete", "--yes"]).expect_success();
     site.wait_clean();
-    files.iter().for_each(|(key, bytes)| site.assert_reads(key, bytes));
+    for (key, bytes) in &files {
+        site.assert_reads(key, bytes);
+    }
 }
 
 #[test]

@@ -87,6 +87,7 @@ impl Cluster {
             bytes_per_second: 0,
             in_place: false,
             token: Bytes::new(),
+            commit: Bytes::new(),
         }
     }
 

@@ -52,7 +52,6 @@ struct Run {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "progress of a long run")]
 fn no_history_loses_a_file_in_a_restore() {
     let _machine = Machine::shared();
     let seeds = Mutex::new(sample::seeds("CAIRN_RECOVERY_SEEDS").unwrap_or(DEFAULT_SEEDS));
@@ -154,7 +153,9 @@ impl Run {
         let mut late = self.site.running.clone();
         late.shuffle(&mut self.rng);
         late.truncate(self.rng.random_range(0..=late.len()));
-        late.iter().for_each(|node| self.site.stop_node(node));
+        for node in &late {
+            self.site.stop_node(node);
+        }
         self.site.start_master();
         for node in late.split_off(self.rng.random_range(0..=late.len())) {
             self.site.start_node(&node);
@@ -236,7 +237,9 @@ impl Run {
             expected.push((found, bytes));
         }
         self.site.wait_clean();
-        expected.iter().for_each(|(key, bytes)| self.site.assert_reads(key, bytes));
+        for (key, bytes) in &expected {
+            self.site.assert_reads(key, bytes);
+        }
         expected.len()
     }
 }
