@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-/// The time that people are told. It may jump by any amount: nothing is decided by it.
+/// The time of day. It may jump by any amount, so the safety of data never depends on it.
 pub trait WallClock: Debug + Send + Sync {
     /// Milliseconds since 1970.
     fn unix_ms(&self) -> u64;

@@ -1,4 +1,4 @@
-//! The wall clock is for people: no decision reads it, so it may jump.
+//! The wall clock may jump, so only listed files read it: those that show times or handle dates that users give.
 
 use crate::SourceTree;
 
