@@ -112,6 +112,26 @@ async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn deleted_files_keep_their_chunks_while_an_orphan_may_build_on_them() {
+    let world = World::new(6).await;
+    let session = world.session().await;
+    let base = segment(&world.put(session, 1, "a").await);
+    world.delete(session, 2, "a").await.unwrap();
+    world.leader.close_session(session).await.unwrap();
+    world.become_older().await;
+    let mut collection = world.leader.collection();
+    for (reviewed, holders) in [(ids(1..=5), 6), (ids([6]), 0)] {
+        world.leader.accept_older_state(Some(reviewed)).await.unwrap();
+        for _ in 0..3 {
+            tokio::time::advance(std::time::Duration::from_secs(11)).await;
+            world.hear_nodes().await;
+            collection.round().await.unwrap();
+        }
+        assert_eq!(world.nodes.holders(base), holders);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_joins_after_the_acceptance_needs_a_review_only_if_it_has_orphans() {
     let world = World::new(6).await;
     world.become_older().await;

@@ -90,7 +90,11 @@ impl Collection {
     }
 
     /// Drops blobs whose grace is over and that no live session may still read.
+    /// Drops none while orphans are kept, because an orphan may build on the segments of a deleted blob.
     async fn drop_deleted(&mut self) -> Result<(), Failure> {
+        if self.nodes.keeps_orphans(&State(self.ledger.view()?.as_ref()))? {
+            return Ok(());
+        }
         let deleted = self.past_grace()?;
         let dropping = groups(deleted).into_iter().map(|group| self.drop_group(group));
         let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(COMMANDS_AT_ONCE).collect().await;
