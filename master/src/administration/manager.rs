@@ -54,6 +54,10 @@ impl NodeAdministration {
     /// What emptying a node takes.
     pub async fn plan_drain(&self, id: NodeId) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
+        if self.nodes.orders().guard().is_older() {
+            let why = "no chunk moves while the masters have an older state; finish the recovery first (cairn status)";
+            return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
+        }
         let takers = self.nodes.candidates().0;
         let known = self.nodes.keepers(self.nodes.table().all().into_iter().map(|member| member.node.id));
         let view = self.ledger.view()?;
@@ -110,7 +114,12 @@ impl NodeAdministration {
         let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
         let cost = self.removal_cost(member.place()).await?;
-        Ok((cost, RemovalHindrance::of(&member.node.name, state, intended, cost, may_be_written)))
+        let is_unreviewed = self.nodes.orders().guard().is_older()
+            || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
+        let name = &member.node.name;
+        let unreviewed =
+            (is_unreviewed && state == NodeState::Dead).then(|| RemovalHindrance::Unreviewed { name: name.clone() });
+        Ok((cost, RemovalHindrance::of(name, state, intended, cost, may_be_written).or(unreviewed)))
     }
 
     /// Removes a node for ever; one that is removed already is a success.

@@ -63,6 +63,15 @@ pub enum RemovalHindrance {
         /// Blobs that cannot be read without.
         lost_blobs: u64,
     },
+    /// It is dead, and the restored records do not show what it holds.
+    #[error(
+        "the metadata was restored, and {name} may hold chunks of files that it lacks; start the node and adopt them \
+         (cairn orphans list), or use --force if its disks are lost or it was drained after the backup"
+    )]
+    Unreviewed {
+        /// Its name.
+        name: String,
+    },
 }
 
 impl RemovalHindrance {
@@ -89,7 +98,7 @@ impl RemovalHindrance {
 
     /// Whether an administrator may go on all the same.
     pub fn can_be_forced(&self) -> bool {
-        matches!(self, Self::DeadWithChunks { .. })
+        matches!(self, Self::DeadWithChunks { .. } | Self::Unreviewed { .. })
     }
 }
 

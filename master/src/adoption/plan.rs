@@ -105,12 +105,10 @@ fn located(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segmen
     let (segment, layout) = found.located(&garbage_of(state, found.id())?)?;
     let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
     if missing > layout.code() {
-        return Err(Refusal::TooFewNodes {
-            needed: layout.data().to_string(),
-            serving: (layout.chunks() - missing).to_string(),
-            missing: format!("the nodes with the other chunks of {:?}", key.as_str()),
-        }
-        .into());
+        let (key, lacking) = (key.as_str(), missing - layout.code());
+        return Err(
+            refused(format!("too few chunks of {key:?} were found; start the nodes that have {lacking} more")).into()
+        );
     }
     Ok((segment, layout))
 }
@@ -126,7 +124,8 @@ fn plan_earlier_segment(
     if state.exists(&keys::segment(found.id()))? {
         return Ok(());
     }
-    let lacking = |_| refused(format!("a part of {:?} is missing: segment {}", key.as_str(), found.id()));
+    let lacking =
+        |_| refused(format!("no responding node has segment {} of {:?}; start all nodes", found.id(), key.as_str()));
     let earlier = found.commit().map_err(lacking)?;
     // Once its segment has a record, the other file is no longer listed as an orphan.
     if earlier.key != *key && has_other_segments(&state, &earlier, found.id())? {

@@ -44,8 +44,11 @@ fn files_survive_a_restore_although_all_their_chunks_have_moved() {
         site.assert_reads(key, bytes);
     }
     for node in &retired {
-        // Needs no --force, because no record names the node any more.
-        wait::until_true("the node is removed", DEADLINE, || site.run(&["node", "remove", node, "--yes"]).succeeded());
+        // No record names the node any more, but the masters cannot know that it has no newer files.
+        wait::until_true("the removal needs --force", DEADLINE, || {
+            site.run(&["node", "remove", node, "--yes"]).expect_code(5).stderr.contains("may hold chunks of files")
+        });
+        site.run(&["node", "remove", node, "--yes", "--force"]).expect_success();
     }
     site.run(&["orphans", "delete", "--yes"]).expect_success();
     site.wait_clean();

@@ -17,7 +17,7 @@ pub(crate) struct RemoveArguments {
     #[arg(long)]
     yes: bool,
 
-    /// Give up the chunks of a dead node, even where blobs are lost
+    /// Give up the chunks of a dead node, even if files are lost or restored metadata may lack some
     #[arg(long)]
     force: bool,
 

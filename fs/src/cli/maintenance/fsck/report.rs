@@ -154,7 +154,7 @@ fn named(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::Unspecified => ("unknown", "use the same version of cairn as the masters"),
         FsckProblemKind::MissingChunk => ("missing", "cairn heal status"),
         FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
-        FsckProblemKind::Orphan => ("orphan", "none: it is deleted by itself; look again"),
+        FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
         FsckProblemKind::UnreachableNode => ("unreachable", "start the node again"),
         FsckProblemKind::LostSegment => ("lost", "start its nodes; if all run, use cairn backup restore or cairn rm"),
         FsckProblemKind::Hole => ("hole", "cairn heal status"),

@@ -143,7 +143,7 @@ impl OrphanReview {
         if let Some(names) = self.listing.silent_names() {
             return Some(format!(
                 "no response from {names}. Start these nodes, remove those that are lost or were removed after the backup \
-                 (cairn node remove NODE), or continue without them with --force"
+                 (cairn node remove NODE --force), or continue without them with --force"
             ));
         }
         let incomplete = orphans.iter().filter(|orphan| orphan.key.is_some() && !orphan.readable).count();
