@@ -5,10 +5,12 @@ mod exit_status;
 mod failure;
 mod format;
 mod progress;
+mod quoting;
 mod table;
 
 pub(crate) use exit_status::ExitStatus;
 pub(crate) use failure::{Failure, InvalidLogFilter, UnknownNode};
 pub(crate) use format::{by_name, duration, locality, master_state, node_state, size};
 pub(crate) use progress::Progress;
+pub(crate) use quoting::{escape, quote};
 pub(crate) use table::{number, plain_table};

@@ -1,6 +1,7 @@
 //! What every daemon needs: limits, logs, signals, and word to the service manager.
 
 mod directory_owner;
+mod log_fields;
 mod log_file;
 mod log_tail;
 mod logging;

@@ -31,7 +31,8 @@ pub(crate) struct CatArguments {
 
 impl CatArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("cat {}", self.keys.join(" "))
+        let keys: Vec<_> = self.keys.iter().map(|key| console::name_in_message(key)).collect();
+        format!("cat {}", keys.join(" "))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -42,7 +43,7 @@ impl CatArguments {
                 Ok(()) => {}
                 Err(failure) if failure.is_closed_pipe() => return Err(failure),
                 Err(failure) => {
-                    console::message(failure.report(&format!("cat {text}")));
+                    console::message(failure.report(&format!("cat {}", console::name_in_message(text))));
                     status = failure.exit_status();
                 }
             }

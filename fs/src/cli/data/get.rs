@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::get_target::GetTarget;
 use crate::cli::cluster::CopyArguments;
-use crate::cli::output::{ExitStatus, Failure, Progress};
+use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::client::{Client, ClientError, FoundBlob};
 
 /// `cairn get`: copies a blob into a file, checking its digest.
@@ -24,7 +24,7 @@ pub(crate) struct GetArguments {
 
 impl GetArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("get {}", self.key)
+        format!("get {}", console::name_in_message(&self.key))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {

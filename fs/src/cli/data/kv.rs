@@ -83,9 +83,9 @@ struct Changed {
 impl KvArguments {
     pub(crate) fn subject(&self) -> String {
         match &self.command {
-            KvCommand::Get(arguments) => format!("kv get {}", arguments.key),
-            KvCommand::Put(arguments) => format!("kv put {}", arguments.key),
-            KvCommand::Append(arguments) => format!("kv append {}", arguments.key),
+            KvCommand::Get(arguments) => format!("kv get {}", console::name_in_message(&arguments.key)),
+            KvCommand::Put(arguments) => format!("kv put {}", console::name_in_message(&arguments.key)),
+            KvCommand::Append(arguments) => format!("kv append {}", console::name_in_message(&arguments.key)),
         }
     }
 

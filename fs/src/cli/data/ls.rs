@@ -50,7 +50,9 @@ struct ListedKey<'a> {
 
 impl LsArguments {
     pub(crate) fn subject(&self) -> String {
-        self.pattern.as_ref().map_or_else(|| "ls".to_owned(), |pattern| format!("ls {pattern}"))
+        self.pattern
+            .as_ref()
+            .map_or_else(|| "ls".to_owned(), |pattern| format!("ls {}", console::name_in_message(pattern)))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -85,7 +87,7 @@ impl LsArguments {
         } else if self.long {
             console::line(long_line(key, entry, self.human))
         } else {
-            console::line(key)
+            console::line(console::name(key.as_str()))
         }
     }
 }
@@ -109,6 +111,7 @@ fn long_line(key: &Key, entry: &KeyEntry, human: bool) -> String {
     // Whole seconds are enough for people.
     let time =
         time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ");
+    let key = console::name(key.as_str());
     format!("{mode} {:>5} {:>5} {size:>12} {time} {key}", attributes.uid, attributes.gid)
 }
 

@@ -2,7 +2,7 @@ use cairn_proto::records::Key;
 use clap::Args;
 
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure};
+use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
 /// `cairn mv`: renames a key, atomically replacing the new one.
@@ -24,7 +24,7 @@ pub(crate) struct MvArguments {
 
 impl MvArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("mv {} {}", self.old, self.new)
+        format!("mv {} {}", console::name_in_message(&self.old), console::name_in_message(&self.new))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {

@@ -51,7 +51,7 @@ struct PutReport {
 
 impl PutArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("put {}", self.file.display())
+        format!("put {}", console::name_in_message(&self.file.to_string_lossy()))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -95,7 +95,7 @@ impl Destination<'_> {
     async fn store(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
         match self.store_once(source, progress).await {
             Err(Failure::Client(error)) if is_worth_another_start(&error) && source.can_restart() => {
-                let key = self.key;
+                let key = console::name_in_message(self.key.as_str());
                 console::message(format_args!("cairn: put {key}: {error}: starting again from the beginning"));
                 source.restart().await?;
                 progress.restart();

@@ -40,7 +40,7 @@ impl RmArguments {
                 }
                 Ok(_) => continue,
             };
-            console::message(failure.report(&format!("rm {text}")));
+            console::message(failure.report(&format!("rm {}", console::name_in_message(text))));
             status = failure.exit_status();
         }
         client.close().await;

@@ -67,7 +67,7 @@ enum Keeper {
 
 impl StatArguments {
     pub(crate) fn subject(&self) -> String {
-        format!("stat {}", self.key)
+        format!("stat {}", console::name_in_message(&self.key))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -118,7 +118,7 @@ impl BlobStatus {
             _ => "none, it is empty".to_owned(),
         };
         let mut lines = vec![
-            format!("Key      {}", self.key),
+            format!("Key      {}", console::name(&self.key)),
             format!("UUID     {} (serial {})", self.uuid, self.serial),
             format!("Size     {}", self.size),
             format!("Mode     {}   Modified {}", self.mode, self.mtime),

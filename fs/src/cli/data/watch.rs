@@ -41,7 +41,9 @@ struct PrintedChange<'a> {
 
 impl WatchArguments {
     pub(crate) fn subject(&self) -> String {
-        self.pattern.as_ref().map_or_else(|| "watch".to_owned(), |pattern| format!("watch {pattern}"))
+        self.pattern
+            .as_ref()
+            .map_or_else(|| "watch".to_owned(), |pattern| format!("watch {}", console::name_in_message(pattern)))
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
@@ -79,7 +81,7 @@ impl WatchArguments {
             if self.json {
                 console::json(&PrintedChange::new(change))?;
             } else {
-                console::line(format_args!("{:<10} {}", name(&change.event), change.key))?;
+                console::line(format_args!("{:<10} {}", name(&change.event), console::name(change.key.as_str())))?;
             }
         }
         console::flush()

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::control::{ControlSocket, UmountOutcome, UmountRequest};
 use super::failure::MountFailure;
-use crate::cli::output::Failure;
+use crate::cli::output::{Failure, quote};
 use crate::cli::service::StopSignals;
 use crate::client::Client;
 use crate::filesystem::{ClientStore, Drained, LostFile};
@@ -112,7 +112,7 @@ async fn finish(detached: Detached<ClientStore>, client: Client) -> UmountOutcom
 }
 
 fn describe(lost: &[LostFile]) -> Vec<String> {
-    lost.iter().map(|lost| format!("{}: {}", lost.key, lost.error)).collect()
+    lost.iter().map(|lost| format!("{}: {}", quote(lost.key.as_str()), lost.error)).collect()
 }
 
 async fn tell(request: UmountRequest, outcome: &UmountOutcome) {

@@ -1,27 +1,49 @@
 //! Output of commands: data on standard output, messages on standard error.
 
-use std::io::{IsTerminal, Write};
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+use std::sync::LazyLock;
 
 use serde::Serialize;
 
 use super::exit_status::ExitStatus;
 use super::failure::Failure;
+use super::quoting::{escape, quote};
+
+// Unit tests must get the same text with and without a terminal.
+static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stdout().is_terminal());
+static STDERR_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stderr().is_terminal());
+
+/// Returns a key name or other user's text for standard output: quoted on a terminal, unchanged in a pipe.
+pub(crate) fn name(name: &str) -> Cow<'_, str> {
+    if *STDOUT_IS_TERMINAL { quote(name) } else { name.into() }
+}
+
+/// Like [`name`], for standard error.
+pub(crate) fn name_in_message(name: &str) -> Cow<'_, str> {
+    if *STDERR_IS_TERMINAL { quote(name) } else { name.into() }
+}
 
 /// Writes a line of data.
-pub(crate) fn line(text: impl std::fmt::Display) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{text}").map_err(Failure::Output)
+pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
+    write_line(io::stdout().lock(), *STDOUT_IS_TERMINAL, text).map_err(Failure::Output)
+}
+
+/// On a terminal, escapes the control characters of any text that was not quoted, such as a daemon's error.
+fn write_line(mut out: impl Write, is_terminal: bool, text: impl Display) -> io::Result<()> {
+    if is_terminal { writeln!(out, "{}", escape(&text.to_string(), &['\n', '\t'])) } else { writeln!(out, "{text}") }
 }
 
 /// Writes one value as one line of JSON.
 pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
+    let mut out = io::stdout().lock();
     serde_json::to_writer(&mut out, value).map_err(|error| Failure::Output(error.into()))?;
     writeln!(out).map_err(Failure::Output)
 }
 
 /// Prints the result of a command: as one line of JSON, or as text.
-pub(crate) fn answer<D: std::fmt::Display>(
+pub(crate) fn answer<D: Display>(
     as_json: bool,
     value: &impl Serialize,
     words: impl FnOnce() -> D,
@@ -32,20 +54,20 @@ pub(crate) fn answer<D: std::fmt::Display>(
 
 /// Writes bytes of a blob.
 pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
-    std::io::stdout().lock().write_all(bytes).map_err(Failure::Output)
+    io::stdout().lock().write_all(bytes).map_err(Failure::Output)
 }
 
 /// Flushes standard output.
 pub(crate) fn flush() -> Result<(), Failure> {
-    std::io::stdout().lock().flush().map_err(Failure::Output)
+    io::stdout().lock().flush().map_err(Failure::Output)
 }
 
 /// Prints a message for people. Errors are ignored: there is no other place to report them.
-pub(crate) fn message(text: impl std::fmt::Display) {
-    drop(writeln!(std::io::stderr().lock(), "{text}"));
+pub(crate) fn message(text: impl Display) {
+    drop(write_line(io::stderr().lock(), *STDERR_IS_TERMINAL, text));
 }
 
 /// Whether standard error is a terminal, where lines may be drawn over.
 pub(crate) fn draws() -> bool {
-    std::io::stderr().is_terminal()
+    io::stderr().is_terminal()
 }

@@ -19,7 +19,7 @@ impl Progress {
     /// For `total` bytes; `None` where the end is not known, as when reading standard input.
     pub(crate) fn new(subject: &str, total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden()).with_style(style(total.is_some()));
-        bar.set_message(subject.to_owned());
+        bar.set_message(console::name_in_message(subject).into_owned());
         Self { bar, started: Instant::now(), may_show: console::draws() }
     }
 

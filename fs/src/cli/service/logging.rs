@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::reload::Handle;
 
+use super::log_fields::EscapedFields;
 use crate::cli::output::{Failure, InvalidLogFilter};
 
 /// Form of log lines.
@@ -49,7 +50,7 @@ impl LogArguments {
         let lines = lines.with_writer(std::io::stderr).with_env_filter(filter);
         match self.log_format {
             LogFormat::Text => {
-                let lines = lines.with_ansi(colours()).with_filter_reloading();
+                let lines = lines.fmt_fields(EscapedFields).with_ansi(colours()).with_filter_reloading();
                 self.keep(lines.reload_handle());
                 lines.init();
             }

@@ -3,7 +3,7 @@ use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cli::output::{number, plain_table};
+use crate::cli::output::{console, number, plain_table};
 
 /// Problems that are kept; further ones are counted.
 const PROBLEMS_LIMIT: usize = 100_000;
@@ -116,7 +116,7 @@ impl Report {
         let mut rows = plain_table(&["PROBLEM", "OF", "CHUNK", "NODE", "WHAT", "NEXT"]);
         for problem in self.problems.iter().take(SHOWN_LIMIT) {
             let ids = [&problem.key, &problem.blob, &problem.segment];
-            let subject = ids.into_iter().flatten().next().map_or("", String::as_str);
+            let subject = ids.into_iter().flatten().next().map(|subject| console::name(subject)).unwrap_or_default();
             rows.add_row(vec![
                 Cell::new(problem.kind),
                 Cell::new(subject),

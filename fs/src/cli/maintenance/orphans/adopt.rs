@@ -75,7 +75,7 @@ impl AdoptArguments {
         for (key, orphan) in self.wanted(&listing) {
             let unfinished = || Failure::NotReady("new orphans keep appearing; run this command again".to_owned());
             let failure = failures.remove(&orphan.segment).unwrap_or_else(unfinished);
-            console::message(failure.report(&format!("orphans adopt {key}")));
+            console::message(failure.report(&format!("orphans adopt {}", console::name_in_message(key))));
             report.failed.push(key.to_owned());
             status = failure.exit_status();
         }
@@ -94,7 +94,8 @@ impl AdoptArguments {
         let mut status = ExitStatus::Done;
         for key in self.keys.iter().filter(|key| !listed.contains(key.as_str())) {
             console::message(format_args!(
-                "cairn: orphans adopt {key}: no orphan has this key; see cairn orphans list"
+                "cairn: orphans adopt {}: no orphan has this key; see cairn orphans list",
+                console::name_in_message(key)
             ));
             status = ExitStatus::NotFound;
         }

@@ -85,7 +85,8 @@ impl OrphanListing {
     pub(super) fn table(&self) -> String {
         let mut table = plain_table(&["KEY", "SIZE", "MODIFIED", "CHUNKS", "READABLE"]);
         for orphan in &self.orphans {
-            let key = orphan.key.clone().unwrap_or_else(|| format!("unknown ({})", orphan.segment));
+            let key = orphan.key.as_deref().map(|key| console::name(key).into_owned());
+            let key = key.unwrap_or_else(|| format!("unknown ({})", orphan.segment));
             let readable = if orphan.readable { "yes" } else { "no" };
             let attributes = Attributes { mtime_seconds: orphan.mtime_s, ..Attributes::default() };
             let modified = if orphan.key.is_some() { mtime(&attributes) } else { String::new() };
