@@ -354,6 +354,7 @@ mod tests {
             "cairn status --json",
             "cairn ready",
             "cairn ready --wait --timeout 5s",
+            "cairn ready --wait --redundant",
             "cairn completions bash",
         ] {
             assert!(parses(line), "{line}: {}", Arguments::try_parse_from(line.split(' ')).unwrap_err());

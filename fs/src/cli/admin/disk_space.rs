@@ -13,14 +13,21 @@ pub(crate) fn shortage(status: &GetStatusResponse) -> Option<String> {
 
 /// Masters whose disks are nearly full, or are full without the others being held up, and those with older data.
 pub(crate) fn warnings(masters: &[MasterStatus]) -> Vec<String> {
-    let lapsed = masters.iter().filter(|master| master.lapsed).map(|master| {
+    low_disk_warnings(masters).chain(outdated_master_warnings(masters)).collect()
+}
+
+pub(super) fn outdated_master_warnings(masters: &[MasterStatus]) -> impl Iterator<Item = String> {
+    masters.iter().filter(|master| master.lapsed).map(|master| {
         format!(
             "{} lacks changes that it had confirmed: its folder was put back to an older copy; remove it, and add it on an empty \
              folder under a new id",
             master.name
         )
-    });
-    let short = masters.iter().filter_map(|master| {
+    })
+}
+
+pub(super) fn low_disk_warnings(masters: &[MasterStatus]) -> impl Iterator<Item = String> {
+    masters.iter().filter_map(|master| {
         let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes } = master.room.as_ref()?;
         let (free, floor) = (size(*free_bytes), size(*floor_bytes));
         (free_bytes < warning_bytes).then(|| {
@@ -29,8 +36,7 @@ pub(crate) fn warnings(masters: &[MasterStatus]) -> Vec<String> {
                 master.name
             )
         })
-    });
-    short.chain(lapsed).collect()
+    })
 }
 
 #[cfg(test)]

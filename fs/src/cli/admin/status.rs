@@ -8,8 +8,11 @@ use serde::Serialize;
 
 use super::disk_space::{shortage, warnings};
 use super::recovery::recovery_warnings;
+use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
-use crate::cli::output::{ExitStatus, Failure, by_name, locality, master_state, node_state, number, plain_table, size};
+use crate::cli::output::{
+    ExitStatus, Failure, by_name, console, locality, master_state, node_state, number, plain_table, size,
+};
 
 /// What `status --json` prints.
 #[derive(Debug, Serialize)]
@@ -40,6 +43,7 @@ pub(crate) struct ClusterStatus {
     shortage: Option<String>,
     /// What will need somebody's attention soon.
     warnings: Vec<String>,
+    health: Health,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,6 +116,7 @@ impl From<GetStatusResponse> for ClusterStatus {
         Self {
             cluster: ClusterId::from_wire(&status.cluster).map_or_else(|error| error.to_string(), |id| id.to_string()),
             layout: status.default_layout.map(layout_text),
+            health: Health::of(&status),
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
@@ -213,11 +218,20 @@ fn layout_text(layout: Layout) -> String {
 }
 
 impl ClusterStatus {
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Removes all key names, for a reader who is no administrator.
+    pub(crate) fn hide_key_names(&mut self) {
+        self.lost_keys.clear();
+    }
+
     fn text(&self) -> String {
         let layout = self.layout.as_deref().unwrap_or("unknown");
         let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
         let lines = [
-            format!("Cluster {}   layout {layout}", self.cluster),
+            format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
             format!("{} keys, {} stored, {} free", self.keys, size(self.stored_bytes), size(self.free_bytes)),
             String::new(),
             self.master_table(),
@@ -226,16 +240,21 @@ impl ClusterStatus {
             String::new(),
             self.redundancy_line(),
         ];
-        let room = self.shortage.iter().chain(&self.warnings).map(|line| format!("Attention: {line}"));
-        let after = self.domain_lines().chain(self.contradiction_lines()).chain(self.lost_lines()).chain(room);
+        let problems = self.health.messages().map(|line| format!("Attention: {line}"));
+        let after = self.domain_lines().chain(self.contradiction_lines()).chain(self.lost_lines()).chain(problems);
         older.chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
     /// What the loss of a whole failure domain would cost.
     fn domain_lines(&self) -> impl Iterator<Item = String> {
-        self.failure_domains.iter().map(|line| match line.endangered_blobs {
-            0 => format!("Any one of {} {} domains may be lost", line.domains, line.level),
-            blobs => format!("Losing one of {} {} domains would lose up to {blobs} blobs", line.domains, line.level),
+        // The counts leave out lost files, and include chunks on nodes that are absent but not yet dead.
+        let doubts = [ProblemKind::FilesLost, ProblemKind::NodesDown, ProblemKind::NodesInMaintenance];
+        let is_certain = !doubts.into_iter().any(|kind| self.health.has(kind));
+        self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
+            0 => is_certain.then(|| format!("Any one of {} {} domains may be lost", line.domains, line.level)),
+            blobs => {
+                Some(format!("Losing one of {} {} domains would lose up to {blobs} blobs", line.domains, line.level))
+            }
         })
     }
 
@@ -250,7 +269,7 @@ impl ClusterStatus {
     fn lost_lines(&self) -> impl Iterator<Item = String> {
         let lost = self.redundancy.get("lost").copied().unwrap_or_default();
         let unnamed = lost.saturating_sub(self.lost_keys.len() as u64);
-        let names = self.lost_keys.iter().map(|key| format!("Lost   {key}"));
+        let names = self.lost_keys.iter().map(|key| format!("Lost   {}", console::name(key)));
         names.chain((unnamed > 0).then(|| format!("... and {unnamed} more")))
     }
 
@@ -362,8 +381,11 @@ mod tests {
 
     #[test]
     fn json_fields_are_stable() {
+        let json = serde_json::to_string(&ClusterStatus::from(response())).unwrap();
+        let (fields, health) = json.split_once(r#","health":"#).unwrap();
+        assert!(health.starts_with(r#"{"level":"critical","problems":[{"kind":"files_lost","#), "{health}");
         assert_eq!(
-            serde_json::to_string(&ClusterStatus::from(response())).unwrap(),
+            fields,
             concat!(
                 r#"{"cluster":"01010101-0101-0101-0101-010101010101","layout":"4+2","#,
                 r#""masters":[{"name":"master-1","address":"127.0.0.1:7001","state":"active","elected":true,"raft_leader":true,"#,
@@ -374,9 +396,19 @@ mod tests {
                 r#""failure_domains":[{"level":"dc","domains":3,"endangered_blobs":2}],"pending_repairs":3,"keys":8,"stored_bytes":0,"free_bytes":0,"#,
                 r#""total_bytes":0,"sessions":0,"open_transactions":0,"older_state":{"node":"node-1","told_index":9,"#,
                 r#""index":5,"noticed_at_ms":7},"#,
-                r#""setting_contradictions":[{"name":"layout","configured":"4+1","cluster":"4+2"}],"shortage":null,"warnings":[]}"#
+                r#""setting_contradictions":[{"name":"layout","configured":"4+1","cluster":"4+2"}],"shortage":null,"warnings":[]"#
             )
         );
+    }
+
+    #[test]
+    fn no_domain_is_called_expendable_beside_lost_files() {
+        let domain_levels = vec![DomainLevel { label: "rack".to_owned(), domains: 3, endangered_blobs: 0 }];
+        for lost_blobs in [0, 1] {
+            let status =
+                GetStatusResponse { lost_blobs, domain_levels: domain_levels.clone(), nodes: Vec::new(), ..response() };
+            assert_eq!(ClusterStatus::from(status).text().contains("may be lost"), lost_blobs == 0);
+        }
     }
 
     #[test]

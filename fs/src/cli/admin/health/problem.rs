@@ -1,0 +1,143 @@
+use serde::{Serialize, Serializer};
+
+/// Severity of a problem, and of a cluster's worst problem. The numbers are the values of the health metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    Healthy = 0,
+    /// Reads and writes work, with less margin than intended.
+    Degraded = 1,
+    /// Writes fail, or files are unreadable or one failure away from it.
+    Critical = 2,
+}
+
+impl Level {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// A condition that a caller waits for. Each includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Requirement {
+    /// A write in the default layout is accepted.
+    Writes,
+    /// Open files have restored every chunk that they can.
+    OpenFilesRestored,
+    /// Every daemon serves and no chunk is missing, so the next daemon may be stopped.
+    FullRedundancy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProblemKind {
+    NoMaster,
+    OlderState,
+    MastersFull,
+    NodesFull,
+    TooFewNodes,
+    FilesLost,
+    NoSpareChunk,
+    NodesDown,
+    NodesInMaintenance,
+    MastersDown,
+    MasterOutdated,
+    RepairsPending,
+    NewFilesDegraded,
+    OpenFilesRestoring,
+    OpenFilesDegraded,
+    RecoveryUnfinished,
+    NearlyFull,
+    MasterDiskLow,
+    SingleMaster,
+    NoCodeChunks,
+}
+
+impl ProblemKind {
+    pub(crate) const ALL: [Self; 20] = [
+        Self::NoMaster,
+        Self::OlderState,
+        Self::MastersFull,
+        Self::NodesFull,
+        Self::TooFewNodes,
+        Self::FilesLost,
+        Self::NoSpareChunk,
+        Self::NodesDown,
+        Self::NodesInMaintenance,
+        Self::MastersDown,
+        Self::MasterOutdated,
+        Self::RepairsPending,
+        Self::NewFilesDegraded,
+        Self::OpenFilesRestoring,
+        Self::OpenFilesDegraded,
+        Self::RecoveryUnfinished,
+        Self::NearlyFull,
+        Self::MasterDiskLow,
+        Self::SingleMaster,
+        Self::NoCodeChunks,
+    ];
+
+    /// Returns the stable name in JSON and metrics, the severity, and the weakest requirement that is not met.
+    fn properties(self) -> (&'static str, Level, Option<Requirement>) {
+        use Level::{Critical, Degraded};
+        use Requirement::{FullRedundancy, OpenFilesRestored, Writes};
+        match self {
+            Self::NoMaster => ("no_master", Critical, Some(Writes)),
+            Self::OlderState => ("older_state", Critical, Some(Writes)),
+            Self::MastersFull => ("masters_full", Critical, Some(Writes)),
+            Self::NodesFull => ("nodes_full", Critical, Some(Writes)),
+            Self::TooFewNodes => ("too_few_nodes", Critical, Some(Writes)),
+            Self::FilesLost => ("files_lost", Critical, Some(FullRedundancy)),
+            // Missing chunks block as `NodesDown` or `RepairsPending`; a file's own layout must not block.
+            Self::NoSpareChunk => ("no_spare_chunk", Critical, None),
+            Self::NodesDown => ("nodes_down", Degraded, Some(FullRedundancy)),
+            Self::NodesInMaintenance => ("nodes_in_maintenance", Degraded, Some(FullRedundancy)),
+            Self::MastersDown => ("masters_down", Degraded, Some(FullRedundancy)),
+            Self::MasterOutdated => ("master_outdated", Degraded, Some(FullRedundancy)),
+            Self::RepairsPending => ("repairs_pending", Degraded, Some(FullRedundancy)),
+            Self::NewFilesDegraded => ("new_files_degraded", Degraded, Some(FullRedundancy)),
+            Self::OpenFilesRestoring => ("open_files_restoring", Degraded, Some(OpenFilesRestored)),
+            Self::OpenFilesDegraded => ("open_files_degraded", Degraded, Some(FullRedundancy)),
+            Self::RecoveryUnfinished => ("recovery_unfinished", Degraded, None),
+            Self::NearlyFull => ("nearly_full", Degraded, None),
+            Self::MasterDiskLow => ("master_disk_low", Degraded, None),
+            Self::SingleMaster => ("single_master", Degraded, None),
+            Self::NoCodeChunks => ("no_code_chunks", Degraded, None),
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        self.properties().0
+    }
+
+    pub(crate) fn level(self) -> Level {
+        self.properties().1
+    }
+
+    pub(super) fn blocks(self) -> Option<Requirement> {
+        self.properties().2
+    }
+}
+
+impl Serialize for ProblemKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Problem {
+    pub(super) kind: ProblemKind,
+    pub(super) level: Level,
+    /// The cause and the next step. Never names a key, since anyone may read it over HTTP.
+    pub(super) message: String,
+}
+
+impl Problem {
+    pub(super) fn new(kind: ProblemKind, message: String) -> Self {
+        Self { kind, level: kind.level(), message }
+    }
+}

@@ -1,0 +1,165 @@
+use cairn_proto::wire::{
+    Device, DiskRoom, GetStatusResponse, Layout, MasterState, MasterStatus, NodeInfo, NodeState, OlderState,
+    RedundancyCount,
+};
+
+use super::Requirement::{FullRedundancy, OpenFilesRestored, Writes};
+use super::{Health, Level, ProblemKind, Requirement};
+
+const GIB: u64 = 1 << 30;
+
+/// Three masters, six nodes and layout 4+2.
+fn healthy() -> GetStatusResponse {
+    let master = |number| MasterStatus {
+        name: format!("m{number}"),
+        state: MasterState::Active.into(),
+        voter: true,
+        ..MasterStatus::default()
+    };
+    let node = |number| NodeInfo {
+        name: format!("n{number}"),
+        state: NodeState::Active.into(),
+        devices: vec![Device { limit_bytes: GIB, ..Device::default() }],
+        ..NodeInfo::default()
+    };
+    GetStatusResponse {
+        masters: (1..=3).map(master).collect(),
+        nodes: (1..=6).map(node).collect(),
+        writable_nodes: 6,
+        free_bytes: 4 * GIB,
+        total_bytes: 4 * GIB,
+        redundancy: vec![RedundancyCount { spare_chunks: 2, blobs: 5 }],
+        default_layout: Some(Layout { data: 4, code: 2, cell_size_bytes: 65_536, stripe_size_bytes: 1 << 26 }),
+        ..GetStatusResponse::default()
+    }
+}
+
+fn stop_nodes(status: &mut GetStatusResponse, count: usize, state: NodeState) {
+    for node in &mut status.nodes[..count] {
+        node.state = state.into();
+        status.writable_nodes -= 1;
+        status.unwritable_nodes.push(format!("{} (stopped)", node.name));
+    }
+}
+
+fn leave_free(status: &mut GetStatusResponse, bytes: u64) {
+    for node in &mut status.nodes {
+        node.devices[0].used_bytes = GIB - bytes;
+    }
+    status.free_bytes = 4 * bytes;
+}
+
+/// A change to the healthy cluster, the problems that it causes, and the weakest requirement that it blocks.
+type Case = (fn(&mut GetStatusResponse), &'static [&'static str], Option<Requirement>);
+
+#[track_caller]
+fn check(level: Level, cases: &[Case]) {
+    for (number, (change, kinds, blocked)) in cases.iter().enumerate() {
+        let mut status = healthy();
+        change(&mut status);
+        let health = Health::of(&status);
+        let found: Vec<_> = health.problems.iter().map(|problem| problem.kind.name()).collect();
+        let unmet =
+            [Writes, OpenFilesRestored, FullRedundancy].into_iter().find(|need| health.blocker(*need).is_some());
+        assert_eq!((health.level(), found.as_slice(), unmet), (level, *kinds, *blocked), "case {number}");
+        assert!(health.problems.iter().all(|problem| ProblemKind::ALL.contains(&problem.kind)));
+    }
+}
+
+#[test]
+fn healthy_states() {
+    check(
+        Level::Healthy,
+        &[
+            (|_| {}, &[], None),
+            // A master of an earlier version does not count writable nodes.
+            (|status| status.writable_nodes = 0, &[], None),
+            // Files that were written as 4+1.
+            (|status| status.redundancy[0].spare_chunks = 1, &[], None),
+            (|status| status.unreported_sessions = 1, &[], Some(OpenFilesRestored)),
+        ],
+    );
+}
+
+#[test]
+fn degraded_states_accept_writes() {
+    const REDUNDANCY: Option<Requirement> = Some(FullRedundancy);
+    check(
+        Level::Degraded,
+        &[
+            (|status| stop_nodes(status, 1, NodeState::Dead), &["new_files_degraded", "nodes_down"], REDUNDANCY),
+            (|status| stop_nodes(status, 1, NodeState::Suspect), &["new_files_degraded", "nodes_down"], REDUNDANCY),
+            (
+                |status| stop_nodes(status, 1, NodeState::Maintenance),
+                &["new_files_degraded", "nodes_in_maintenance"],
+                REDUNDANCY,
+            ),
+            (|status| status.masters[2].state = MasterState::Unreachable.into(), &["masters_down"], REDUNDANCY),
+            (|status| status.masters[2].lapsed = true, &["master_outdated"], REDUNDANCY),
+            (|status| status.masters.truncate(1), &["single_master"], None),
+            (|status| status.pending_repairs = 1, &["repairs_pending"], REDUNDANCY),
+            (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
+            (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
+            (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),
+            (|status| leave_free(status, GIB / 20), &["nearly_full"], None),
+            (
+                |status| status.masters[0].room = Some(DiskRoom { warning_bytes: 1, ..DiskRoom::default() }),
+                &["master_disk_low"],
+                None,
+            ),
+            (
+                |status| {
+                    status.default_layout.as_mut().unwrap().code = 0;
+                    status.redundancy[0].spare_chunks = 0;
+                },
+                &["no_code_chunks"],
+                None,
+            ),
+        ],
+    );
+}
+
+#[test]
+fn critical_states() {
+    check(
+        Level::Critical,
+        &[
+            (|status| stop_nodes(status, 2, NodeState::Dead), &["too_few_nodes", "nodes_down"], Some(Writes)),
+            // Less than a cell is free on each node.
+            (|status| leave_free(status, 1000), &["nodes_full"], Some(Writes)),
+            // All nodes refuse writes although a few cells would fit.
+            (
+                |status| {
+                    leave_free(status, 500_000);
+                    (status.writable_nodes, status.free_bytes) = (0, 0);
+                },
+                &["nodes_full"],
+                Some(Writes),
+            ),
+            (|status| status.shortage = "m1 is full".to_owned(), &["masters_full"], Some(Writes)),
+            (|status| status.older_state = Some(OlderState::default()), &["older_state"], Some(Writes)),
+            (|status| status.lost_blobs = 1, &["files_lost"], Some(FullRedundancy)),
+            (|status| status.redundancy[0].spare_chunks = 0, &["no_spare_chunk"], None),
+        ],
+    );
+}
+
+#[test]
+fn blocker_names_the_cause_of_failing_writes_before_lost_files() {
+    let mut status = GetStatusResponse { lost_blobs: 1, lost_keys: vec!["private".to_owned()], ..healthy() };
+    stop_nodes(&mut status, 2, NodeState::Dead);
+    let health = Health::of(&status);
+    assert_eq!(
+        health.blocker(FullRedundancy).unwrap(),
+        "4 nodes take writes, and the layout needs 5; not taking them: n1 (stopped), n2 (stopped)"
+    );
+    assert!(health.messages().all(|message| !message.contains("private")));
+}
+
+#[test]
+fn json_fields_are_stable() {
+    assert_eq!(
+        serde_json::to_string(&Health::without_status("why")).unwrap(),
+        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"no elected master responds: why"}]}"#
+    );
+}
