@@ -136,7 +136,12 @@ impl MasterArguments {
         config.insecure |= self.insecure;
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let http = HttpServer::start(self.http.as_deref().or(config.http.as_deref()), config.insecure).await?;
+        let http = HttpServer::start(
+            self.http.as_deref().or(config.http.as_deref()),
+            config.insecure,
+            config.credentials.is_some(),
+        )
+        .await?;
         let master = cairn_master::ListeningMaster::start(&config).await?;
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);

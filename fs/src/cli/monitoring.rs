@@ -3,12 +3,15 @@
 mod answers;
 mod cluster_metrics;
 mod cluster_view;
+mod http_caller;
 mod master;
 mod mount;
 mod node;
 mod process;
+mod readiness;
 mod reading;
 mod server;
+mod socket_owner;
 mod throughput;
 
 pub(crate) use master::MasterMonitor;

@@ -19,7 +19,7 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::monitoring::{HttpServer, MountMonitor};
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::{LogArguments, StopSignals, prepare_process, systemd};
-use crate::client::Client;
+use crate::client::{Client, ClientOptions};
 use crate::filesystem::ClientStore;
 use crate::fuse::{Mount, MountOptions, mounted_at};
 use background::MOUNTED_AT;
@@ -94,8 +94,14 @@ impl MountArguments {
         self.log.install()?;
         let signals = StopSignals::listen()?;
         let is_insecure = self.options.contains(&MountOption::Insecure);
-        let http = HttpServer::start(self.options.iter().rev().find_map(MountOption::http), is_insecure).await?;
-        let (client, options) = self.connect(path).await?;
+        let (client, options) = self.client_and_mount_options(path)?;
+        let http = HttpServer::start(
+            self.options.iter().rev().find_map(MountOption::http),
+            is_insecure,
+            client.protection.is_some(),
+        )
+        .await?;
+        let client = Client::connect(client).await?;
         let cluster = self.cluster().resolved_arguments()?;
         let prefix = self.options.iter().rev().find_map(MountOption::prefix).unwrap_or(&self.prefix);
         let store = ClientStore::new(client.clone(), prefix.as_str());
@@ -133,13 +139,13 @@ impl MountArguments {
         cluster
     }
 
-    async fn connect(&self, path: &Path) -> Result<(Client, MountOptions), Failure> {
+    fn client_and_mount_options(&self, path: &Path) -> Result<(ClientOptions, MountOptions), Failure> {
         let mut client = self.cluster().client_options(&format!("mount {}", path.display()))?;
         let mut mount = MountOptions { source: self.source.clone(), ..MountOptions::default() };
         for option in &self.options {
             option.apply(&mut client, &mut mount);
         }
-        Ok((Client::connect(client).await?, mount))
+        Ok((client, mount))
     }
 }
 

@@ -131,7 +131,12 @@ impl NodeArguments {
         config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let http = HttpServer::start(self.http.as_deref().or(config.http.as_deref()), config.insecure).await?;
+        let http = HttpServer::start(
+            self.http.as_deref().or(config.http.as_deref()),
+            config.insecure,
+            config.credentials.is_some(),
+        )
+        .await?;
         let node = cairn_node::RunningNode::start(config).await?;
         if let Some(http) = &http {
             http.started(NodeMonitor::new(node.vitals()));

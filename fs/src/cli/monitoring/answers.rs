@@ -3,14 +3,17 @@ use std::future::ready;
 
 use bytes::Bytes;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
-use http::{HeaderValue, Method, Response, StatusCode};
+use http::{HeaderValue, Method, Response, StatusCode, Uri};
 use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
 use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
 
 use super::Reading;
+use super::http_caller::HttpCaller;
 use super::process::measure_process;
+use super::readiness::readiness;
+use crate::cli::admin::Health;
 use crate::cli::service::{change_log_levels, log_levels};
 
 /// The levels of the log: to read, and to change by `PUT`.
@@ -27,6 +30,11 @@ pub(crate) trait Monitored: Send + Sync + 'static {
     /// Whether it does its work, in words; an error says why not.
     fn readiness(&self) -> impl Future<Output = Result<String, String>> + Send;
 
+    /// Returns the health of the cluster, or `None` if this kind of daemon does not know it.
+    fn cluster_health(&self) -> impl Future<Output = Option<Health>> + Send {
+        ready(None)
+    }
+
     /// Its metrics of this moment, besides those that are counted in the process's registry.
     fn measure(&self) -> impl Future<Output = Reading> + Send;
 
@@ -41,10 +49,12 @@ pub(crate) trait Monitored: Send + Sync + 'static {
 pub(crate) struct HttpPage {
     pub(super) content_type: &'static str,
     pub(super) body: Bytes,
+    /// Replaces `body` for administrators.
+    pub(super) administrator_body: Option<Bytes>,
 }
 
-/// Has the process log at the levels that a request brings.
-pub(super) async fn change_log<B>(body: B) -> Response<Full<Bytes>>
+/// Sets the log levels to those in `body`, if the caller is an administrator.
+pub(super) async fn change_log<B>(caller: HttpCaller, body: B) -> Response<Full<Bytes>>
 where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -53,6 +63,11 @@ where
         Ok(levels) => levels.to_bytes(),
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),
     };
+    if !caller.authorize("PUT /log").await {
+        let refusal = "changing the log levels needs an administrator; send this request directly from the daemon's host, \
+                       as root or as the daemon's user";
+        return text(StatusCode::FORBIDDEN, refusal);
+    }
     let levels = String::from_utf8_lossy(&levels);
     match change_log_levels(levels.trim()) {
         Ok(()) => text(StatusCode::OK, levels.trim()),
@@ -63,22 +78,24 @@ where
 /// Answers a request; there is no daemon yet while it starts.
 pub(super) async fn answer<D: Monitored>(
     daemon: Option<&D>,
+    caller: HttpCaller,
     method: &Method,
-    path: &str,
+    uri: &Uri,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     if ![Method::GET, Method::HEAD].contains(method) {
         let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "there is only something to read here");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(refused);
     }
+    let path = uri.path();
     Ok(match (path, daemon) {
         ("/livez", _) => text(StatusCode::OK, "alive"),
         (LOG_PATH, _) => text(StatusCode::OK, &log_levels().unwrap_or_default()),
         ("/readyz", None) => text(StatusCode::SERVICE_UNAVAILABLE, "starting: its data is being opened"),
-        ("/readyz", Some(daemon)) => match daemon.readiness().await {
-            Ok(how) => text(StatusCode::OK, &how),
-            Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, &why),
-        },
+        ("/readyz", Some(daemon)) => {
+            let (status, lines) = readiness(daemon, uri.query()).await;
+            text(status, &lines)
+        }
         ("/metrics", None) => metrics(Vec::new()),
         ("/metrics", Some(daemon)) => metrics(daemon.measure().await.into_families()),
         (_, daemon) => {
@@ -86,15 +103,22 @@ pub(super) async fn answer<D: Monitored>(
                 Some(daemon) => daemon.page(path).await,
                 None => None,
             };
-            let nothing = || text(StatusCode::NOT_FOUND, "nothing is here; there are /livez, /readyz and /metrics");
-            page.map_or_else(nothing, |HttpPage { content_type, body }| {
-                let mut response = response(StatusCode::OK, content_type, body);
-                let policy = HeaderValue::from_static(PAGE_POLICY);
-                response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
-                response
-            })
+            match page {
+                Some(page) => page_response(page, caller).await,
+                None => text(StatusCode::NOT_FOUND, "nothing is here; there are /livez, /readyz and /metrics"),
+            }
         }
     })
+}
+
+async fn page_response(page: HttpPage, caller: HttpCaller) -> Response<Full<Bytes>> {
+    let body = match page.administrator_body {
+        Some(body) if caller.is_administrator().await => body,
+        _ => page.body,
+    };
+    let mut response = response(StatusCode::OK, page.content_type, body);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_POLICY));
+    response
 }
 
 fn text(status: StatusCode, line: &str) -> Response<Full<Bytes>> {
@@ -128,7 +152,12 @@ mod tests {
     use http::{Method, StatusCode};
     use http_body_util::{BodyExt, Full};
 
-    use super::{Monitored, Reading, answer, change_log};
+    use super::{HttpCaller, Monitored, Reading, answer, change_log};
+
+    fn remote_caller(has_credentials: bool) -> HttpCaller {
+        let [client, server] = ["192.0.2.2:5000", "192.0.2.1:7091"].map(|address| address.parse().unwrap());
+        HttpCaller::new(client, server, has_credentials, &http::HeaderMap::new())
+    }
 
     struct Daemon(Result<&'static str, &'static str>);
 
@@ -145,7 +174,7 @@ mod tests {
     }
 
     async fn ask(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
-        let response = answer(daemon, &method, path).await.unwrap();
+        let response = answer(daemon, remote_caller(true), &method, &path.parse().unwrap()).await.unwrap();
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())
@@ -178,10 +207,24 @@ mod tests {
 
     #[tokio::test]
     async fn levels_of_the_log_are_checked_before_they_change() {
-        let put = async |levels: &str| change_log(Full::<Bytes>::from(levels.to_owned())).await.status();
+        let put = async |levels: &str| {
+            change_log(remote_caller(false), Full::<Bytes>::from(levels.to_owned())).await.status()
+        };
         assert_eq!(put("info,cairn_node=debug\n").await, StatusCode::OK);
         assert_eq!(put("cairn_node=loud").await, StatusCode::BAD_REQUEST);
         assert_eq!(put(&"a".repeat(5000)).await, StatusCode::BAD_REQUEST);
+    }
+
+    #[tokio::test]
+    async fn another_host_cannot_change_the_log_of_a_daemon_with_credentials() {
+        let response = change_log(remote_caller(true), Full::<Bytes>::from("off")).await;
+        assert_eq!(response.status(), StatusCode::FORBIDDEN);
+    }
+
+    #[tokio::test]
+    async fn only_masters_accept_a_requirement() {
+        let (status, _) = ask(Some(&Daemon(Ok("serves"))), Method::GET, "/readyz?require=writes").await;
+        assert_eq!(status, StatusCode::BAD_REQUEST);
     }
 
     #[tokio::test]

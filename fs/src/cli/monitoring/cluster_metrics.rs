@@ -1,6 +1,7 @@
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 
 use super::Reading;
+use crate::cli::admin::{Health, Level, ProblemKind};
 use crate::cli::output::{master_state, node_state};
 
 /// Every state is told, also of no node, so that an alert has something to compare.
@@ -16,6 +17,7 @@ const MASTER_STATES: [MasterState; 3] = [MasterState::Active, MasterState::Unrea
 
 /// The cluster as its elected master sees it.
 pub(super) fn measure_cluster(reading: &Reading, status: &GetStatusResponse, heal: &GetHealStatusResponse) {
+    measure_health(reading, &Health::of(status));
     measure_blobs(reading, status);
     measure_repairs(reading, heal);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
@@ -31,6 +33,18 @@ pub(super) fn measure_cluster(reading: &Reading, status: &GetStatusResponse, hea
     let is_older = u64::from(status.older_state.is_some());
     let older = "1 while it is to be decided whether the masters' data, an older copy, counts";
     reading.gauge("cairn_older_state", older, is_older);
+}
+
+fn measure_health(reading: &Reading, health: &Health) {
+    reading.gauge("cairn_health", "Health of the cluster: 0 healthy, 1 degraded, 2 critical", health.level() as u64);
+    let level = |kind| if health.has(kind) { kind.level() } else { Level::Healthy };
+    let problems = ProblemKind::ALL.map(|kind| (kind.name(), level(kind) as u64));
+    reading.gauges(
+        "cairn_health_problem",
+        "Each possible problem: 0 absent, 1 degraded, 2 critical",
+        "problem",
+        problems,
+    );
 }
 
 fn measure_blobs(reading: &Reading, status: &GetStatusResponse) {

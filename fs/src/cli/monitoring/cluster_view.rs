@@ -1,10 +1,11 @@
+use bytes::Bytes;
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::VERSION;
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent};
 use serde::Serialize;
 
 use super::throughput::{POINT_INTERVAL, Point, Throughput};
-use crate::cli::admin::{ClusterStatus, MasterLine};
+use crate::cli::admin::{ClusterStatus, Health, MasterLine};
 use crate::cli::maintenance::HealStatus;
 use crate::cli::node::Event;
 use crate::cli::output::by_name;
@@ -36,6 +37,8 @@ pub(super) struct ClusterView {
     version: &'static str,
     /// Why the elected master says nothing.
     trouble: Option<String>,
+    /// Present even if `cluster` is not.
+    health: Health,
     masters: Vec<MasterLine>,
     lease: Option<Lease>,
     cluster: Option<ClusterStatus>,
@@ -45,6 +48,14 @@ pub(super) struct ClusterView {
     point_interval_s: u64,
     /// The oldest first.
     throughput: Vec<Option<Point>>,
+}
+
+/// A serialized [`ClusterView`].
+#[derive(Debug, Clone)]
+pub(super) struct ViewJson {
+    pub(super) full: Bytes,
+    /// Without key names.
+    pub(super) public: Bytes,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,7 +86,12 @@ impl ClusterView {
             }
             None => (None, None, Vec::new()),
         };
+        let health = match &cluster {
+            Some(cluster) => cluster.health().clone(),
+            None => Health::without_status(trouble.as_deref().unwrap_or_default()),
+        };
         Self {
+            health,
             at_ms: SystemClock.unix_ms(),
             master: seen.by.to_owned(),
             version: VERSION,
@@ -88,6 +104,16 @@ impl ClusterView {
             point_interval_s: POINT_INTERVAL.as_secs(),
             throughput: throughput.points().collect(),
         }
+    }
+
+    /// Serializes the view with and without key names.
+    pub(super) fn into_json(mut self) -> ViewJson {
+        let json = |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a view has only text and numbers"));
+        let full = json(&self);
+        if let Some(cluster) = &mut self.cluster {
+            cluster.hide_key_names();
+        }
+        ViewJson { full, public: json(&self) }
     }
 }
 

@@ -1,7 +1,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_master::Config;
 use cairn_master::backups::BackupStatus;
 use cairn_master::store::{MemberStatus, ReplicatedStore};
@@ -12,9 +11,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster_metrics::measure_cluster;
-use super::cluster_view::{ClusterNews, ClusterView, Seen};
+use super::cluster_view::{ClusterNews, ClusterView, Seen, ViewJson};
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
 use super::{HttpPage, Monitored, Reading};
+use crate::cli::admin::Health;
 use crate::cli::output::Failure;
 use crate::client::{Client, ClientOptions};
 
@@ -37,7 +37,7 @@ pub(crate) struct MasterMonitor {
     /// Asks the elected master, whether that is this one or another.
     client: Client,
     throughput: Arc<Mutex<Throughput>>,
-    view: tokio::sync::Mutex<Option<(Instant, Bytes)>>,
+    view: tokio::sync::Mutex<Option<(Instant, ViewJson)>>,
     _sampling: AbortOnDropHandle<()>,
 }
 
@@ -85,7 +85,7 @@ impl MasterMonitor {
     }
 
     /// What the status page shows, as JSON.
-    async fn view(&self) -> Bytes {
+    async fn view(&self) -> ViewJson {
         let mut view = self.view.lock().await;
         if let Some((_, view)) = view.as_ref().filter(|(taken, _)| taken.elapsed() < VIEW_LIFETIME) {
             return view.clone();
@@ -99,8 +99,7 @@ impl MasterMonitor {
             term: self.store.raft_progress().term,
         };
         let news = news.map(|(status, heal, activity)| ClusterNews { status, heal, events: activity.events });
-        let shown = ClusterView::new(seen, news, &self.throughput.lock());
-        let json = Bytes::from(serde_json::to_vec(&shown).expect("it has names and numbers"));
+        let json = ClusterView::new(seen, news, &self.throughput.lock()).into_json();
         *view = Some((Instant::now(), json.clone()));
         json
     }
@@ -117,6 +116,13 @@ impl Monitored for MasterMonitor {
             Some(elected) => Ok(format!("follows {}, which is elected", elected.member.name)),
             None => Err("no master is elected: that takes a majority of them, which reach one another".to_owned()),
         }
+    }
+
+    async fn cluster_health(&self) -> Option<Health> {
+        Some(match self.client.status().await {
+            Ok(status) => Health::of(&status),
+            Err(error) => Health::without_status(&error.to_string()),
+        })
     }
 
     async fn measure(&self) -> Reading {
@@ -150,8 +156,16 @@ impl Monitored for MasterMonitor {
 
     async fn page(&self, path: &str) -> Option<HttpPage> {
         match path {
-            "/" => Some(HttpPage { content_type: "text/html; charset=utf-8", body: STATUS_PAGE.into() }),
-            "/status" => Some(HttpPage { content_type: "application/json", body: self.view().await }),
+            "/" => Some(HttpPage {
+                content_type: "text/html; charset=utf-8",
+                body: STATUS_PAGE.into(),
+                administrator_body: None,
+            }),
+            "/status" => {
+                let ViewJson { full, public } = self.view().await;
+                let administrator_body = (full != public).then_some(full);
+                Some(HttpPage { content_type: "application/json", body: public, administrator_body })
+            }
             _ => None,
         }
     }

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Monitored;
 use super::answers::{LOG_PATH, answer, change_log};
+use super::http_caller::HttpCaller;
 
 /// Connections that are served at a time; further ones wait.
 const CONNECTIONS_LIMIT: usize = 64;
@@ -49,7 +50,13 @@ pub(crate) struct HttpServer<D> {
 
 impl<D: Monitored> HttpServer<D> {
     /// Serves from now on, at first without a daemon. Nowhere if no address is named.
-    pub(crate) async fn start(http: Option<&str>, insecure: bool) -> Result<Option<Self>, HttpError> {
+    ///
+    /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
+    pub(crate) async fn start(
+        http: Option<&str>,
+        insecure: bool,
+        has_credentials: bool,
+    ) -> Result<Option<Self>, HttpError> {
         let Some(http) = http else { return Ok(None) };
         let failed = |source| HttpError::Listen { http: http.to_owned(), source };
         let addresses: Vec<SocketAddr> = lookup_host(http).await.map_err(failed)?.collect();
@@ -59,7 +66,7 @@ impl<D: Monitored> HttpServer<D> {
         let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
         tracing::info!(http, "serves metrics and health");
         let daemon = Arc::new(OnceLock::new());
-        let serving = tokio::spawn(serve(listener, Arc::clone(&daemon)));
+        let serving = tokio::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
         Ok(Some(Self { daemon, _serving: AbortOnDropHandle::new(serving) }))
     }
 
@@ -69,7 +76,7 @@ impl<D: Monitored> HttpServer<D> {
     }
 }
 
-async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>) {
+async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_LIMIT));
     loop {
         let place = Arc::clone(&places).acquire_owned().await.expect("it is never closed");
@@ -77,7 +84,9 @@ async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>) {
             Ok((stream, _)) => {
                 let daemon = Arc::clone(&daemon);
                 tokio::spawn(async move {
-                    serve_connection(stream, daemon).await;
+                    if let Err(error) = serve_connection(stream, daemon, has_credentials).await {
+                        tracing::debug!(%error, "an HTTP connection broke");
+                    }
                     drop(place);
                 });
             }
@@ -89,21 +98,25 @@ async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>) {
     }
 }
 
-async fn serve_connection<D: Monitored>(stream: TcpStream, daemon: Arc<OnceLock<D>>) {
+async fn serve_connection<D: Monitored>(
+    stream: TcpStream,
+    daemon: Arc<OnceLock<D>>,
+    has_credentials: bool,
+) -> io::Result<()> {
+    let (client, server) = (stream.peer_addr()?, stream.local_addr()?);
     let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
         let daemon = Arc::clone(&daemon);
+        let caller = HttpCaller::new(client, server, has_credentials, request.headers());
         async move {
             if (request.method(), request.uri().path()) == (&Method::PUT, LOG_PATH) {
-                return Ok(change_log(request.into_body()).await);
+                return Ok(change_log(caller, request.into_body()).await);
             }
-            answer(daemon.get(), request.method(), request.uri().path()).await
+            answer(daemon.get(), caller, request.method(), request.uri()).await
         }
     });
     let mut connections = http1::Builder::new();
     connections.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
-    if let Err(error) = connections.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!(%error, "an HTTP connection broke");
-    }
+    connections.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -125,9 +138,9 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_outside_loopback_have_to_be_allowed() {
-        let refused = HttpServer::<Nothing>::start(Some("0.0.0.0:0"), false).await;
+        let refused = HttpServer::<Nothing>::start(Some("0.0.0.0:0"), false, false).await;
         assert!(matches!(refused, Err(HttpError::NotLoopback(_))));
-        assert!(HttpServer::<Nothing>::start(Some("127.0.0.1:0"), false).await.unwrap().is_some());
-        assert!(HttpServer::<Nothing>::start(None, false).await.unwrap().is_none());
+        assert!(HttpServer::<Nothing>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());
+        assert!(HttpServer::<Nothing>::start(None, false, false).await.unwrap().is_none());
     }
 }

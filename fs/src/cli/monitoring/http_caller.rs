@@ -1,0 +1,80 @@
+//! Decides who is an administrator on the HTTP port.
+//!
+//! HTTP is not encrypted, so it accepts no secret. An administrator is a process on the daemon's host that runs as root or
+//! as the daemon's user: both can read the daemon's credentials anyway.
+
+use std::mem::take;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cairn_proto::security::AUDIT_TARGET;
+use http::HeaderMap;
+use nix::unistd::geteuid;
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::socket_owner::socket_owner;
+
+/// A proxy on this host adds one of these to the requests that it relays for others.
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+/// Minimum time between two logged refusals.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time of the last logged refusal, and the number of refusals since.
+static REFUSALS: Mutex<(Option<Instant>, u64)> = Mutex::new((None, 0));
+
+/// The sender of an HTTP request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HttpCaller {
+    client: SocketAddr,
+    server: SocketAddr,
+    /// Without credentials, every caller is an administrator.
+    has_credentials: bool,
+    is_proxied: bool,
+}
+
+impl HttpCaller {
+    pub(super) fn new(client: SocketAddr, server: SocketAddr, has_credentials: bool, headers: &HeaderMap) -> Self {
+        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name));
+        Self { client, server, has_credentials, is_proxied }
+    }
+
+    /// Returns whether the caller may change the log levels and see key names.
+    pub(super) async fn is_administrator(self) -> bool {
+        if !self.has_credentials {
+            return true;
+        }
+        let is_local = self.client.ip() == self.server.ip() || self.client.ip().to_canonical().is_loopback();
+        if self.is_proxied || !is_local {
+            return false;
+        }
+        let owner = spawn_blocking(move || socket_owner(self.client, self.server)).await;
+        match owner.unwrap_or_else(|error| Err(error.into())) {
+            Ok(owner) => owner.is_some_and(|user| user == 0 || user == geteuid().as_raw()),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the socket table in /proc; treating a local HTTP client as anonymous");
+                false
+            }
+        }
+    }
+
+    /// Checks that the caller may run `command`, and writes the outcome to the audit trail.
+    pub(super) async fn authorize(self, command: &str) -> bool {
+        let address = self.client.to_string();
+        if self.is_administrator().await {
+            let identity = if self.has_credentials { "local administrator" } else { "anonymous" };
+            tracing::info!(target: AUDIT_TARGET, identity, address, command, "an administrator's command");
+            return true;
+        }
+        let (logged_at, unlogged) = &mut *REFUSALS.lock();
+        if logged_at.is_some_and(|at| at.elapsed() < REFUSAL_INTERVAL) {
+            *unlogged += 1;
+        } else {
+            *logged_at = Some(Instant::now());
+            let (why, suppressed) = ("the caller is no administrator of this host", take(unlogged));
+            tracing::info!(target: AUDIT_TARGET, identity = "anonymous", address, call = command, why, suppressed, "a request was refused");
+        }
+        false
+    }
+}
