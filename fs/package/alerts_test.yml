@@ -1,0 +1,155 @@
+# Run with `promtool test rules alerts_test.yml`; `make test` does.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: timers survive an election with a gap of one scrape
+    interval: 1m
+    input_series:
+      - {series: 'cairn_blobs{job="cairn",instance="m1",spare_chunks="0"}', values: '3x8 stale'}
+      - {series: 'cairn_blobs{job="cairn",instance="m2",spare_chunks="0"}', values: '_x10 3x120'}
+      - {series: 'cairn_blobs{job="cairn",instance="m1",spare_chunks="1"}', values: '0x8 stale'}
+      - {series: 'cairn_blobs{job="cairn",instance="m2",spare_chunks="1"}', values: '_x10 0x120'}
+      - {series: 'cairn_masters{job="cairn",instance="m1",state="unreachable"}', values: '1x8 stale'}
+      - {series: 'cairn_masters{job="cairn",instance="m2",state="unreachable"}', values: '_x10 1x120'}
+      - {series: 'cairn_nodes{job="cairn",instance="m1",state="dead"}', values: '1x8 stale'}
+      - {series: 'cairn_nodes{job="cairn",instance="m2",state="dead"}', values: '_x10 1x120'}
+      - {series: 'cairn_repair_pending_segments{job="cairn",instance="m1"}', values: '4x8 stale'}
+      - {series: 'cairn_repair_pending_segments{job="cairn",instance="m2"}', values: '_x10 4x120'}
+      - {series: 'cairn_repair_awaited_segments{job="cairn",instance="m1"}', values: '0x8 stale'}
+      - {series: 'cairn_repair_awaited_segments{job="cairn",instance="m2"}', values: '_x10 0x120'}
+      - {series: 'cairn_repaired_bytes_total{job="cairn",instance="m1"}', values: '0x8 stale'}
+      - {series: 'cairn_repaired_bytes_total{job="cairn",instance="m2"}', values: '_x10 0x120'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m1",problem="single_master"}', values: '1x8 stale'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m2",problem="single_master"}', values: '_x10 1x120'}
+      - {series: 'cairn_free_bytes{job="cairn",instance="m1"}', values: '50x8 stale'}
+      - {series: 'cairn_free_bytes{job="cairn",instance="m2"}', values: '_x10 50x120'}
+      - {series: 'cairn_capacity_bytes{job="cairn",instance="m1"}', values: '1000x8 stale'}
+      - {series: 'cairn_capacity_bytes{job="cairn",instance="m2"}', values: '_x10 1000x120'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnFilesWithoutSpareChunk"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnFilesWithoutSpareChunk"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="CairnFilesWithoutSpareChunk"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnMasterUnreachable"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CairnMasterUnreachable"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnNodeDead|CairnRepairStuck"})
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="CairnNodeDead"}', value: 1}
+          - {labels: '{alertname="CairnRepairStuck"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnHealthDegraded|CairnFillsUp"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="CairnHealthDegraded"}', value: 1}
+          - {labels: '{alertname="CairnFillsUp"}', value: 1}
+
+  - name: critical alerts keep firing through an election, once per problem
+    interval: 1m
+    input_series:
+      - {series: 'cairn_lost_blobs{job="cairn",instance="m1"}', values: '2x8 stale'}
+      - {series: 'cairn_lost_blobs{job="cairn",instance="m2"}', values: '_x10 2x120'}
+      - {series: 'cairn_masters_full{job="cairn",instance="m1"}', values: '1x8 stale'}
+      - {series: 'cairn_masters_full{job="cairn",instance="m2"}', values: '_x10 1x120'}
+      - {series: 'cairn_older_state{job="cairn",instance="m1"}', values: '1x8 stale'}
+      - {series: 'cairn_older_state{job="cairn",instance="m2"}', values: '_x10 1x120'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m1",problem="files_lost"}', values: '2x8 stale'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m2",problem="files_lost"}', values: '_x10 2x120'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m1",problem="nodes_full"}', values: '2x8 stale'}
+      - {series: 'cairn_health_problem{job="cairn",instance="m2",problem="nodes_full"}', values: '_x10 2x120'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnFilesLost|CairnMastersFull|CairnOlderState|CairnHealthCritical"})
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="CairnFilesLost"}', value: 1}
+          - {labels: '{alertname="CairnMastersFull"}', value: 1}
+          - {labels: '{alertname="CairnOlderState"}', value: 1}
+          - {labels: '{alertname="CairnHealthCritical"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnFilesLost|CairnMastersFull|CairnOlderState|CairnHealthCritical"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="CairnFilesLost"}', value: 1}
+          - {labels: '{alertname="CairnMastersFull"}', value: 1}
+          - {labels: '{alertname="CairnOlderState"}', value: 1}
+          - {labels: '{alertname="CairnHealthCritical"}', value: 1}
+
+  - name: an alert ends although the former elected master last reported the problem
+    interval: 1m
+    input_series:
+      - {series: 'cairn_lost_blobs{job="cairn",instance="m1"}', values: '2x8 stale'}
+      - {series: 'cairn_lost_blobs{job="cairn",instance="m2"}', values: '_x9 0x10'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~"CairnFilesLost"})
+        eval_time: 11m
+        exp_samples: []
+
+  - name: nothing is scraped
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="CairnMetricsMissing"}', value: 1}
+          - {labels: '{alertname="CairnNoMasterElected"}', value: 1}
+
+  - name: the elected master exports no metrics of the cluster
+    interval: 1m
+    input_series:
+      - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x20'}
+      - {series: 'cairn_keys{job="cairn",instance="m1"}', values: '5x4 stale'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="CairnMetricsMissing"}', value: 1}
+
+  - name: one of two clusters disappears
+    interval: 1m
+    input_series:
+      - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'cairn_keys{job="cairn",instance="m1"}', values: '5x200'}
+      - {series: 'cairn_build_info{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'up{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'cairn_master_elected{job="other",instance="m1"}', values: '1x4 stale'}
+      - {series: 'cairn_keys{job="other",instance="m1"}', values: '5x4 stale'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="CairnMetricsMissing"}', value: 1}
+
+  - name: no master is elected
+    interval: 1m
+    input_series:
+      - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1 0x5'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="CairnNoMasterElected"}', value: 1}
+
+  - name: a target of this job is down
+    interval: 1m
+    input_series:
+      - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'cairn_keys{job="cairn",instance="m1"}', values: '5x200'}
+      - {series: 'cairn_build_info{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'up{job="cairn",instance="m1"}', values: '1x200'}
+      - {series: 'up{job="cairn",instance="n1"}', values: '0x40'}
+      - {series: 'up{job="unrelated",instance="web"}', values: '0x40'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",alertname=~".+"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="CairnTargetDown"}', value: 1}
