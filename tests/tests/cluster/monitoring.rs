@@ -39,6 +39,12 @@ fn state_of(news: &Value, node: &str) -> Option<String> {
 fn every_master_shows_a_killed_node_within_seconds() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
+    for name in cluster.node_names() {
+        cluster.kill(&name);
+        let mut start = cluster.cairn(&["dev", "start", "--dir", cluster.dir().to_str().unwrap(), &name]);
+        Finished::of(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), SHOWN_DEADLINE).expect_success();
+    }
+    cluster.run(&["ready", "--wait", "--redundant"]).expect_success();
     let daemons = cluster.daemons();
     for daemon in &daemons {
         told(daemon, "/livez");
@@ -59,7 +65,11 @@ fn every_master_shows_a_killed_node_within_seconds() {
     });
 
     if let Some(page) = in_browser(masters[0]) {
-        assert!(page.contains("Nothing is at risk") && page.contains("node-2") && page.contains(">dead<"), "{page}");
+        assert!(
+            page.contains(">Too few nodes accept writes</h1>") && page.contains("node-2") && page.contains(">dead<"),
+            "{page}"
+        );
+        assert_eq!(page.matches(r#"<ul class="nodes">"#).count(), 1, "racks of one node share a grid: {page}");
     }
 
     for master in &masters[1..] {
@@ -71,6 +81,8 @@ fn every_master_shows_a_killed_node_within_seconds() {
     });
     assert_eq!(news(masters[0])["cluster"], Value::Null);
     assert!(news(masters[0])["trouble"].is_string());
+    let health = &news(masters[0])["health"];
+    assert!(health["level"] == "critical" && health["problems"][0]["kind"] == "no_master", "{health}");
 }
 
 /// The status page as a browser has it once its script has run; nothing where there is no browser.
@@ -96,9 +108,9 @@ fn in_browser(master: &DaemonStatus) -> Option<String> {
     Some(Finished::of(&mut browser, BROWSER_DEADLINE).expect_success().text())
 }
 
-/// Names of metrics in expressions.
+/// Returns the names of metrics in expressions, except those of recording rules, which start with `job`.
 fn metrics_in(expression: &str) -> impl Iterator<Item = &str> {
-    let words = expression.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let words = expression.split(|letter: char| !letter.is_ascii_alphanumeric() && !['_', ':'].contains(&letter));
     words.filter(|word| word.starts_with("cairn_") || word.starts_with("process_"))
 }
 

@@ -1,0 +1,258 @@
+//! Goal: `status`, `ready`, `/readyz`, the status page and the alerts give the same verdict in each state of a cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::{
+    COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, ForegroundDaemon, Machine, http, wait, workload,
+};
+use serde_json::{Value, json};
+
+const STATE_DEADLINE: Duration = Duration::from_secs(40);
+/// In the order of the values of `cairn_health`.
+const LEVELS: [&str; 3] = ["healthy", "degraded", "critical"];
+
+/// A cluster of three masters and four nodes with layout 2+2, which writes with three nodes and reads with two.
+struct Scene {
+    limited_nodes: Vec<ForegroundDaemon>,
+    cluster: DevCluster,
+    follower: String,
+}
+
+/// A state, reached from the one before it, and what every view must report.
+struct State {
+    enter: fn(&mut Scene),
+    level: &'static str,
+    /// One of its problems.
+    problem: Option<&'static str>,
+    writes: bool,
+    redundant: bool,
+}
+
+const STATES: [State; 9] = [
+    State { enter: Scene::store_file, level: "healthy", problem: None, writes: true, redundant: true },
+    State {
+        enter: Scene::kill_follower,
+        level: "degraded",
+        problem: Some("masters_down"),
+        writes: true,
+        redundant: false,
+    },
+    State {
+        enter: Scene::kill_one_node,
+        level: "degraded",
+        problem: Some("nodes_down"),
+        writes: true,
+        redundant: false,
+    },
+    State {
+        enter: Scene::kill_two_more_nodes,
+        level: "critical",
+        problem: Some("files_lost"),
+        writes: false,
+        redundant: false,
+    },
+    State { enter: Scene::revive_nodes, level: "healthy", problem: None, writes: true, redundant: true },
+    State {
+        enter: Scene::restore_one_master,
+        level: "critical",
+        problem: Some("older_state"),
+        writes: false,
+        redundant: false,
+    },
+    State {
+        enter: Scene::accept_without_a_node,
+        level: "degraded",
+        problem: Some("recovery_unfinished"),
+        writes: true,
+        redundant: false,
+    },
+    State {
+        enter: Scene::review_the_node,
+        level: "degraded",
+        problem: Some("single_master"),
+        writes: true,
+        redundant: true,
+    },
+    State { enter: Scene::fill_nodes, level: "critical", problem: Some("nodes_full"), writes: false, redundant: false },
+];
+
+impl Scene {
+    fn put(&self, key: &str) -> Finished {
+        let file = workload::random_file(&self.cluster.folder("source"), key, 3 << 20, 1);
+        self.cluster.run(&["put", file.path.to_str().unwrap()])
+    }
+
+    fn store_file(&mut self) {
+        self.put("file").expect_success();
+    }
+
+    fn kill_follower(&mut self) {
+        let elected = self.cluster.elected();
+        self.follower = self.cluster.master_names().into_iter().find(|name| *name != elected).unwrap();
+        self.cluster.kill(&self.follower);
+    }
+
+    fn kill_one_node(&mut self) {
+        self.cluster.kill("node-1");
+        self.cluster.dev_start(&self.follower).expect_success();
+        self.cluster.wait_nodes(STATE_DEADLINE, "dead", &["node-1"]);
+        // A restart script would move on after the first of these.
+        self.cluster.run(&["ready", "--wait"]).expect_success();
+        let waited = self.cluster.run(&["ready", "--wait", "--redundant", "--timeout", "300ms"]);
+        assert_eq!(waited.code(), Some(5), "{waited}");
+    }
+
+    fn kill_two_more_nodes(&mut self) {
+        self.cluster.kill("node-2");
+        self.cluster.kill("node-3");
+    }
+
+    fn revive_nodes(&mut self) {
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| {
+                self.cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+                self.cluster.status()
+            });
+            self.cluster.revive(&["node-1", "node-2", "node-3"]);
+            assert!(waiting.join().unwrap().nodes.iter().all(|node| node.state == "active"));
+        });
+    }
+
+    fn restore_one_master(&mut self) {
+        let (backup, config) =
+            (self.cluster.folder("backup").join("masters"), self.cluster.dir().join("config/master-1.toml"));
+        let [backup, config] = [&backup, &config].map(|path| path.to_str().unwrap());
+        self.cluster.run(&["master", "backup", backup]).expect_success();
+        for name in self.cluster.master_names() {
+            self.cluster.kill(&name);
+            fs::remove_dir_all(self.cluster.data(&name)).unwrap();
+        }
+        self.cluster.run(&["master", "restore", "--config", config, backup]).expect_success();
+        self.cluster.dev_start("master-1").expect_success();
+    }
+
+    fn accept_without_a_node(&mut self) {
+        self.cluster.kill("node-1");
+        self.cluster.run(&["orphans", "delete", "--yes", "--force"]).expect_success();
+    }
+
+    fn review_the_node(&mut self) {
+        self.cluster.revive(&["node-1"]);
+        self.cluster.run(&["orphans", "list"]).expect_success();
+        self.cluster.run(&["orphans", "delete", "--yes"]).expect_success();
+    }
+
+    /// Restarts the nodes with a limit below what they store.
+    fn fill_nodes(&mut self) {
+        let folder = self.cluster.folder("limited");
+        for name in self.cluster.node_names() {
+            let masters: Vec<_> = self.cluster.masters().split(',').collect();
+            let (dir, listen) = (self.cluster.data(&name), self.cluster.address(&name));
+            let config = json!({"name": name, "dir": dir, "listen": listen, "masters": masters, "limit": "1MiB"});
+            let file = folder.join(format!("{name}.toml"));
+            fs::write(&file, toml::to_string(&config).unwrap()).unwrap();
+            self.cluster.dev_kill(&name).expect_success();
+            let arguments = ["node", "--config", file.to_str().unwrap()];
+            self.limited_nodes.push(ForegroundDaemon::start(&arguments, &file.with_extension("log")));
+        }
+        wait::until_true("the nodes are back", STATE_DEADLINE, || {
+            self.cluster.status().nodes.iter().all(|node| node.state == "active" && node.limit_bytes == 1 << 20)
+        });
+        let refused = self.put("more").expect_code(1);
+        assert!(refused.stderr.contains("space"), "{refused}");
+    }
+}
+
+/// Returns the elected master's metrics if all views report `state`, and otherwise the first difference.
+fn compare_views(cluster: &DevCluster, state: &State) -> Result<String, String> {
+    let expect = |holds: bool, view: &dyn std::fmt::Debug| if holds { Ok(()) } else { Err(format!("{view:?}")) };
+    let status: Value = cluster.run(&["status", "--json"]).expect_success().json();
+    let health = &status["health"];
+    let problems = health["problems"].as_array().expect("status has a verdict");
+    let has_problem = state.problem.is_none_or(|kind| problems.iter().any(|problem| problem["kind"] == kind));
+    expect(health["level"] == state.level && has_problem, health)?;
+    let has_messages = |text: &str| problems.iter().all(|problem| text.contains(problem["message"].as_str().unwrap()));
+
+    let text = cluster.run(&["status"]).expect_success().text();
+    expect(text.contains(state.level) && has_messages(&text), &text)?;
+
+    let elected = cluster.elected();
+    let address = cluster.daemons().into_iter().find(|daemon| daemon.name == elected).unwrap().http;
+    let get = |path: &str| http::get(&address, path).expect("the elected master serves HTTP");
+    let page: Value = serde_json::from_str(&get("/status").body).unwrap();
+    expect(page["health"] == *health, &page["health"])?;
+
+    for (command, path, is_met) in [
+        (&["ready", "--json"][..], "/readyz?require=writes", state.writes),
+        (&["ready", "--json", "--redundant"], "/readyz?require=redundancy", state.redundant),
+    ] {
+        let (ready, probe) = (cluster.run(command), get(path));
+        expect(ready.code() == Some(if is_met { 0 } else { 5 }) && ready.json::<Value>()["health"] == *health, &ready)?;
+        expect(probe.status == if is_met { 200 } else { 503 } && has_messages(&probe.body), &probe)?;
+    }
+    let probe = get("/readyz");
+    assert_eq!(probe.status, 200, "a load balancer keeps a working master: {probe:?}");
+    expect(has_messages(&probe.body) && (probe.body == "elected\n") == problems.is_empty(), &probe)?;
+
+    let metrics = get("/metrics").body;
+    expect(metrics.contains(&format!("\ncairn_health {}\n", level_number(state))), &metrics)?;
+    Ok(metrics)
+}
+
+fn level_number(state: &State) -> usize {
+    LEVELS.iter().position(|level| *level == state.level).unwrap()
+}
+
+/// Returns a `promtool` test: if `metrics` stay for two hours, the worst alert has the level of `state`.
+fn alert_test(metrics: &str, state: &State) -> Value {
+    let samples = metrics.lines().filter(|line| line.starts_with("cairn_") && !line.starts_with("cairn_request"));
+    let samples = samples.map(|line| line.rsplit_once(' ').unwrap());
+    let series: Vec<_> = samples.map(|(name, value)| json!({"series": name, "values": format!("{value}x4")})).collect();
+    let worst = r#"2 * group(ALERTS{alertstate="firing",severity="critical"}) or group(ALERTS{alertstate="firing"}) or vector(0)"#;
+    json!({
+        "name": state.problem.unwrap_or("healthy"),
+        "interval": "30m",
+        "input_series": series,
+        "promql_expr_test": [{"expr": worst, "eval_time": "2h", "exp_samples": [{"labels": "{}", "value": level_number(state)}]}],
+    })
+}
+
+fn package_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fs/package").join(name)
+}
+
+/// Needs `promtool`, which `make setup` installs.
+fn test_rules(files: &[PathBuf]) {
+    Finished::of(Command::new("promtool").args(["test", "rules"]).args(files), COMMAND_DEADLINE * 3).expect_success();
+}
+
+#[test]
+fn all_five_views_agree_in_each_state() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::default().nodes(4).layout("2+2"));
+    let mut scene = Scene { limited_nodes: Vec::new(), cluster, follower: String::new() };
+    let mut alert_tests = Vec::new();
+    for state in &STATES {
+        (state.enter)(&mut scene);
+        let mut difference = String::new();
+        let agreed = wait::within(STATE_DEADLINE, || {
+            compare_views(&scene.cluster, state).map_err(|view| difference = view).ok()
+        });
+        let metrics =
+            agreed.unwrap_or_else(|| panic!("expected {} with {:?}, found {difference}", state.level, state.problem));
+        alert_tests.push(alert_test(&metrics, state));
+    }
+    let file = scene.cluster.folder("alerts").join("test.yml");
+    let tests = json!({"rule_files": [package_file("alerts.yml")], "evaluation_interval": "30m", "tests": alert_tests});
+    fs::write(&file, tests.to_string()).unwrap();
+    test_rules(&[file]);
+}
+
+#[test]
+fn alert_rules_pass_their_tests() {
+    let _machine = Machine::shared();
+    test_rules(&["alerts_test.yml", "alerts_hours_test.yml"].map(package_file));
+}

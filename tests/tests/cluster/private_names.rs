@@ -1,0 +1,110 @@
+//! Goal: key names cannot control a terminal, and with credentials only administrators see them or change a log over HTTP.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use cairn_tests::binary::cairn_program;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait, workload};
+
+const KEY: &str = "private\n\x1b[2J name";
+const QUOTED: &str = r"'private'$'\n\033''[2J name'";
+const NOBODY: u32 = 65534;
+
+/// Starts a cluster in which `KEY` is unreadable.
+fn cluster_with_lost_key(options: ClusterOptions, before_loss: impl FnOnce(&DevCluster)) -> DevCluster {
+    let cluster = DevCluster::start(options);
+    let file = workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    cluster.run(&["put", file.path.to_str().unwrap(), KEY]).expect_success();
+    before_loss(&cluster);
+    cluster.kill("node-1");
+    cluster.kill("node-2");
+    cluster.wait_nodes(COMMAND_DEADLINE, "dead", &["node-1", "node-2"]);
+    wait::until_true("the key is lost", COMMAND_DEADLINE, || cluster.run(&["status"]).text().contains("Lost "));
+    cluster
+}
+
+/// Runs `cairn` on a pseudo-terminal and returns all its output. `$KEY` in `arguments` is the hostile name.
+fn on_terminal(cluster: &DevCluster, arguments: &str) -> String {
+    let mut script = Command::new("script");
+    script.args(["--quiet", "--command", &format!("\"$CAIRN\" {arguments}"), "/dev/null"]);
+    script.envs(cluster.cairn(&[]).get_envs().filter_map(|(name, value)| Some((name, value?))));
+    script.env("CAIRN", cairn_program()).env("KEY", KEY).env("SHELL", "/bin/sh");
+    Finished::of(&mut script, COMMAND_DEADLINE).text()
+}
+
+#[track_caller]
+fn assert_quoted(cluster: &DevCluster, arguments: &str) {
+    let shown = on_terminal(cluster, arguments);
+    assert!(shown.contains(QUOTED) && !shown.contains("\x1b[2J"), "{arguments}: {shown:?}");
+}
+
+fn curl(cluster: &DevCluster, daemon: &str, path: &str, options: &[&str], user: Option<u32>) -> String {
+    let address = cluster.daemons().into_iter().find(|found| found.name == daemon).unwrap().http;
+    let mut curl = Command::new("curl");
+    curl.args(["--disable", "--silent", "--noproxy", "*", "--write-out", "%{http_code}"]).args(options);
+    if let Some(user) = user {
+        curl.uid(user).gid(user).current_dir("/");
+    }
+    Finished::of(curl.arg(format!("http://{address}{path}")), COMMAND_DEADLINE).expect_success().text()
+}
+
+fn put_log(cluster: &DevCluster, daemon: &str, levels: &str, options: &[&str], user: Option<u32>) -> String {
+    curl(cluster, daemon, "/log", &[&["--request", "PUT", "--data", levels], options].concat(), user)
+}
+
+/// Returns the `curl` options and user of each caller that is no administrator.
+fn strangers() -> Vec<(&'static [&'static str], Option<u32>)> {
+    let mut strangers = vec![(&["--header", "X-Forwarded-For: 192.0.2.2"][..], None)];
+    if nix::unistd::geteuid().is_root() {
+        strangers.push((&[], Some(NOBODY)));
+    } else {
+        fuse::notice("not root: HTTP requests of another user were not tested");
+    }
+    strangers
+}
+
+#[test]
+fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
+    let _machine = Machine::shared();
+    let cluster = cluster_with_lost_key(ClusterOptions::small(), |cluster| {
+        for arguments in ["ls", "ls -l", "stat \"$KEY\"", "kv get \"$KEY\"", "mv missing \"$KEY\""] {
+            assert_quoted(cluster, arguments);
+        }
+    });
+    for arguments in ["status", "fsck"] {
+        assert_quoted(&cluster, arguments);
+    }
+    assert_eq!(cluster.run(&["ls"]).expect_success().text(), format!("{KEY}\n"));
+    assert!(cluster.run(&["status"]).text().contains(KEY));
+    let listed: serde_json::Value = serde_json::from_str(&on_terminal(&cluster, "ls --json")).unwrap();
+    assert_eq!(listed["key"], KEY);
+
+    // Without credentials, HTTP is open to everyone.
+    for (options, user) in strangers() {
+        assert!(curl(&cluster, "master-1", "/status", options, user).contains("private"));
+        assert_eq!(put_log(&cluster, "master-1", "info", options, user), "info\n200");
+    }
+}
+
+#[test]
+fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
+    let _machine = Machine::shared();
+    let cluster = cluster_with_lost_key(ClusterOptions::small().secure(), |_| {});
+    assert!(curl(&cluster, "master-1", "/status", &[], None).contains("private"));
+    for (options, user) in strangers() {
+        for path in ["/status", "/readyz", "/metrics"] {
+            let shown = curl(&cluster, "master-1", path, options, user);
+            assert!(shown.ends_with("200") && !shown.contains("private"), "{path}: {shown}");
+        }
+    }
+    for daemon in ["master-1", "node-3"] {
+        assert_eq!(put_log(&cluster, daemon, "info", &[], None), "info\n200");
+        for (options, user) in strangers() {
+            let refused = put_log(&cluster, daemon, "off", options, user);
+            assert!(refused.contains("needs an administrator") && refused.ends_with("403"), "{refused}");
+        }
+        assert_eq!(curl(&cluster, daemon, "/log", &[], None), "info\n200");
+        let log = cluster.log(daemon);
+        assert!(log.contains(r#"command="PUT /log""#) && log.contains(r#"call="PUT /log""#), "{log}");
+    }
+}
