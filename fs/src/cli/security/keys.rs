@@ -80,6 +80,14 @@ fn grant_text(grant: &Grant) -> String {
     format!("{} {prefix}", given.join(","))
 }
 
+/// Quotes the prefix in the text of a grant for a terminal.
+fn quote_prefix(grant: &str) -> String {
+    match grant.split_once(' ') {
+        Some((rights, prefix)) if prefix != "every key" => format!("{rights} {}", console::name(prefix)),
+        _ => grant.to_owned(),
+    }
+}
+
 impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let listing = self.cluster.with_client("key list", async |client| client.access_key_listing().await).await?;
@@ -90,14 +98,18 @@ impl ListArguments {
         }
         let mut table = plain_table(&["NAME", "MAY", "STATE", "ID", "EXPIRES"]);
         for line in lines {
-            let may = if line.administrator { "everything".to_owned() } else { line.grants.join("; ") };
+            let may = if line.administrator {
+                "everything".to_owned()
+            } else {
+                line.grants.iter().map(|grant| quote_prefix(grant)).collect::<Vec<_>>().join("; ")
+            };
             let state = match (line.expired, line.disabled) {
                 (true, _) => "expired",
                 (false, true) => "disabled",
                 (false, false) => "enabled",
             };
             let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), time_text);
-            table.add_row([line.name, may, state.to_owned(), line.id, expires]);
+            table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires]);
         }
         console::line(table.trim_fmt())?;
         Ok(ExitStatus::Done)
