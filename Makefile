@@ -19,7 +19,7 @@ QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-nod
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery verify bench bench-peers bench-kv bench-keys bench-repair fmt fix
+.PHONY: help setup build install deb quick-build bench-build demo test test-all sim soak recovery fuzz verify bench bench-peers bench-kv bench-keys bench-repair fmt fix
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -60,6 +60,9 @@ soak: setup ## check daemons and two mounts under faults: MINUTES=6 SEED=1; CAIR
 
 recovery: quick-build ## restore the masters after histories drawn from seeds: SEEDS=50, or SEEDS=17..18 for one
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster recovery::seeded -- --nocapture
+
+fuzz: setup ## run libFuzzer on the parsers, a minute each: SECONDS=60 TARGETS='journal key_pattern'
+	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)
 
 verify: setup ## what CI runs: format, lints and documentation with warnings denied, all tests
 	cargo fmt --all --check

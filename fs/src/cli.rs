@@ -19,6 +19,9 @@ mod packaging;
 mod security;
 mod service;
 
+#[cfg(any(test, fuzzing))]
+pub use backup::fuzzing::fuzz_backup_list;
+
 use std::io;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;

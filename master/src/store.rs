@@ -32,6 +32,8 @@ pub use commands::commit_error::{CommitError, Committed};
 pub use commands::operation::{Expected, Operation};
 pub use disk::directory::DirectoryError;
 pub use disk::identity::IdentityError;
+#[cfg(any(test, fuzzing))]
+pub use disk::journal::fuzzing::fuzz_journal;
 pub use leader_status::{Epoch, LeaderStatus};
 pub use lifecycle::open::{OpenError, open, open_with};
 pub use lifecycle::recover::{RecoverError, plan_recovery, recover};

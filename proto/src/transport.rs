@@ -28,6 +28,8 @@ pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
 pub use held_address::HeldAddress;
 pub(crate) use measured_method::MeasuredMethod;
+#[cfg(any(test, fuzzing))]
+pub use messages::fuzzing::fuzz_stream_framing;
 pub(crate) use messages::wire_message;
 pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub use served_connection::serve_connection;

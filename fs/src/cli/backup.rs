@@ -6,6 +6,8 @@ mod copier;
 mod create;
 mod directory;
 mod fingerprint;
+#[cfg(any(test, fuzzing))]
+pub(super) mod fuzzing;
 mod key_snapshot;
 mod list_format;
 mod list_reader;

@@ -4,6 +4,8 @@
 mod body;
 mod buffer;
 mod framing;
+#[cfg(any(test, fuzzing))]
+pub(super) mod fuzzing;
 mod pieces;
 mod stream;
 mod unary;

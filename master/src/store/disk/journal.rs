@@ -7,6 +7,8 @@
 //! none of its sectors is missing.
 
 mod damage;
+#[cfg(any(test, fuzzing))]
+pub(in crate::store) mod fuzzing;
 mod layout;
 mod scan;
 mod segment;

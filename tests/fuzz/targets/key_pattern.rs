@@ -1,0 +1,16 @@
+//! Compiles a key pattern, which is the first line of the input, and matches the rest against it.
+
+#![no_main]
+
+#[path = "../memory_limit.rs"]
+mod memory_limit;
+
+use cairn_master::blobs::Pattern;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    let text = String::from_utf8_lossy(input);
+    let (pattern, key) = text.split_once('\n').unwrap_or((&text, "key"));
+    if let Ok(pattern) = Pattern::new(pattern) {
+        assert!(!pattern.matches(key) || key.starts_with(pattern.literal_prefix()), "a listing would miss this key");
+    }
+});

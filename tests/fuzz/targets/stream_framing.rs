@@ -1,0 +1,8 @@
+//! Decodes a gRPC stream that arrives in pieces.
+
+#![no_main]
+
+#[path = "../memory_limit.rs"]
+mod memory_limit;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| cairn_proto::transport::fuzz_stream_framing(input));
