@@ -172,7 +172,7 @@ impl fmt::Display for Layout {
     }
 }
 
-/// Reads `4+2`, with the default cell and stripe sizes.
+/// Reads `4+2` or `4 + 2`, with the default cell and stripe sizes.
 impl FromStr for Layout {
     type Err = InvalidLayout;
 
@@ -181,7 +181,7 @@ impl FromStr for Layout {
             |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten();
         let (data, code) = text
             .split_once('+')
-            .and_then(|(data, code)| Some((number(data)?, number(code)?)))
+            .and_then(|(data, code)| Some((number(data.trim())?, number(code.trim())?)))
             .ok_or_else(|| InvalidLayout::Text { text: text.to_owned() })?;
         Self::new(data, code, DEFAULT_CELL_SIZE_BYTES, DEFAULT_STRIPE_SIZE_BYTES)
     }

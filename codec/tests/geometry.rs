@@ -225,7 +225,7 @@ fn a_layout_is_read_from_the_text_it_is_written_as() {
     for text in ["4+2", "1+0", "200+55"] {
         assert_eq!(text.parse::<Layout>().map(|layout| layout.to_string()), Ok(text.to_owned()));
     }
-    let layout: Layout = "6+3".parse().unwrap();
+    let layout: Layout = " 6 + 3 ".parse().unwrap();
     assert_eq!((layout.data(), layout.code()), (6, 3));
     assert_eq!(layout.with_cell_size(1 << 17).map(|layout| layout.cell_size_bytes()), Ok(1 << 17));
     assert_eq!(layout.with_stripe_size(1 << 25).map(|layout| layout.stripe_size_bytes()), Ok(1 << 25));
@@ -234,7 +234,7 @@ fn a_layout_is_read_from_the_text_it_is_written_as() {
 #[test]
 fn other_texts_are_no_layout() {
     for text in
-        ["", "4", "+", "4+", "+2", "4+2+1", " 4+2", "4 + 2", "-4+2", "4+-2", "++2", "4++2", "4294967296+1", "a+b"]
+        ["", "4", "+", "4+", "+2", "4+2+1", "4 2", "1 4+2", "-4+2", "4+-2", "++2", "4++2", "4294967296+1", "a+b"]
     {
         assert_eq!(text.parse::<Layout>(), Err(InvalidLayout::Text { text: text.to_owned() }));
     }
