@@ -8,6 +8,7 @@ pub mod security;
 mod stats_versions;
 pub mod storage;
 pub mod transport;
+pub mod values;
 
 pub use rate_limit::RateLimit;
 pub use refusal::{Refusal, WireRefusal, late_node};

@@ -3,6 +3,8 @@
 
 mod token_bucket;
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -16,6 +18,11 @@ impl RateLimit {
     /// With so many bytes in a second, at least 1.
     pub fn new(bytes_per_second: u64) -> Self {
         Self(Mutex::new(TokenBucket::new(bytes_per_second.max(1), Instant::now())))
+    }
+
+    /// Returns a limit to share, or `None` for 0, which means unlimited in settings.
+    pub fn unless_zero(bytes_per_second: u64) -> Option<Arc<Self>> {
+        (bytes_per_second > 0).then(|| Arc::new(Self::new(bytes_per_second)))
     }
 
     /// So much was just read or written: returns when it may go on.
