@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use bytesize::ByteSize;
 use cairn_codec::Layout;
 use cairn_proto::security::{CredentialsError, Peer, Protection};
+use cairn_proto::values::field;
 use cairn_proto::wire;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,11 +47,16 @@ pub struct Config {
     /// Where it keeps its log and state.
     pub dir: PathBuf,
     /// `host:port` to listen at.
+    #[serde(deserialize_with = "field::listen_address")]
     pub listen: String,
     /// `host:port` to serve metrics, health and the status page at, by HTTP. Nowhere without.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::listen_address")]
     pub http: Option<String>,
+    /// Allows `http` outside loopback. HTTP is never encrypted.
+    #[serde(default)]
+    pub public_http: bool,
     /// Allows listening outside loopback without `credentials`: anybody who reaches the port can read and delete everything.
+    /// Implies `public_http`.
     #[serde(default)]
     pub insecure: bool,
     /// File that `cairn security init` wrote for masters. Connections are encrypted then, and whoever comes in needs an
@@ -64,26 +70,27 @@ pub struct Config {
     #[serde(default)]
     pub layout: Option<String>,
     /// Default cell size.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::block_size")]
     #[schemars(with = "Option<String>")]
     pub cell_size: Option<ByteSize>,
     /// Default stripe size.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::block_size")]
     #[schemars(with = "Option<String>")]
     pub stripe_size: Option<ByteSize>,
     /// Which of equally spread nodes new segments go to.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::choice")]
     pub placement: Score,
     /// Labels that name a datacenter. Copies (layouts of one data chunk) are sent once into each but the writer's, and
     /// passed on there by the node they reach. Empty: all are sent by the writer.
-    #[serde(default = "default_datacenter_labels")]
+    #[serde(default = "default_datacenter_labels", deserialize_with = "field::label_keys")]
     pub datacenter_labels: Vec<String>,
-    /// What all repairs together may read from nodes in a second; as much as nodes allow themselves where none is named.
-    #[serde(default)]
+    /// Bytes per second that all repairs together may read from nodes. If it is 0 or omitted, only the `background_bandwidth`
+    /// of the nodes limits them.
+    #[serde(default, deserialize_with = "field::bandwidth")]
     #[schemars(with = "Option<String>")]
     pub repair_bandwidth: Option<ByteSize>,
     /// What becomes of a key that exists when a file is written under it.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::optional_choice")]
     pub overwrite: Option<Overwrite>,
     /// The masters that a new group starts with, this one among them; the same on all. Empty: this one is to be added
     /// to a group, by `join`.
@@ -91,10 +98,10 @@ pub struct Config {
     pub members: Vec<MemberConfig>,
     /// Masters of the group that this one is to be added to (`host:port`; a DNS name stands for all its addresses). It
     /// then waits for `cairn master add`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::addresses")]
     pub join: Vec<String>,
     /// With `join`: `host:port` that masters, nodes and clients reach this one at; `listen` if left out.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::address")]
     pub address: Option<String>,
     /// Times.
     #[serde(default)]
@@ -107,7 +114,7 @@ pub struct Config {
     pub backup: BackupConfig,
     /// Free space on the disk of `dir` below which nothing is taken that makes the masters' data grow; a twentieth of the
     /// disk, between 64 MiB and 512 MiB, where none is named.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::capacity")]
     #[schemars(with = "Option<String>")]
     pub min_free_space: Option<ByteSize>,
 }
@@ -138,6 +145,7 @@ pub struct MemberConfig {
     /// Its name.
     pub name: String,
     /// `host:port` that masters, nodes and clients reach it at.
+    #[serde(deserialize_with = "field::address")]
     pub address: String,
 }
 
@@ -260,7 +268,7 @@ impl Config {
                 dead: timing.node_dead,
             },
             repair: RepairSettings {
-                bytes_per_second: self.repair_bandwidth.map_or(0, |limit| limit.as_u64().max(1)),
+                bytes_per_second: self.repair_bandwidth.map_or(0, |limit| limit.as_u64()),
                 score: self.placement,
             },
             orphan_sweep_period: timing.orphan_sweep_period,

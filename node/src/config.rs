@@ -3,7 +3,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES};
 use cairn_proto::security::{CredentialsError, Peer, Protection};
+use cairn_proto::values::field;
 use cairn_proto::wire;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -40,15 +42,19 @@ pub struct Config {
     #[serde(skip)]
     pub without_devices: Vec<String>,
     /// Address to serve at; port 0 takes a free one.
+    #[serde(deserialize_with = "field::listen_socket")]
     #[schemars(with = "String")]
     pub listen: SocketAddr,
     /// Address that others reach this node at, where it is not `listen`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::address")]
     pub advertise: Option<String>,
     /// `host:port` to serve metrics and health at, by HTTP. Nowhere without.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::listen_address")]
     pub http: Option<String>,
-    /// Allows `listen` outside loopback without `credentials`, and `http` there, which is never encrypted.
+    /// Allows `http` outside loopback. HTTP is never encrypted.
+    #[serde(default)]
+    pub public_http: bool,
+    /// Allows `listen` outside loopback without `credentials`. Implies `public_http`.
     #[serde(default)]
     pub insecure: bool,
     /// File that `cairn security init` wrote for nodes. Connections are encrypted then, and only the cluster's own come in.
@@ -58,13 +64,14 @@ pub struct Config {
     #[serde(default)]
     pub plaintext: bool,
     /// host:port of every master.
+    #[serde(deserialize_with = "field::addresses")]
     pub masters: Vec<String>,
     /// Bytes this node may store; all of the device but its floor where none is named.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::storage_limit")]
     #[schemars(with = "Option<String>")]
     pub limit: Option<ByteSize>,
     /// How cells are kept on the disk, from now on: `none` or `lz4`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::choice")]
     pub compression: Compression,
     /// Labels `key=value`, widest failure domain first.
     #[serde(default, deserialize_with = "locality::labels")]
@@ -72,20 +79,20 @@ pub struct Config {
     pub locality: Vec<Locality>,
     /// A clean stop is announced as planned, for so long: the node is not missed meanwhile, and in service again as soon as
     /// it is back.
-    #[serde(default, with = "humantime_serde")]
+    #[serde(default, deserialize_with = "field::duration")]
     #[schemars(with = "Option<String>")]
     pub planned_stop: Option<Duration>,
     /// Bounds write buffers, caches and stream windows together.
-    #[serde(default = "default_memory")]
+    #[serde(default = "default_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub memory: ByteSize,
     /// What rebuilding and moving chunks, reads for it by other nodes, and verifying may read and write here in a second,
     /// all together.
-    #[serde(default = "default_background_bandwidth")]
+    #[serde(default = "default_background_bandwidth", deserialize_with = "field::bandwidth")]
     #[schemars(with = "String")]
     pub background_bandwidth: ByteSize,
     /// Time in which all that is kept is read and verified once.
-    #[serde(default = "default_scrub_period", with = "humantime_serde")]
+    #[serde(default = "default_scrub_period", deserialize_with = "field::period")]
     #[schemars(with = "String")]
     pub scrub_period: Duration,
 }
@@ -115,8 +122,16 @@ pub enum InvalidConfig {
     #[error(transparent)]
     Devices(#[from] InvalidDevices),
     /// Too little for background work.
-    #[error("background_bandwidth = {0} is too little; give it at least {MIN_BACKGROUND_BANDWIDTH} a second")]
+    #[error(
+        "background_bandwidth = {0} is too little, and it cannot be unlimited; give it at least {MIN_BACKGROUND_BANDWIDTH} a second"
+    )]
     BackgroundBandwidth(ByteSize),
+    /// The masters would refuse the node's record.
+    #[error(
+        "name, advertise or locality is too long; use at most {NODE_LIST_LIMIT} labels, and {NODE_TEXT_LIMIT_BYTES} \
+         bytes for each name, address, key and value"
+    )]
+    TooLong,
 }
 
 fn default_memory() -> ByteSize {
@@ -140,6 +155,12 @@ impl Config {
         if self.masters.is_empty() {
             return Err(InvalidConfig::NoMasters);
         }
+        let labels = self.labels();
+        let mut texts =
+            labels.iter().flat_map(|label| [&label.key, &label.value]).chain([&self.name]).chain(&self.advertise);
+        if labels.len() > NODE_LIST_LIMIT || texts.any(|text| text.len() > NODE_TEXT_LIMIT_BYTES) {
+            return Err(InvalidConfig::TooLong);
+        }
         let is_encrypted = self.credentials.is_some() && !self.plaintext;
         if !self.listen.ip().is_loopback() && !self.insecure && !is_encrypted {
             return Err(InvalidConfig::NotLoopback(self.listen));
@@ -161,7 +182,7 @@ impl Config {
     }
 
     /// What connections are encrypted with, if they are.
-    pub(crate) fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
+    pub fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
         Protection::of_daemon(self.credentials.as_deref(), Peer::Node, self.plaintext)
     }
 
@@ -203,7 +224,25 @@ mod tests {
         let labels = with(r#"locality = ["region=a", "rack=r1"]"#).labels();
         assert_eq!(labels[0].key, "region");
         assert_eq!(labels[1].value, "r1");
-        assert_eq!(with(r#"locality = "region=a,rack=r1""#).labels(), labels);
+        for typed in ["'region=a,rack=r1'", "['region=a,rack=r1']", "'region=a rack=r1'", "['region = a', ' rack=r1']"]
+        {
+            assert_eq!(with(&format!("locality = {typed}")).labels(), labels, "{typed}");
+        }
+    }
+
+    #[test]
+    fn ordinary_spellings_give_the_intended_settings() {
+        let config = with("compression = 'LZ4'\nbackground_bandwidth = '100MB/s'\nadvertise = 'http://n1:7011/'");
+        assert_eq!(config.compression, super::Compression::Lz4);
+        assert_eq!(config.background_bandwidth.as_u64(), 100_000_000);
+        assert_eq!(config.advertise.as_deref(), Some("n1:7011"));
+        assert_eq!(with("limit = 500_000_000_000").limit, Some(bytesize::ByteSize::gb(500)));
+    }
+
+    #[test]
+    fn label_that_the_masters_would_refuse_fails_the_check() {
+        assert_eq!(with(&format!("locality = 'dc={}'", "a".repeat(256))).check(), Ok(()));
+        assert_eq!(with(&format!("locality = 'dc={}'", "a".repeat(257))).check(), Err(InvalidConfig::TooLong));
     }
 
     #[test]

@@ -3,6 +3,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use bytesize::ByteSize;
+use cairn_proto::values::{self, InvalidValue, field};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -24,7 +25,7 @@ pub struct DeviceConfig {
     /// Where everything of this device lies.
     pub dir: PathBuf,
     /// Bytes that it may store; all of the disk but its floor where none is named.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::storage_limit")]
     #[schemars(with = "Option<String>")]
     pub limit: Option<ByteSize>,
 }
@@ -35,6 +36,9 @@ pub enum InvalidDevices {
     /// Not `NAME=DIR` or `NAME=DIR:LIMIT`.
     #[error("device {0:?} is not of the form NAME=DIR or NAME=DIR:LIMIT")]
     Form(String),
+    /// The limit in `NAME=DIR:LIMIT` is ambiguous or misspelled.
+    #[error("limit of a device: {0}; if that is part of the directory's name, end the directory with a slash")]
+    Limit(InvalidValue),
     /// No name, or one that would not fit into a line.
     #[error("{0:?} is no name for a device; give it letters, digits, '-', '_' and '.', at most {NAME_LIMIT_BYTES}")]
     Name(String),
@@ -99,12 +103,17 @@ fn is_name(name: &str) -> bool {
 impl FromStr for DeviceConfig {
     type Err = InvalidDevices;
 
-    /// What stands behind the last colon is the limit, if it is a size.
+    /// Reads the text after the last colon as the limit if it is a size, or resembles one such as `1,5TB`.
     fn from_str(text: &str) -> Result<Self, InvalidDevices> {
         let form = || InvalidDevices::Form(text.to_owned());
         let (name, rest) = text.split_once('=').ok_or_else(form)?;
-        let limited = rest.rsplit_once(':').and_then(|(dir, limit)| Some((dir, limit.parse::<ByteSize>().ok()?)));
-        let (dir, limit) = limited.map_or((rest, None), |(dir, limit)| (dir, Some(limit)));
+        let is_limit = |end: &str| {
+            values::size(end).is_ok() || (end.starts_with(|first: char| first.is_ascii_digit()) && end.ends_with('B'))
+        };
+        let (dir, limit) = match rest.rsplit_once(':').filter(|(_, end)| is_limit(end)) {
+            Some((dir, limit)) => (dir, Some(values::storage_limit(limit).map_err(InvalidDevices::Limit)?)),
+            None => (rest, None),
+        };
         if name.is_empty() || dir.is_empty() {
             return Err(form());
         }
@@ -131,6 +140,10 @@ mod tests {
         assert_eq!(parts("fast=/mnt/a"), ("fast".to_owned(), "/mnt/a".to_owned(), None));
         assert_eq!(parts("fast=/mnt/a:2GiB").2, Some(ByteSize::gib(2)));
         assert_eq!(parts("fast=/mnt/a:b").1, "/mnt/a:b");
+        assert_eq!(parts("fast=/mnt/pci-0:1f").1, "/mnt/pci-0:1f");
+        for wrong in ["fast=/mnt/a:500", "fast=/mnt/a:1,5TB"] {
+            assert!(matches!(wrong.parse::<DeviceConfig>(), Err(InvalidDevices::Limit(_))), "{wrong}");
+        }
         for wrong in ["/mnt/a", "=/mnt/a", "fast=", "fast=:1GiB"] {
             assert_eq!(wrong.parse::<DeviceConfig>(), Err(InvalidDevices::Form(wrong.to_owned())));
         }

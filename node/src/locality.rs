@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use cairn_proto::wire;
+use cairn_proto::{values, wire};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// One label of a place, written `key=value`.
@@ -18,29 +18,21 @@ pub struct Locality {
 #[error("locality {0:?} is not of the form key=value")]
 pub struct InvalidLocality(String);
 
-/// Reads labels of a configuration file: a list, or one text with commas, as on the command line.
+/// Reads the labels of a configuration file: a list, or one string as on the command line.
 pub fn labels<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Locality>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "labels are written \"key=value,key=value\" or [\"key=value\"]")]
-    enum Written {
-        List(Vec<String>),
-        Text(String),
-    }
-    let labels = match Written::deserialize(deserializer)? {
-        Written::List(labels) => labels,
-        Written::Text(text) => text.split(',').map(|label| label.trim().to_owned()).collect(),
-    };
-    labels.into_iter().map(Locality::try_from).collect::<Result<_, _>>().map_err(serde::de::Error::custom)
+    Ok(values::field::labels(deserializer)?
+        .into_iter()
+        .map(|wire::Label { key, value }| Locality { key, value })
+        .collect())
 }
 
+/// Reads exactly one label.
 impl FromStr for Locality {
     type Err = InvalidLocality;
 
     fn from_str(text: &str) -> Result<Self, InvalidLocality> {
-        match text.split_once('=') {
-            Some((key, value)) if !key.is_empty() && !value.is_empty() => {
-                Ok(Self { key: key.to_owned(), value: value.to_owned() })
-            }
+        match values::labels(text).as_deref() {
+            Ok([label]) => Ok(Self { key: label.key.clone(), value: label.value.clone() }),
             _ => Err(InvalidLocality(text.to_owned())),
         }
     }

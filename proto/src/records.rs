@@ -17,7 +17,7 @@ pub use kept_contents::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
 pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
-pub use node::Node;
+pub use node::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 pub use precondition::Precondition;
 pub use segment::{Chunk, ChunkPlace, Segment};
 pub use stamped_entry::StampedEntry;

@@ -1,6 +1,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_proto::values::field;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ pub struct BackupConfig {
     /// use. Without it, no backups are written.
     pub dir: Option<PathBuf>,
     /// Time between two backups.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub every: Duration,
     /// Number of this cluster's backups to keep in the directory. Older ones are deleted after a new one is verified.

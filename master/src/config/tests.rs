@@ -106,3 +106,23 @@ fn a_master_founds_a_group_or_joins_one() {
     let both = config("listen = \"127.0.0.1:0\"\njoin = [\"a:1\"]");
     assert!(matches!(both.own_member(), Err(InvalidConfig::Members(_))));
 }
+
+#[test]
+fn ordinary_spellings_give_the_intended_settings() {
+    let config = config(
+        "listen = ' http://127.0.0.1:0'\nlayout = '4 + 2'\ncell_size = '64K'\noverwrite = 'WORM'\n\
+         placement = 'Best_Fit'\nrepair_bandwidth = '100MB/s'\ndatacenter_labels = ['dc, site']",
+    );
+    let settings = config.settings().unwrap();
+    assert_eq!(config.listen, "127.0.0.1:0");
+    assert_eq!((settings.cluster.data(), settings.cluster.code(), settings.cluster.cell_size_bytes()), (4, 2, 65_536));
+    assert_eq!(settings.cluster.overwrite(), wire::OverwritePolicy::Worm);
+    assert_eq!((settings.score, settings.repair.bytes_per_second), (super::Score::BestFit, 100_000_000));
+    assert_eq!(settings.datacenter_labels, ["dc", "site"]);
+}
+
+#[test]
+fn zero_repair_bandwidth_is_unlimited() {
+    let rate = |line| config(&format!("listen = '127.0.0.1:0'\n{line}")).settings().unwrap().repair.bytes_per_second;
+    assert_eq!([rate("repair_bandwidth = '0'"), rate("repair_bandwidth = 0")], [rate(""); 2]);
+}

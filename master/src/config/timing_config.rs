@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use cairn_proto::values::field;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,51 +9,51 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {
     /// How long a lease lasts without an extension.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_period: Duration,
     /// How often the lease is extended.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_extension: Duration,
     /// How much longer than the period a contender waits.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_buffer: Duration,
     /// Time from one heartbeat of a session to the next.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub session_heartbeat: Duration,
     /// Silence after which a session ends. That of a mount then keeps only its open files, until `open_file_timeout`.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub session_timeout: Duration,
     /// Silence after which a paused or disconnected mount loses its open files; `session_timeout` if that is longer.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub open_file_timeout: Duration,
     /// Time from one heartbeat of a node to the next.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_heartbeat: Duration,
     /// Silence after which nothing new is placed on a node.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_suspect: Duration,
     /// Silence after which a node's chunks count as missing.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_dead: Duration,
     /// How long a deleted blob stays, at least. Belongs to the cluster, as the next one.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "Option<String>")]
     pub collection_grace: Option<Duration>,
     /// How long a dead node may be away before its chunks are rebuilt elsewhere.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "Option<String>")]
     pub repair_grace: Option<Duration>,
     /// In which the inventory of every node is looked through for chunks that nothing names.
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "field::period", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub orphan_sweep_period: Duration,
 }

@@ -1,12 +1,7 @@
 use cairn_proto::ids::ClusterId;
-use cairn_proto::records::Node;
+use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 use cairn_proto::wire::NodeState;
 use cairn_proto::{Refusal, wire};
-
-/// Longest name, address or label text.
-const TEXT_LIMIT_BYTES: usize = 256;
-/// Labels and devices of a node.
-const LIST_LIMIT: usize = 64;
 
 /// What to do with a node that wants to join.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,12 +49,12 @@ fn checked(joining: wire::NodeInfo) -> Result<Node, Refusal> {
     let node = Node::try_from(joining)?;
     let texts = node.locality.iter().flat_map(|label| [&label.key, &label.value]).chain([&node.name, &node.address]);
     for text in texts {
-        if text.is_empty() || text.len() > TEXT_LIMIT_BYTES {
-            return Err(invalid(format!("a name, address or label of 1 to {TEXT_LIMIT_BYTES} bytes is needed")));
+        if text.is_empty() || text.len() > NODE_TEXT_LIMIT_BYTES {
+            return Err(invalid(format!("a name, address or label of 1 to {NODE_TEXT_LIMIT_BYTES} bytes is needed")));
         }
     }
-    if node.locality.len() > LIST_LIMIT || node.devices.len() > LIST_LIMIT {
-        return Err(invalid(format!("at most {LIST_LIMIT} labels and devices are kept")));
+    if node.locality.len() > NODE_LIST_LIMIT || node.devices.len() > NODE_LIST_LIMIT {
+        return Err(invalid(format!("at most {NODE_LIST_LIMIT} labels and devices are kept")));
     }
     let port_given = node.address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !port_given {

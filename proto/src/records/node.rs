@@ -1,6 +1,11 @@
 use crate::ids::{BootId, IncarnationId, NodeId};
 use crate::{Refusal, wire};
 
+/// Longest name, address, label key or label value with which a node can join.
+pub const NODE_TEXT_LIMIT_BYTES: usize = 256;
+/// Most labels, and most devices, with which a node can join.
+pub const NODE_LIST_LIMIT: usize = 64;
+
 /// A storage node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
