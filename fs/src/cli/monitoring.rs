@@ -17,7 +17,7 @@ mod throughput;
 pub(crate) use master::MasterMonitor;
 pub(crate) use mount::MountMonitor;
 pub(crate) use node::NodeMonitor;
-pub(crate) use server::{HttpError, HttpServer};
+pub(crate) use server::{HttpError, HttpServer, http_addresses};
 
 use answers::{HttpPage, Monitored};
 use reading::Reading;

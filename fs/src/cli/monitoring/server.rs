@@ -29,7 +29,7 @@ pub(crate) enum HttpError {
     /// As for all ports: who reaches it is not asked who he is.
     #[error(
         "http = {0} is reachable from other machines, and tells anybody there about this cluster; \
-             use 127.0.0.1, or allow it with --insecure (insecure = true, mount -o insecure)"
+             use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o public_http)"
     )]
     NotLoopback(String),
     /// It cannot be listened at.
@@ -54,15 +54,12 @@ impl<D: Monitored> HttpServer<D> {
     /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
     pub(crate) async fn start(
         http: Option<&str>,
-        insecure: bool,
+        is_public: bool,
         has_credentials: bool,
     ) -> Result<Option<Self>, HttpError> {
         let Some(http) = http else { return Ok(None) };
         let failed = |source| HttpError::Listen { http: http.to_owned(), source };
-        let addresses: Vec<SocketAddr> = lookup_host(http).await.map_err(failed)?.collect();
-        if !insecure && addresses.iter().any(|address| !address.ip().is_loopback()) {
-            return Err(HttpError::NotLoopback(http.to_owned()));
-        }
+        let addresses = http_addresses(http, is_public).await?;
         let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
         tracing::info!(http, "serves metrics and health");
         let daemon = Arc::new(OnceLock::new());
@@ -74,6 +71,16 @@ impl<D: Monitored> HttpServer<D> {
     pub(crate) fn started(&self, daemon: D) {
         assert!(self.daemon.set(daemon).is_ok(), "a daemon starts once");
     }
+}
+
+/// Resolves `http`. Fails for an address outside loopback unless `is_public`.
+pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<SocketAddr>, HttpError> {
+    let failed = |source| HttpError::Listen { http: http.to_owned(), source };
+    let addresses: Vec<SocketAddr> = lookup_host(http).await.map_err(failed)?.collect();
+    if !is_public && addresses.iter().any(|address| !address.ip().is_loopback()) {
+        return Err(HttpError::NotLoopback(http.to_owned()));
+    }
+    Ok(addresses)
 }
 
 async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
