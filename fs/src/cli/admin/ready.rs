@@ -26,6 +26,7 @@ pub(crate) struct ReadyArguments {
 
     /// How long to wait at most
     #[arg(long, value_name = "TIME", default_value = "30s", requires = "wait")]
+    #[arg(value_parser = |text: &str| cairn_proto::values::duration(text).map(humantime::Duration::from))]
     timeout: humantime::Duration,
 
     /// Print one JSON object
