@@ -1,5 +1,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 
 use cairn_proto::transport::HeldAddress;
 
@@ -30,7 +32,7 @@ pub(crate) enum PortError {
 /// Loopback ports held for daemons that are about to listen on them: two clusters starting at once never pick the same.
 #[derive(Debug)]
 pub(crate) struct PortReservation {
-    _held: Vec<HeldAddress>,
+    _held: Vec<(HeldAddress, UnixDatagram)>,
 }
 
 impl PortReservation {
@@ -39,8 +41,8 @@ impl PortReservation {
         Self::hold_each(ports, HeldAddress::hold)
     }
 
-    /// Checks that nobody listens on `ports`. Connections of an earlier life of the cluster may still
-    /// linger there and do no harm.
+    /// Holds `ports` even if closed connections of a stopped cluster linger there. Fails if a process listens on one, or
+    /// another starting cluster holds it.
     pub(crate) fn hold_again(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
         Self::hold_each(ports, HeldAddress::hold_again)
     }
@@ -50,7 +52,9 @@ impl PortReservation {
         hold: impl Fn(SocketAddr) -> io::Result<HeldAddress>,
     ) -> Result<Self, PortError> {
         let hold = |port| {
-            hold(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map_err(|source| PortError::Taken { port, source })
+            let taken = |source| PortError::Taken { port, source };
+            let lock = lock(port).map_err(taken)?;
+            Ok::<_, PortError>((hold(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map_err(taken)?, lock))
         };
         Ok(Self { _held: ports.into_iter().map(hold).collect::<Result<_, _>>()? })
     }
@@ -64,10 +68,16 @@ impl PortReservation {
     }
 }
 
+/// Locks a port against other starting clusters, which [`HeldAddress::hold_again`] cannot do. Like the port, an abstract
+/// socket belongs to the network namespace and is released when the process ends.
+fn lock(port: u16) -> io::Result<UnixDatagram> {
+    UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(format!("cairn-dev-port-{port}"))?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{PortError, PortReservation};
-    use std::net::{Ipv4Addr, TcpListener};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
     #[test]
     fn a_held_port_can_be_listened_on_but_not_held_twice() {
@@ -85,6 +95,17 @@ mod tests {
         assert!(matches!(PortReservation::hold([port]), Err(PortError::Taken { .. })));
         let error = PortReservation::hold_again([port]).unwrap_err();
         assert!(error.to_string().contains(&port.to_string()));
+    }
+
+    #[test]
+    fn port_with_lingering_connections_is_held_by_one_cluster_only() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = TcpStream::connect(address).unwrap();
+        drop(listener.accept().unwrap());
+        drop((client, listener));
+        let _held = PortReservation::hold_again([address.port()]).unwrap();
+        assert!(matches!(PortReservation::hold_again([address.port()]), Err(PortError::Taken { .. })));
     }
 
     #[test]

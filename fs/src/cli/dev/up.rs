@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
+use cairn_proto::values;
 use clap::Args;
 use nix::sys::statvfs::statvfs;
 
@@ -42,11 +43,11 @@ pub(crate) struct UpArguments {
     layout: Option<Layout>,
 
     /// Size of a cell, the unit of encoding and checksums; as --layout [default: 64KiB]
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     cell_size: Option<ByteSize>,
 
     /// What becomes of a key that exists when a file is written under it; as --layout [default: replace]
-    #[arg(long, value_enum, value_name = "POLICY")]
+    #[arg(long, value_enum, value_name = "POLICY", ignore_case = true)]
     overwrite: Option<OverwritePolicy>,
 
     /// Masters listen from P+1 on, nodes from P+11 on [default: 7000, or the next hundred that is free]
@@ -173,7 +174,7 @@ fn hold_new_ports(requested: &RequestedSettings) -> Result<(DevSettings, PortRes
         all_ports(&settings).into_iter().chain(http_ports(&settings)).collect::<Vec<_>>()
     };
     let (base_port, ports) = match requested.base_port {
-        Some(base_port) => (base_port, PortReservation::hold(at(base_port))?),
+        Some(base_port) => (base_port, PortReservation::hold_again(at(base_port))?),
         None => PortReservation::find(at)?,
     };
     Ok((DevSettings { base_port, ..draft }, ports))
