@@ -245,7 +245,7 @@ impl Command {
             Self::Key(arguments) => arguments.run().await,
             Self::Status(arguments) => admin::status(arguments).await,
             Self::Ready(arguments) => arguments.run().await,
-            Self::Config(arguments) => arguments.run(),
+            Self::Config(arguments) => arguments.run().await,
             Self::Debug(arguments) => arguments.run().await,
             Self::Completions(arguments) => arguments.run(&Arguments::command()),
             Self::ManPages(arguments) => arguments.run(Arguments::command()),

@@ -1,11 +1,13 @@
 //! `cairn config`: looks at configuration files before a daemon does.
 
 mod environment;
+pub(crate) mod preflight;
 mod reference;
 mod settings;
 
 use std::path::{Path, PathBuf};
 
+use cairn_proto::security::{Credentials, Protection};
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::config_file::{self, ClientConfigFile};
@@ -23,7 +25,7 @@ pub(crate) struct ConfigArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Say whether a master, a node or a client could be started with a file
+    /// Check that a master, a node or a client can start with a file on this host
     Check {
         /// The file
         file: PathBuf,
@@ -31,7 +33,7 @@ enum ConfigCommand {
     /// Print every setting of a master or a node, with what it does and its default
     Reference {
         /// Whose
-        #[arg(value_enum)]
+        #[arg(value_enum, ignore_case = true)]
         daemon: Daemon,
     },
 }
@@ -59,7 +61,7 @@ impl ConfigArguments {
         }
     }
 
-    pub(crate) fn run(self) -> Result<ExitStatus, Failure> {
+    pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let file = match self.command {
             ConfigCommand::Check { file } => file,
             ConfigCommand::Reference { daemon } => {
@@ -71,7 +73,7 @@ impl ConfigArguments {
                 return Ok(ExitStatus::Done);
             }
         };
-        let reader = check(&file)?;
+        let reader = check(&file).await?;
         let reader = match reader {
             Reader::Master => "a master",
             Reader::Node => "a node",
@@ -82,19 +84,17 @@ impl ConfigArguments {
     }
 }
 
-/// Does with a file all that its reader does before it opens anything.
-fn check(path: &Path) -> Result<Reader, Failure> {
+/// Loads a file as its reader does, with the environment of this process, and runs the checks of a start.
+async fn check(path: &Path) -> Result<Reader, Failure> {
     let text = config_file::read(path)?;
     let reader = reader_of(&config_file::parse(path, &text)?);
     match reader {
-        Reader::Master => {
-            config_file::parse::<cairn_master::Config>(path, &text)?.check().map_err(cairn_master::RunError::from)?;
-        }
-        Reader::Node => {
-            config_file::parse::<cairn_node::Config>(path, &text)?.check().map_err(cairn_node::RunError::from)?;
-        }
+        Reader::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
+        Reader::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
         Reader::Client => {
-            config_file::parse::<ClientConfigFile>(path, &text)?;
+            if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
+                Protection::new(&Credentials::read(&file)?, false)?;
+            }
         }
     }
     Ok(reader)
@@ -116,28 +116,28 @@ fn reader_of(file: &toml::Table) -> Reader {
 mod tests {
     use super::{Failure, Reader, check};
 
-    fn checked(text: &str) -> Result<Reader, Failure> {
+    async fn checked(text: &str) -> Result<Reader, Failure> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.toml");
         std::fs::write(&path, text).unwrap();
-        check(&path)
+        check(&path).await
     }
 
     const MASTER: &str = "id = 1\nname = 'm'\ndir = '/m'\nlisten = '127.0.0.1:1'\n\
                           members = [{ id = 1, name = 'm', address = '127.0.0.1:1' }]\n";
     const NODE: &str = "name = 'n'\ndir = '/n'\nlisten = '127.0.0.1:1'\nmasters = ['127.0.0.1:2']\n";
 
-    #[test]
-    fn config_check_detects_master_node_and_client_files() {
-        assert_eq!(checked(MASTER).unwrap(), Reader::Master);
-        assert_eq!(checked(NODE).unwrap(), Reader::Node);
-        assert_eq!(checked("masters = ['a:1']").unwrap(), Reader::Client);
+    #[tokio::test]
+    async fn config_check_detects_master_node_and_client_files() {
+        assert_eq!(checked(MASTER).await.unwrap(), Reader::Master);
+        assert_eq!(checked(NODE).await.unwrap(), Reader::Node);
+        assert_eq!(checked("masters = ['a:1']").await.unwrap(), Reader::Client);
     }
 
-    #[test]
-    fn config_check_rejects_invalid_files() {
+    #[tokio::test]
+    async fn config_check_rejects_invalid_files() {
         for wrong in [MASTER.replace("id = 1, ", "id = 2, "), NODE.replace("['127.0.0.1:2']", "[]"), "a".to_owned()] {
-            checked(&wrong).expect_err(&wrong);
+            checked(&wrong).await.expect_err(&wrong);
         }
     }
 }

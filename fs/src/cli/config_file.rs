@@ -2,6 +2,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cairn_node::locality::{self, Locality};
+use cairn_proto::values::field;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -113,7 +114,7 @@ fn suggestion(message: &str) -> String {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientConfigFile {
     /// Addresses of masters, host:port.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "field::addresses")]
     pub(crate) masters: Vec<String>,
     /// Where this machine is, widest failure domain first: nodes that share more labels are read from first.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "locality::labels")]
@@ -124,6 +125,15 @@ pub(crate) struct ClientConfigFile {
     /// Only in the file of a `cairn dev` cluster: how it was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dev: Option<DevSettings>,
+}
+
+impl ClientConfigFile {
+    /// Parses the text of the file at `path`, and resolves `access_key` against that file's directory.
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, ConfigFileError> {
+        let mut file: Self = parse(path, text)?;
+        file.access_key = file.access_key.map(|key| path.parent().unwrap_or(Path::new("")).join(key));
+        Ok(file)
+    }
 }
 
 #[cfg(test)]

@@ -16,8 +16,10 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use cairn_proto::values;
 use clap::{Args, Subcommand};
 
+use crate::cli::config::preflight;
 use crate::cli::config_file;
 use crate::cli::monitoring::{HttpServer, MasterMonitor};
 use crate::cli::output::{ExitStatus, Failure};
@@ -49,8 +51,12 @@ pub(crate) struct MasterArguments {
     insecure: bool,
 
     /// Serve metrics, health and the status page there; in place of the configuration's
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::listen_address)]
     http: Option<String>,
+
+    /// Allow HTTP, which is never encrypted, outside loopback
+    #[arg(long)]
+    public_http: bool,
 
     /// Threads that serve requests; 1 has a second one beside it for connections beyond 32 [default: one for each
     /// processor]
@@ -134,14 +140,13 @@ impl MasterArguments {
         let mut config: cairn_master::Config =
             config_file::load_daemon(&self.config.ok_or(Failure::NoConfig)?, "master")?;
         config.insecure |= self.insecure;
+        config.public_http |= self.public_http;
+        config.http = self.http.or(config.http);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let http = HttpServer::start(
-            self.http.as_deref().or(config.http.as_deref()),
-            config.insecure,
-            config.credentials.is_some(),
-        )
-        .await?;
+        preflight::master(&config).await?;
+        let is_public = config.public_http || config.insecure;
+        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let master = cairn_master::ListeningMaster::start(&config).await?;
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);

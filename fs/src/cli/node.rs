@@ -14,8 +14,10 @@ use std::path::PathBuf;
 
 use bytesize::ByteSize;
 use cairn_node::DeviceConfig;
+use cairn_proto::values;
 use clap::{Args, Subcommand};
 
+use crate::cli::config::preflight;
 use crate::cli::config_file;
 use crate::cli::monitoring::{HttpServer, NodeMonitor};
 use crate::cli::output::{ExitStatus, Failure};
@@ -46,8 +48,12 @@ pub(crate) struct NodeArguments {
     insecure: bool,
 
     /// Serve metrics and health there; in place of the configuration's
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::listen_address)]
     http: Option<String>,
+
+    /// Allow HTTP, which is never encrypted, outside loopback
+    #[arg(long)]
+    public_http: bool,
 
     /// Keep chunks in DIR, as device NAME of the node; once for each, in place of the configuration's
     #[arg(long = "device", value_name = "NAME=DIR[:LIMIT]")]
@@ -58,7 +64,7 @@ pub(crate) struct NodeArguments {
     without_devices: Vec<String>,
 
     /// What rebuilding, moving and verifying may read and write here in a second; in place of the configuration's
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     background_bandwidth: Option<ByteSize>,
 
     #[command(flatten)]
@@ -120,6 +126,8 @@ impl NodeArguments {
         prepare_process()?;
         let mut config: cairn_node::Config = config_file::load_daemon(&self.config.ok_or(Failure::NoConfig)?, "node")?;
         config.insecure |= self.insecure;
+        config.public_http |= self.public_http;
+        config.http = self.http.or(config.http);
         if !self.devices.is_empty() {
             config.devices = self.devices;
         }
@@ -131,12 +139,9 @@ impl NodeArguments {
         config.background_bandwidth = self.background_bandwidth.unwrap_or(config.background_bandwidth);
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let http = HttpServer::start(
-            self.http.as_deref().or(config.http.as_deref()),
-            config.insecure,
-            config.credentials.is_some(),
-        )
-        .await?;
+        preflight::node(&config).await?;
+        let is_public = config.public_http || config.insecure;
+        let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let node = cairn_node::RunningNode::start(config).await?;
         if let Some(http) = &http {
             http.started(NodeMonitor::new(node.vitals()));

@@ -15,6 +15,7 @@ mod change_times;
 mod changed_names;
 mod cluster_settings;
 mod command_line;
+mod config_check;
 mod copying;
 mod crash_points;
 mod damaged_data;

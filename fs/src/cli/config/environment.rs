@@ -1,3 +1,4 @@
+use cairn_proto::values;
 use toml::{Table, Value};
 
 use super::settings::{Kind, Setting};
@@ -30,16 +31,15 @@ fn table_at<'t>(table: &'t mut Table, path: &[String]) -> &'t mut Table {
     table_at(inner.as_table_mut().expect("it is one by now"), rest)
 }
 
-/// Lists are written with commas, or as in the file.
+/// Converts the text of a variable. A list is written as in the file, or as one string that its field splits.
 fn value(kind: &Kind, text: &str) -> Value {
     let as_in_file = || format!("value = {text}").parse::<Table>().ok()?.remove("value");
     let as_text = || Value::String(text.to_owned());
     match kind {
         Kind::Text | Kind::Choice(_) => as_text(),
-        Kind::Number | Kind::Flag | Kind::Tables => as_in_file().unwrap_or_else(as_text),
-        Kind::List => as_in_file().filter(Value::is_array).unwrap_or_else(|| {
-            text.split(',').map(|item| Value::String(item.trim().to_owned())).collect::<Vec<_>>().into()
-        }),
+        Kind::Flag => values::switch(text).map_or_else(|_| as_text(), Value::Boolean),
+        Kind::Number | Kind::Tables => as_in_file().unwrap_or_else(as_text),
+        Kind::List => as_in_file().filter(Value::is_array).unwrap_or_else(as_text),
     }
 }
 
@@ -58,7 +58,7 @@ mod tests {
         let said = overlay(&mut file, "master", &settings, |name| {
             let value = match name {
                 "CAIRN_MASTER_ID" | "CAIRN_MASTER_NAME" => "7",
-                "CAIRN_MASTER_INSECURE" => "true",
+                "CAIRN_MASTER_INSECURE" => "Yes",
                 "CAIRN_MASTER_JOIN" => "a:1, b:2",
                 "CAIRN_MASTER_TIMING_LEASE_PERIOD" => "3s",
                 _ => return None,

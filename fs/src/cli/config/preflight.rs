@@ -1,0 +1,75 @@
+//! The checks that a daemon runs before it opens anything. `cairn config check` runs the same.
+//!
+//! They change nothing and pass while the daemon runs, so they cannot detect a busy port or damaged data.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+
+use crate::cli::monitoring::{HttpError, http_addresses};
+use crate::cli::output::Failure;
+
+/// Fails if a master cannot start with `config` on this host.
+pub(crate) async fn master(config: &cairn_master::Config) -> Result<(), Failure> {
+    use cairn_master::RunError;
+
+    config.check().map_err(RunError::from)?;
+    config.protection().map_err(RunError::from)?;
+    let listen = config.listen_address().map_err(RunError::from)?;
+    check_local(&[listen]).map_err(|error| RunError::Listen { listen: config.listen.clone(), error })?;
+    check_http(config.http.as_deref(), config.public_http || config.insecure, listen).await?;
+    check_directory(&config.dir)
+}
+
+/// Fails if a node cannot start with `config` on this host.
+pub(crate) async fn node(config: &cairn_node::Config) -> Result<(), Failure> {
+    use cairn_node::RunError;
+
+    config.check().map_err(RunError::from)?;
+    config.protection().map_err(RunError::from)?;
+    check_local(&[config.listen]).map_err(|source| RunError::Listen { address: config.listen, source })?;
+    check_http(config.http.as_deref(), config.public_http || config.insecure, config.listen).await?;
+    check_directory(&config.dir)?;
+    let mut devices = config.devices.iter().filter(|device| !config.without_devices.contains(&device.name));
+    devices.try_for_each(|device| check_directory(&device.dir))
+}
+
+async fn check_http(http: Option<&str>, is_public: bool, listen: SocketAddr) -> Result<(), HttpError> {
+    let Some(http) = http else { return Ok(()) };
+    let failed = |source| HttpError::Listen { http: http.to_owned(), source };
+    let addresses = http_addresses(http, is_public).await?;
+    if addresses.iter().all(|address| collides(*address, listen)) {
+        return Err(failed(io::Error::other("listen has the same port; give http another one")));
+    }
+    check_local(&addresses).map_err(failed)
+}
+
+fn collides(one: SocketAddr, other: SocketAddr) -> bool {
+    let has_wildcard = one.is_ipv4() == other.is_ipv4() && (one.ip().is_unspecified() || other.ip().is_unspecified());
+    one.port() != 0 && one.port() == other.port() && (one.ip() == other.ip() || has_wildcard)
+}
+
+/// Fails unless one of the addresses belongs to this host.
+fn check_local(addresses: &[SocketAddr]) -> io::Result<()> {
+    let mut any_port = addresses.to_vec();
+    for address in &mut any_port {
+        address.set_port(0);
+    }
+    match TcpListener::bind(any_port.as_slice()) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+            Err(io::Error::new(error.kind(), format!("{error}; use an address of this host")))
+        }
+        bound => bound.map(drop),
+    }
+}
+
+/// Fails if `dir`, or its nearest existing parent, is not a directory.
+fn check_directory(dir: &Path) -> Result<(), Failure> {
+    match dir.ancestors().find(|path| path.exists()) {
+        Some(file) if !file.is_dir() => {
+            let why = format!("{} is not a directory; correct dir", file.display());
+            Err(Failure::file("use", dir)(io::Error::new(io::ErrorKind::NotADirectory, why)))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,117 @@
+//! Goal: `cairn config check` refuses what a start refuses, with the same cause.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use cairn_tests::Finished;
+use cairn_tests::binary::cairn_program;
+use tempfile::TempDir;
+
+const DEADLINE: Duration = Duration::from_secs(20);
+const NODE: &str = "name = 'n'\ndir = 'data'\nlisten = '127.0.0.1:0'\nmasters = ['127.0.0.1:1']";
+const MASTER: &str = "id = 1\nname = 'm'\ndir = 'data'\nlisten = '127.0.0.1:0'\njoin = ['127.0.0.1:1']";
+
+/// A directory with credentials in `security`, in which commands run.
+struct Host(TempDir);
+
+impl Host {
+    fn new() -> Self {
+        let host = Self(tempfile::tempdir().unwrap());
+        host.run(&["security", "init", "security"]).expect_success();
+        host
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(cairn_program());
+        command.args(arguments).current_dir(self.0.path());
+        command
+    }
+
+    #[track_caller]
+    fn run(&self, arguments: &[&str]) -> Finished {
+        Finished::of(&mut self.command(arguments), DEADLINE)
+    }
+
+    /// Writes `file.toml`: the lines of `base` that `changes` does not replace, then `changes`. Checks it.
+    #[track_caller]
+    fn check(&self, base: &str, changes: &str) -> Finished {
+        let is_kept = |line: &&str| changes.lines().all(|change| change.split(' ').next() != line.split(' ').next());
+        let lines: Vec<&str> = base.lines().filter(is_kept).chain(changes.lines()).collect();
+        fs::write(self.path("file.toml"), lines.join("\n")).unwrap();
+        self.run(&["config", "check", "file.toml"])
+    }
+}
+
+#[test]
+fn check_and_start_refuse_the_same_files() {
+    let host = Host::new();
+    let of_both = [
+        ("http = '127.0.0.1'", "host:port"),
+        ("http = '0.0.0.0:0'", "public_http"),
+        ("listen = '127.0.0.1:1'\nhttp = '127.0.0.1:1'", "same port"),
+        ("listen = '192.0.2.1:1'\ninsecure = true", "address of this host"),
+        ("listen = '0.0.0.0:0'\npublic_http = true", "--insecure"),
+        ("credentials = 'absent.pem'", "absent.pem"),
+        ("dir = 'file.toml/data'", "not a directory"),
+    ];
+    let of_node = [
+        ("credentials = 'security/master.pem'", "master.pem"),
+        ("advertise = '127.0.0.1'", "host:port"),
+        ("masters = ['127.0.0.1']", "host:port"),
+        ("limit = 500", "500GiB"),
+        ("planned_stop = '10M'", "10m or 10months?"),
+        ("scrub_period = '0s'", "without pause"),
+    ];
+    let of_master = [
+        ("credentials = 'security/node.pem'", "node.pem"),
+        ("address = '127.0.0.1'", "host:port"),
+        ("timing.repair_grace = '10M'", "10m or 10months?"),
+    ];
+    for (daemon, base, cases) in [("node", NODE, &of_node[..]), ("master", MASTER, &of_master[..])] {
+        host.check(base, "").expect_success();
+        for (changes, cause) in cases.iter().chain(&of_both) {
+            let checked = host.check(base, changes).expect_failure();
+            let started = host.run(&[daemon, "--config", "file.toml"]);
+            assert!(
+                checked.stderr.contains(cause) && started.stderr.contains(cause),
+                "{changes}\n{checked}\n{started}"
+            );
+            assert_eq!(checked.code(), started.code(), "{changes}");
+            assert!(!host.path("data").exists(), "{changes}: the {daemon} created its directory");
+        }
+    }
+}
+
+#[test]
+fn public_http_or_insecure_allows_http_outside_loopback() {
+    let host = Host::new();
+    for (daemon, base) in [("node", NODE), ("master", MASTER)] {
+        for setting in ["public_http", "insecure"] {
+            let changes = format!("credentials = 'security/{daemon}.pem'\nhttp = '0.0.0.0:0'\n{setting} = true");
+            host.check(base, &changes).expect_success();
+        }
+    }
+}
+
+#[test]
+fn check_applies_the_environment() {
+    let host = Host::new();
+    host.check(NODE, "").expect_success();
+    let mut check = host.command(&["config", "check", "file.toml"]);
+    let refused = Finished::of(check.env("CAIRN_NODE_LIMIT", "500"), DEADLINE).expect_code(2);
+    assert!(refused.stderr.contains("CAIRN_NODE_LIMIT") && refused.stderr.contains("500GiB"), "{refused}");
+}
+
+#[test]
+fn check_reads_the_access_key_of_a_client() {
+    let host = Host::new();
+    host.check("", "access_key = 'security/administrator.pem'").expect_success();
+    let refused = host.check("", "access_key = 'absent.pem'").expect_code(2);
+    assert!(refused.stderr.contains("absent.pem"), "{refused}");
+}
