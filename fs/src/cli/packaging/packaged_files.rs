@@ -41,9 +41,15 @@ fn packaged_configurations_are_valid() {
 #[test]
 fn commented_settings_of_packaged_configurations_are_valid() {
     let master: cairn_master::Config = parsed(&with_all_settings(MASTER));
-    assert!(master.insecure);
+    assert!(master.insecure && master.public_http);
     let node: cairn_node::Config = parsed(&with_all_settings(NODE));
-    assert!(node.insecure && node.limit.is_some() && node.locality.len() == 2 && node.devices.len() == 1);
+    assert!(
+        node.insecure
+            && node.public_http
+            && node.limit.is_some()
+            && node.locality.len() == 2
+            && node.devices.len() == 1
+    );
     let client: ClientConfigFile = parsed(&with_all_settings(CLIENT));
     assert_eq!(client.locality, node.locality);
 }
