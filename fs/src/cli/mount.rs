@@ -44,7 +44,7 @@ pub(crate) struct MountArguments {
 
     /// `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE`,
     /// `write_memory=SIZE`, `bandwidth=SIZE`, `on_killed_writer=commit|abort`, `xattrs`, `access_key=FILE`, `prefix=PREFIX`,
-    /// `http=HOST:PORT` for metrics and health, `insecure` to have those outside loopback, and what fstab has for others
+    /// `http=HOST:PORT` for metrics and health, `public_http` to allow that outside loopback, and what fstab has for others
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 
@@ -93,11 +93,11 @@ impl MountArguments {
         let control = claim(path).await?;
         self.log.install()?;
         let signals = StopSignals::listen()?;
-        let is_insecure = self.options.contains(&MountOption::Insecure);
+        let is_public = self.options.contains(&MountOption::PublicHttp);
         let (client, options) = self.client_and_mount_options(path)?;
         let http = HttpServer::start(
             self.options.iter().rev().find_map(MountOption::http),
-            is_insecure,
+            is_public,
             client.protection.is_some(),
         )
         .await?;

@@ -1,5 +1,6 @@
 use bytesize::ByteSize;
 use cairn_proto::records::Key;
+use cairn_proto::values;
 use clap::Args;
 
 use super::get::find;
@@ -18,11 +19,11 @@ pub(crate) struct CatArguments {
     keys: Vec<String>,
 
     /// First byte wanted of each
-    #[arg(long, value_name = "N", default_value = "0")]
+    #[arg(long, value_name = "N", default_value = "0", value_parser = values::size)]
     offset: ByteSize,
 
     /// Bytes wanted of each [default: up to its end]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = values::size)]
     length: Option<ByteSize>,
 
     #[command(flatten)]

@@ -2,6 +2,7 @@
 
 use bytesize::ByteSize;
 use cairn_proto::ids::NodeId;
+use cairn_proto::values;
 use cairn_proto::wire::{GetScrubStatusResponse, NodeScrub, StartScrubsResponse};
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
@@ -139,7 +140,7 @@ pub(crate) struct StartArguments {
     nodes: Vec<String>,
 
     /// How much each may read in a second; as much as goes when not named
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     rate: Option<ByteSize>,
 
     /// Print one JSON object

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use cairn_proto::values;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
     /// Where the new master waits: host:port
+    #[arg(value_parser = values::address)]
     address: String,
 
     /// Do not wait until it votes
@@ -22,7 +24,7 @@ pub(crate) struct AddArguments {
     no_wait: bool,
 
     /// How long to wait until it votes
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::duration)]
     timeout: Duration,
 
     /// Print one JSON object

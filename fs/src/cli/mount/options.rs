@@ -1,10 +1,9 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::Arc;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
-use cairn_proto::RateLimit;
+use cairn_proto::{RateLimit, values};
 
 use super::prefix::Prefix;
 use crate::client::ClientOptions;
@@ -64,7 +63,7 @@ pub(crate) enum MountOption {
     ReadOnly(bool),
     /// Whether running programs is refused.
     RefusesPrograms(bool),
-    /// What all files together may read and write in a second.
+    /// What all files together may read and write in a second; 0 for no limit.
     Bandwidth(ByteSize),
     /// Owner that is shown.
     Uid(u32),
@@ -78,8 +77,8 @@ pub(crate) enum MountOption {
     Prefix(Prefix),
     /// Where metrics and health are served.
     Http(String),
-    /// That may be outside loopback.
-    Insecure,
+    /// Allows HTTP outside loopback. `insecure` is another name for it.
+    PublicHttp,
     /// Accepted for the sake of fstab.
     WithoutMeaning,
 }
@@ -91,7 +90,7 @@ pub(crate) enum InvalidOption {
     #[error(
         "unknown mount option {0:?}; known are allow_other, ro, noexec, uid=ID, gid=ID, umask=MODE, layout=N+M, \
          cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, on_killed_writer=commit|abort, xattrs, \
-         access_key=FILE, prefix=PREFIX, http=HOST:PORT, insecure, and what fstab has for others"
+         access_key=FILE, prefix=PREFIX, http=HOST:PORT, public_http, and what fstab has for others"
     )]
     Unknown(String),
     /// Its value is wrong.
@@ -111,7 +110,7 @@ impl MountOption {
             Self::AllowOther => mount.allow_other = true,
             Self::Layout(layout) => (client.layout, mount.files.layout) = (Some(*layout), Some(*layout)),
             Self::CacheSize(size) => client.cache_bytes = in_memory(*size),
-            Self::Bandwidth(size) => client.bandwidth = Some(Arc::new(RateLimit::new(size.as_u64()))),
+            Self::Bandwidth(size) => client.bandwidth = RateLimit::unless_zero(size.as_u64()),
             Self::WriteMemory(size) => client.write_memory_bytes = in_memory(*size),
             Self::OnKilledWriter(becomes) => mount.files.killed_writer = *becomes,
             Self::Attributes => mount.shows_extended_attributes = true,
@@ -120,7 +119,7 @@ impl MountOption {
             Self::Uid(uid) => mount.shown.uid = Some(*uid),
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
-            Self::AccessKey(_) | Self::Prefix(_) | Self::Http(_) | Self::Insecure | Self::WithoutMeaning => {}
+            Self::AccessKey(_) | Self::Prefix(_) | Self::Http(_) | Self::PublicHttp | Self::WithoutMeaning => {}
         }
     }
 
@@ -153,37 +152,40 @@ impl FromStr for MountOption {
     type Err = InvalidOption;
 
     fn from_str(word: &str) -> Result<Self, InvalidOption> {
+        // Blanks at the end of a prefix or a file name are significant.
+        let word = if word.contains('=') { word.trim_start() } else { word.trim() };
         if WITHOUT_MEANING.contains(&word) || FOR_OTHERS.iter().any(|beginning| word.starts_with(beginning)) {
             return Ok(Self::WithoutMeaning);
         }
-        match word.split_once('=') {
+        match word.split_once('=').map(|(name, value)| (name.trim_end(), value)) {
             None if word == "allow_other" => Ok(Self::AllowOther),
-            None if word == "insecure" => Ok(Self::Insecure),
+            None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
             None if word == "xattrs" => Ok(Self::Attributes),
             None if ["ro", "rw"].contains(&word) => Ok(Self::ReadOnly(word == "ro")),
             None if ["noexec", "exec"].contains(&word) => Ok(Self::RefusesPrograms(word == "noexec")),
-            Some(("layout", value)) => parse("layout", value).map(Self::Layout),
-            Some(("cache_size", value)) => parse("cache_size", value).map(Self::CacheSize),
-            Some(("write_memory", value)) => parse("write_memory", value).map(Self::WriteMemory),
-            Some(("bandwidth", value)) => parse("bandwidth", value).map(Self::Bandwidth),
+            Some(("layout", value)) => named("layout", value.parse()).map(Self::Layout),
+            Some(("cache_size", value)) => named("cache_size", values::capacity(value)).map(Self::CacheSize),
+            Some(("write_memory", value)) => named("write_memory", values::capacity(value)).map(Self::WriteMemory),
+            Some(("bandwidth", value)) => named("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
-            Some(("prefix", value)) => parse("prefix", value).map(Self::Prefix),
-            Some(("http", value)) => Ok(Self::Http(value.to_owned())),
-            Some(("uid", value)) => parse("uid", value).map(Self::Uid),
-            Some(("gid", value)) => parse("gid", value).map(Self::Gid),
-            Some(("umask", value)) => permissions(value).map(Self::Umask),
-            Some(("on_killed_writer", "commit")) => Ok(Self::OnKilledWriter(KilledWriter::Commits)),
-            Some(("on_killed_writer", "abort")) => Ok(Self::OnKilledWriter(KilledWriter::Aborts)),
-            Some(("on_killed_writer", value)) => {
-                Err(invalid("on_killed_writer", format!("{value:?} is neither commit nor abort")))
-            }
+            Some(("prefix", value)) => named("prefix", value.parse()).map(Self::Prefix),
+            Some(("http", value)) => named("http", values::listen_address(value)).map(Self::Http),
+            Some(("uid", value)) => named("uid", value.trim().parse()).map(Self::Uid),
+            Some(("gid", value)) => named("gid", value.trim().parse()).map(Self::Gid),
+            Some(("umask", value)) => permissions(value.trim()).map(Self::Umask),
+            Some(("on_killed_writer", value)) => match values::choice(value).as_str() {
+                "commit" => Ok(Self::OnKilledWriter(KilledWriter::Commits)),
+                "abort" => Ok(Self::OnKilledWriter(KilledWriter::Aborts)),
+                _ => Err(invalid("on_killed_writer", format!("{value:?} is neither commit nor abort"))),
+            },
             _ => Err(InvalidOption::Unknown(word.to_owned())),
         }
     }
 }
 
-fn parse<T: FromStr<Err: std::fmt::Display>>(option: &str, value: &str) -> Result<T, InvalidOption> {
-    value.parse().map_err(|why: T::Err| invalid(option, why.to_string()))
+/// Adds the name of the option to a parser's error.
+fn named<T>(option: &str, parsed: Result<T, impl std::fmt::Display>) -> Result<T, InvalidOption> {
+    parsed.map_err(|why| invalid(option, why.to_string()))
 }
 
 fn permissions(value: &str) -> Result<u32, InvalidOption> {
@@ -224,6 +226,28 @@ mod tests {
     }
 
     #[test]
+    fn ordinary_spellings_equal_the_canonical_ones() {
+        for (typed, canonical) in [
+            (" layout = 6 + 3", "layout=6+3"),
+            ("bandwidth=100MB/s", "bandwidth=100000000"),
+            ("on_killed_writer=Abort", "on_killed_writer=abort"),
+            ("http=http://127.0.0.1:9100/", "http=127.0.0.1:9100"),
+            ("insecure", "public_http"),
+        ] {
+            assert_eq!(typed.parse::<MountOption>().unwrap(), canonical.parse::<MountOption>().unwrap());
+        }
+    }
+
+    #[test]
+    fn zero_bandwidth_removes_the_limit() {
+        let (mut client, mut mount) = (ClientOptions::new(Vec::new(), "test"), MountOptions::default());
+        for (word, is_limited) in [("bandwidth=1M", true), ("bandwidth=0", false)] {
+            word.parse::<MountOption>().unwrap().apply(&mut client, &mut mount);
+            assert_eq!(client.bandwidth.is_some(), is_limited, "{word}");
+        }
+    }
+
+    #[test]
     fn last_of_contradicting_options_wins() {
         let (mut client, mut mount) = (ClientOptions::new(Vec::new(), "test"), MountOptions::default());
         for word in ["ro", "noexec", "rw"] {
@@ -239,7 +263,15 @@ mod tests {
         let error = "layout=200+100".parse::<MountOption>().unwrap_err();
         assert!(error.to_string().starts_with("mount option layout: "), "{error}");
         assert!(matches!("on_killed_writer=ask".parse::<MountOption>(), Err(InvalidOption::Value { .. })));
-        for wrong in ["cache_size=big", "uid=joe", "umask=888", "umask=7777"] {
+        for wrong in [
+            "cache_size=big",
+            "cache_size=512",
+            "bandwidth=1Gb/s",
+            "http=127.0.0.1",
+            "uid=joe",
+            "umask=888",
+            "umask=7777",
+        ] {
             assert!(matches!(wrong.parse::<MountOption>(), Err(InvalidOption::Value { .. })), "{wrong}");
         }
     }

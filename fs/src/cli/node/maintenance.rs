@@ -1,3 +1,6 @@
+use std::time::Duration;
+
+use cairn_proto::values;
 use cairn_proto::wire::NodeState;
 use clap::Args;
 
@@ -14,8 +17,8 @@ pub(crate) struct MaintenanceArguments {
     node: NodeChoice,
 
     /// How long from now on
-    #[arg(long = "for", value_name = "TIME")]
-    duration: humantime::Duration,
+    #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
+    duration: Duration,
 
     /// Print one JSON object
     #[arg(long)]
@@ -33,12 +36,12 @@ impl MaintenanceArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let announce = async |client: &Client| {
             let node = self.node.find(client).await?;
-            client.set_node_intent(node.id, NodeState::Maintenance, *self.duration).await?;
+            client.set_node_intent(node.id, NodeState::Maintenance, self.duration).await?;
             Ok::<_, Failure>(node)
         };
         let node = self.cluster.with_client("node maintenance", announce).await?;
         let words = || {
-            let (name, duration) = (&node.name, self.duration);
+            let (name, duration) = (&node.name, humantime::format_duration(self.duration));
             format!("{name} is not missed for {duration}; earlier back in service: cairn node undrain {name}")
         };
         console::answer(self.json, &NodeChange::new(&node, "maintenance"), words)

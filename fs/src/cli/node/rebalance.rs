@@ -9,7 +9,7 @@ use crate::client::Client;
 #[derive(Debug, Args)]
 pub(crate) struct RebalanceArguments {
     /// What to do
-    #[arg(value_enum, default_value = "status")]
+    #[arg(value_enum, default_value = "status", ignore_case = true)]
     action: Action,
 
     /// Print one JSON object

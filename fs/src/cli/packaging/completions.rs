@@ -8,6 +8,7 @@ use crate::cli::output::{ExitStatus, Failure, console};
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArguments {
     /// The shell
+    #[arg(ignore_case = true)]
     shell: Shell,
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct LogArguments {
     pub(crate) log: String,
 
     /// Form of log lines
-    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
 }
 
