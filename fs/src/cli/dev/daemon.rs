@@ -76,6 +76,8 @@ pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> V
 
 fn mount_options(directory: &ClusterDirectory, settings: &DevSettings, http: &str) -> Vec<OsString> {
     let mut options = vec!["-o".into(), format!("http={http}").into()];
+    // Otherwise an access key from the user's own configuration could apply.
+    options.extend(["--config".into(), directory.client_config().into()]);
     if settings.secure {
         options.extend(["--access-key".into(), directory.credentials().administrator().into()]);
     }
