@@ -92,7 +92,11 @@ pub struct Config {
     #[schemars(with = "String")]
     pub background_bandwidth: ByteSize,
     /// Time in which all that is kept is read and verified once.
-    #[serde(default = "default_scrub_period", deserialize_with = "field::period")]
+    #[serde(
+        default = "default_scrub_period",
+        deserialize_with = "field::period",
+        serialize_with = "humantime_serde::serialize"
+    )]
     #[schemars(with = "String")]
     pub scrub_period: Duration,
 }

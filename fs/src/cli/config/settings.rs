@@ -116,6 +116,7 @@ mod tests {
         let node = settings_of::<cairn_node::Config>();
         assert_eq!(find(&node, "insecure").kind, Kind::Flag);
         assert_eq!(find(&node, "masters").kind, Kind::List);
+        assert_eq!(find(&node, "scrub_period").default, Some("30days".into()));
         assert!(node.iter().all(|setting| !setting.about.is_empty()), "{node:?}");
     }
 }
