@@ -3,8 +3,8 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use cairn_codec::Layout;
 use cairn_master::cluster_settings::texts;
+use cairn_proto::values;
 use cairn_proto::wire::{self, ClusterSettings};
-use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -58,27 +58,27 @@ struct SettingValues {
     layout: Option<Layout>,
 
     /// Size of a cell of new blobs, the unit of encoding and checksums
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     cell_size: Option<ByteSize>,
 
     /// Size of a stripe of new blobs
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     stripe_size: Option<ByteSize>,
 
     /// What becomes of a key that exists when a file is written under it
-    #[arg(long, value_enum, value_name = "POLICY")]
+    #[arg(long, value_enum, ignore_case = true, value_name = "POLICY")]
     overwrite: Option<OverwritePolicy>,
 
     /// How long a deleted blob stays, at least
-    #[arg(long, value_name = "TIME")]
-    collection_grace: Option<humantime::Duration>,
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    collection_grace: Option<Duration>,
 
     /// How long a dead node may be away before its chunks are rebuilt elsewhere
-    #[arg(long, value_name = "TIME")]
-    repair_grace: Option<humantime::Duration>,
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    repair_grace: Option<Duration>,
 
     /// Log each deleted or overwritten file at the elected master, with the client's identity and address
-    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    #[arg(long, value_name = "on|off", value_parser = values::switch)]
     log_deletions: Option<bool>,
 }
 
@@ -140,7 +140,7 @@ impl ShowArguments {
 impl From<&SettingValues> for ClusterSettings {
     fn from(change: &SettingValues) -> Self {
         let chunks = |chunks: usize| u32::try_from(chunks).expect("a layout has at most 255 chunks");
-        let whole_ms = |time: humantime::Duration| u64::try_from(Duration::from(time).as_millis()).unwrap_or(u64::MAX);
+        let whole_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let policy = |overwrite| match overwrite {
             OverwritePolicy::Replace => wire::OverwritePolicy::Replace,
             OverwritePolicy::Worm => wire::OverwritePolicy::Worm,

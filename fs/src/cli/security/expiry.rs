@@ -1,7 +1,11 @@
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use cairn_proto::values;
+
 use crate::client::{Client, ClientError};
+
+const EXPECTED: &str = "expected a duration (90d), a date or time in UTC (2031-05-01, 2031-05-01T12:00:00Z), or never";
 
 /// The value of `--expires`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,7 +17,7 @@ pub(super) enum Expiry {
 }
 
 impl FromStr for Expiry {
-    type Err = &'static str;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
@@ -25,12 +29,10 @@ impl FromStr for Expiry {
         if let Ok(time) = time {
             return Ok(Self::At(time.duration_since(UNIX_EPOCH).unwrap_or_default()));
         }
-        if text.contains('M') {
-            return Err("M is ambiguous; write m for minutes, or months");
-        }
-        match humantime::parse_duration(text) {
+        match values::duration(text) {
             Ok(duration) if !duration.is_zero() => Ok(Self::After(duration)),
-            _ => Err("expected a duration (90d), a date or time in UTC (2031-05-01, 2031-05-01T12:00:00Z), or never"),
+            Ok(_) => Err(EXPECTED.to_owned()),
+            Err(error) => Err(format!("{EXPECTED}: {error}")),
         }
     }
 }
@@ -61,7 +63,10 @@ mod tests {
     fn expiry_is_a_duration_a_time_or_never() {
         let at = |text: &str| text.parse::<Expiry>().map(|expiry| expiry.unix_ms(5));
         assert_eq!([at("never"), at("Never"), at("90s"), at(" 1d ")], [Ok(0), Ok(0), Ok(90_005), Ok(86_400_005)]);
-        assert_eq!([at("1970-01-02"), at("1970-01-02T00:00:00Z"), at("1970-01-02 00:00:00")], [Ok(86_400_000); 3]);
+        assert_eq!(
+            [at("1970-01-02"), at("1970-01-02T00:00:00Z"), at("1970-01-02 00:00:00")],
+            [const { Ok(86_400_000) }; 3]
+        );
         assert_eq!(at("1970-01-01"), Ok(1));
         for refused in ["", "0", "0s", "30", "10M", "01/02/2031", "2031-05-01T12:00:00+02:00"] {
             assert!(at(refused).is_err(), "{refused}");
