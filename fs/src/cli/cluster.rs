@@ -2,13 +2,12 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use cairn_node::Locality;
 use cairn_proto::RateLimit;
-use cairn_proto::security::{Credentials, CredentialsError, Protection};
+use cairn_proto::security::{Credentials, CredentialsError, Protection, redact};
+use cairn_proto::values;
 use cairn_proto::wire::{GetStatusResponse, Label, NodeState};
 use clap::Args;
 use serde::Serialize;
@@ -26,12 +25,17 @@ const QUIET_WAIT: Duration = Duration::from_secs(3);
 /// whose callers expect nothing sooner, takes its whole deadline.
 const UNANSWERED_LIMIT: Duration = Duration::from_secs(10);
 
+/// The value of one `--masters`. Without an alias, clap would read the inner `Vec` as a group of values.
+type Addresses = Vec<String>;
+/// The value of one `--locality`.
+type Labels = Vec<Label>;
+
 /// Options of every command that talks to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterArguments {
     /// Masters, host:port, separated by commas; a DNS name stands for all its addresses
-    #[arg(long, env = "CAIRN_MASTERS", value_delimiter = ',', value_name = "LIST")]
-    pub(super) masters: Vec<String>,
+    #[arg(long, env = "CAIRN_MASTERS", value_name = "LIST", value_parser = values::addresses)]
+    masters: Vec<Addresses>,
 
     /// Configuration file that names the masters
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
@@ -42,8 +46,8 @@ pub(crate) struct ClusterArguments {
     pub(super) access_key: Option<PathBuf>,
 
     /// Where this machine is, key=value, widest first: nodes that share more labels are read from first
-    #[arg(long, env = "CAIRN_LOCALITY", value_delimiter = ',', value_name = "LABELS")]
-    locality: Vec<Locality>,
+    #[arg(long, env = "CAIRN_LOCALITY", value_name = "LABELS", value_parser = values::labels)]
+    locality: Vec<Labels>,
 
     /// What commands that copy may read and write in a second.
     #[arg(skip)]
@@ -53,8 +57,8 @@ pub(crate) struct ClusterArguments {
 /// Options of a command that copies files into a cluster or out of it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CopyArguments {
-    /// Copy at most so many bytes in a second
-    #[arg(long, value_name = "SIZE")]
+    /// Copy at most so many bytes in a second; 0 for no limit
+    #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     bandwidth: Option<ByteSize>,
 
     #[command(flatten)]
@@ -72,9 +76,9 @@ impl ClusterArguments {
     /// How a daemon connects that is to outlast its masters.
     pub(crate) fn client_options(&self, purpose: &str) -> Result<ClientOptions, Failure> {
         let found = self.whereabouts()?;
-        let locality = if self.locality.is_empty() { &found.locality } else { &self.locality };
-        let locality = locality.iter().map(Label::from).collect();
-        let bandwidth = self.bandwidth.map(|limit| Arc::new(RateLimit::new(limit.as_u64())));
+        let named = self.locality.concat();
+        let locality = if named.is_empty() { found.locality.iter().map(Label::from).collect() } else { named };
+        let bandwidth = self.bandwidth.and_then(|limit| RateLimit::unless_zero(limit.as_u64()));
         let protection = self.protection(found.access_key.as_deref())?;
         Ok(ClientOptions { protection, locality, bandwidth, ..ClientOptions::new(found.masters, purpose) })
     }
@@ -83,6 +87,8 @@ impl ClusterArguments {
     pub(crate) fn resolved_arguments(&self) -> Result<Vec<OsString>, Failure> {
         let found = self.whereabouts()?;
         let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
+        // The child must not find another access key in a default file.
+        arguments.extend(["--config".into(), "/dev/null".into()]);
         let configured = found.access_key.filter(|_| std::env::var_os(ACCESS_KEY_VARIABLE).is_none());
         if let Some(file) = self.access_key.clone().or(configured) {
             let failed = |source| Failure::System { action: "resolve the path of the access key", source };
@@ -114,7 +120,27 @@ impl ClusterArguments {
             None => default_files(|name| std::env::var_os(name).map(PathBuf::from)),
         };
         let required = self.config.is_some();
-        find_masters(&self.masters, &files, |path| read(path, required))
+        let masters = self.named_masters();
+        if masters.is_empty() {
+            return find_masters(&files, |path| read(path, required));
+        }
+        // These commands can work without any file, so a broken one must not stop them.
+        let mut parsed = files.iter().filter_map(|path| {
+            let file =
+                read(path, required).and_then(|text| text.map(|text| ClientConfigFile::parse(path, &text)).transpose());
+            file.unwrap_or_else(|error| {
+                let error = redact(&error.to_string());
+                console::message(format_args!("cairn: warning: ignoring a configuration file: {error}"));
+                None
+            })
+        });
+        let file = if required { parsed.next() } else { file_for(&masters, parsed) };
+        Ok(ClientConfigFile { masters, ..file.unwrap_or_default() })
+    }
+
+    /// Returns the masters from the command line or the environment.
+    pub(super) fn named_masters(&self) -> Vec<String> {
+        self.masters.concat()
     }
 
     /// Connects to the elected master, for one command.
@@ -215,21 +241,28 @@ fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> 
     }
 }
 
-/// The masters that are named, or the first file that names any.
+/// Returns the first file that lists one of `masters`, else the first that lists none. A file with only other masters
+/// describes another cluster, whose access key would be refused.
+fn file_for(masters: &[String], files: impl Iterator<Item = ClientConfigFile>) -> Option<ClientConfigFile> {
+    let mut general = None;
+    for file in files {
+        if file.masters.iter().any(|master| masters.contains(master)) {
+            return Some(file);
+        }
+        general = general.or(file.masters.is_empty().then_some(file));
+    }
+    general
+}
+
+/// Returns the first file that names any masters.
 fn find_masters(
-    named: &[String],
     files: &[PathBuf],
     read: impl Fn(&Path) -> Result<Option<String>, ConfigFileError>,
 ) -> Result<ClientConfigFile, Failure> {
-    let named: Vec<String> = named.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect();
-    if !named.is_empty() {
-        return Ok(ClientConfigFile { masters: named, ..ClientConfigFile::default() });
-    }
     for path in files {
         let Some(text) = read(path)? else { continue };
-        let mut file: ClientConfigFile = config_file::parse(path, &text)?;
+        let file = ClientConfigFile::parse(path, &text)?;
         if !file.masters.is_empty() {
-            file.access_key = file.access_key.map(|key| path.parent().unwrap_or(Path::new("")).join(key));
             return Ok(file);
         }
     }
@@ -238,7 +271,7 @@ fn find_masters(
 
 #[cfg(test)]
 mod tests {
-    use super::{default_files, find_masters};
+    use super::{ClientConfigFile, default_files, file_for, find_masters};
     use crate::cli::output::{ExitStatus, Failure};
     use std::path::{Path, PathBuf};
 
@@ -247,15 +280,23 @@ mod tests {
     }
 
     #[test]
-    fn named_masters_win_over_every_file() {
-        let named = ["a:1".to_owned(), " b:2".to_owned(), String::new()];
-        let found = find_masters(&named, &files(), |_| panic!("no file is needed")).unwrap();
-        assert_eq!(found.masters, ["a:1", "b:2"]);
+    fn named_masters_use_the_access_key_of_their_own_cluster() {
+        let key_of = |texts: &[&str]| {
+            let files = texts.iter().map(|text| ClientConfigFile::parse(Path::new("/etc/cairn.toml"), text).unwrap());
+            file_for(&["a:1".to_owned()], files).and_then(|file| file.access_key)
+        };
+        let other = "masters = 'c:3'\naccess_key = 'other.pem'";
+        let general = "access_key = 'general.pem'";
+        let own = "masters = 'b:2,a:1'\naccess_key = 'own.pem'";
+        assert_eq!(key_of(&[other, general, own]), Some("/etc/own.pem".into()));
+        assert_eq!(key_of(&[other, general]), Some("/etc/general.pem".into()));
+        assert_eq!(key_of(&[other]), None);
+        assert_eq!(key_of(&[general, "masters = 'a:1'"]), None);
     }
 
     #[test]
     fn first_file_that_names_masters_counts() {
-        let found = find_masters(&[], &files(), |path| {
+        let found = find_masters(&files(), |path| {
             Ok(match path.to_str().unwrap() {
                 "/h/me/.config/cairn/cairn.toml" => Some(String::new()),
                 "cairn-dev/cairn.toml" => Some("masters = [\"dev:1\"]\nlocality = [\"dc=a\"]".to_owned()),
@@ -277,14 +318,14 @@ mod tests {
 
     #[test]
     fn missing_masters_exit_as_unreachable() {
-        let failure = find_masters(&[], &files(), |_| Ok(None)).unwrap_err();
+        let failure = find_masters(&files(), |_| Ok(None)).unwrap_err();
         assert_eq!(failure.exit_status(), ExitStatus::Unreachable);
         assert!(failure.report("ls").contains("cairn-dev/cairn.toml"), "{}", failure.report("ls"));
     }
 
     #[test]
     fn invalid_file_is_an_error_and_not_skipped() {
-        let failure = find_masters(&[], &files(), |_| Ok(Some("masters = 3".to_owned()))).unwrap_err();
+        let failure = find_masters(&files(), |_| Ok(Some("masters = 3".to_owned()))).unwrap_err();
         assert!(matches!(failure, Failure::ConfigFile(_)));
         assert_eq!(failure.exit_status(), ExitStatus::Usage);
     }

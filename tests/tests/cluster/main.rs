@@ -77,6 +77,7 @@ mod slow_connections;
 mod slow_links;
 mod soak;
 mod space;
+mod spellings;
 mod stable_listing;
 mod stop_signals;
 mod trusted_files;

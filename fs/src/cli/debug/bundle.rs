@@ -137,8 +137,9 @@ impl ClusterArguments {
     /// As they were given, for another command.
     fn to_arguments(&self) -> Vec<OsString> {
         let mut arguments = Vec::new();
-        if !self.masters.is_empty() {
-            arguments.extend([OsString::from("--masters"), self.masters.join(",").into()]);
+        let masters = self.named_masters();
+        if !masters.is_empty() {
+            arguments.extend([OsString::from("--masters"), masters.join(",").into()]);
         }
         if let Some(key) = &self.access_key {
             arguments.extend([OsString::from("--access-key"), key.into()]);
