@@ -49,7 +49,8 @@ fn listening_outside_loopback_needs_a_word() {
     assert!(matches!(refused, InvalidConfig::NotLoopback { .. }));
     assert!(refused.to_string().contains("--insecure"), "{refused}");
     assert!(config("listen = \"0.0.0.0:7001\"\ninsecure = true").listen_address().is_ok());
-    assert!(matches!(config("listen = \"nonsense\"").listen_address(), Err(InvalidConfig::Listen { .. })));
+    let nonsense = Config { listen: "nonsense".to_owned(), ..config("listen = '127.0.0.1:0'") };
+    assert!(matches!(nonsense.listen_address(), Err(InvalidConfig::Listen { .. })));
 }
 
 #[test]
