@@ -459,6 +459,8 @@ impl LeaderState {
         // Counted first: a session that reports in between is then in one of the counts.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * HEARTBEATS_TO_REPORT);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
+        // Read before the pending repairs: once this is false, they are complete.
+        let counting_repairs = self.reconstruction.is_counting();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),
@@ -499,6 +501,7 @@ impl LeaderState {
             unreported_sessions: unreported as u64,
             comparing_nodes: review.comparing,
             unreviewed_nodes: review.unreviewed,
+            counting_repairs,
         })
     }
 }

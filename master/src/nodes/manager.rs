@@ -44,6 +44,8 @@ pub struct Nodes {
     absent_chunks: parking_lot::Mutex<AbsentChunks>,
     /// For each node, the boot whose inventory the orphan sweep has compared with the records, or failed to list.
     pub(super) compared: parking_lot::Mutex<HashMap<NodeId, BootId>>,
+    /// The boot that each node had at the election.
+    pub(super) found_boots: HashMap<NodeId, BootId>,
     /// Counts the segments whose places were corrected outside the repair job, which then scans the records again.
     relocations: AtomicU64,
     /// Held while a node's record is changed.
@@ -60,6 +62,7 @@ impl Nodes {
         transactions: Arc<TransactionTable>,
         found: Vec<Node>,
     ) -> Self {
+        let found_boots = found.iter().map(|node| (node.id, node.boot)).collect();
         let table = NodeTable::new(found, clock.now(), clock.unix_ms());
         let first_round_done = watch::Sender::new(false);
         Self {
@@ -74,6 +77,7 @@ impl Nodes {
             admissions: Admissions::default(),
             absent_chunks: parking_lot::Mutex::default(),
             compared: parking_lot::Mutex::default(),
+            found_boots,
             relocations: AtomicU64::new(0),
             writing: Mutex::new(()),
         }

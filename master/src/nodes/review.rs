@@ -1,4 +1,4 @@
-//! Tracks which nodes' inventories have been examined after a recovery.
+//! Tracks which nodes' inventories have been examined after a recovery or a restart.
 
 use std::collections::HashSet;
 
@@ -52,6 +52,15 @@ impl Nodes {
     /// Notes that the orphan sweep starts again for all nodes.
     pub fn forget_compared(&self) {
         self.compared.lock().clear();
+    }
+
+    /// Whether a node has started since the election and its inventory is not compared yet. It may have lost chunks.
+    pub fn has_unchecked_boot(&self) -> bool {
+        let answering = self.answering();
+        let compared = self.compared.lock();
+        answering
+            .iter()
+            .any(|node| ![&self.found_boots, &*compared].iter().any(|boots| boots.get(&node.id) == Some(&node.boot)))
     }
 
     /// Returns the progress of a recovery; all zero if there is none.

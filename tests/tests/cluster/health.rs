@@ -256,3 +256,17 @@ fn alert_rules_pass_their_tests() {
     let _machine = Machine::shared();
     test_rules(&["alerts_test.yml", "alerts_hours_test.yml"].map(package_file));
 }
+
+#[test]
+fn full_redundancy_waits_for_the_chunks_of_a_node_that_returned_without_them() {
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let file = workload::random_file(&cluster.folder("source"), "file", 3 << 20, 1);
+    cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
+    cluster.kill("node-2");
+    fs::remove_dir_all(cluster.data("node-2").join("db")).unwrap();
+    cluster.dev_start("node-2").expect_success();
+    cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
+    cluster.kill("node-1");
+    cairn_tests::tools::assert_got(&cluster, &file);
+}

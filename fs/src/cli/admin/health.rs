@@ -23,11 +23,17 @@ pub(crate) struct Health {
     /// Clients whose open files a newly elected master does not know yet. This is routine, so it is no problem.
     #[serde(skip)]
     unreported_sessions: u64,
+    /// The masters are still checking a restarted node for missing chunks. This is routine too.
+    #[serde(skip)]
+    counting_repairs: bool,
 }
 
 impl Health {
     pub(crate) fn of(status: &GetStatusResponse) -> Self {
-        Self::new(checks::problems(status), status.unreported_sessions)
+        Self {
+            counting_repairs: status.counting_repairs,
+            ..Self::new(checks::problems(status), status.unreported_sessions)
+        }
     }
 
     /// Returns the verdict for a cluster whose status cannot be read.
@@ -38,7 +44,7 @@ impl Health {
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.level));
         let level = problems.first().map_or(Level::Healthy, |problem| problem.level);
-        Self { level, problems, unreported_sessions }
+        Self { level, problems, unreported_sessions, counting_repairs: false }
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -58,10 +64,11 @@ impl Health {
     pub(crate) fn blocker(&self, requirement: Requirement) -> Option<String> {
         let blocking = self.problems.iter().filter_map(|problem| Some((problem.kind.blocks()?, &problem.message)));
         let worst = blocking.filter(|(blocked, _)| *blocked <= requirement).min_by_key(|(blocked, _)| *blocked);
-        worst.map(|(_, message)| message.clone()).or_else(|| {
-            let count = self.unreported_sessions;
-            (count > 0 && requirement >= Requirement::OpenFilesRestored)
-                .then(|| format!("clients that have not reported their open files since the election: {count}"))
-        })
+        let count = self.unreported_sessions;
+        let unreported = (count > 0 && requirement >= Requirement::OpenFilesRestored)
+            .then(|| format!("clients that have not reported their open files since the election: {count}"));
+        let counting = (self.counting_repairs && requirement == Requirement::FullRedundancy)
+            .then(|| "the masters are still checking the nodes for missing chunks".to_owned());
+        worst.map(|(_, message)| message.clone()).or(unreported).or(counting)
     }
 }

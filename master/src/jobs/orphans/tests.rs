@@ -61,6 +61,26 @@ async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_status_is_provisional_until_a_restarted_node_is_compared_and_refilled() {
+    let world = World::new(6).await;
+    let lost = segment(&world.put(world.session().await, 1, "a").await);
+    let world = world.elect_again().await;
+    let is_counting = async || {
+        world.leader.reconstruction().round().await.unwrap();
+        world.leader.status().await.unwrap().counting_repairs
+    };
+    assert!(!is_counting().await, "an election alone waits for no sweep");
+    world.nodes.with(2, |node| {
+        node.sealed.clear();
+        node.boot = cairn_proto::ids::BootId::generate();
+    });
+    world.hear_nodes().await;
+    assert!(is_counting().await);
+    world.sweep().await;
+    assert!(!is_counting().await && world.nodes.holders(lost) == 6);
+}
+
+#[tokio::test(start_paused = true)]
 async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
     let world = World::new(6).await;
     let session = world.session().await;

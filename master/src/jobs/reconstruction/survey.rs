@@ -97,6 +97,15 @@ impl Reconstruction {
         Ok(())
     }
 
+    /// Whether [`Self::pending`] may still rise because of something that has already happened to a node.
+    pub fn is_counting(&self) -> bool {
+        let place_states = self.nodes.place_states(self.grace());
+        // In this order: the sweep notes a node's absent chunks before it marks the node as compared.
+        self.nodes.has_unchecked_boot()
+            || !self.nodes.absent_chunks().is_empty()
+            || self.surveys.lock().place_states.as_ref() != Some(&place_states)
+    }
+
     /// Whether the last survey found that no record names a leaving place.
     pub fn is_unnamed(&self, place: ChunkPlace) -> bool {
         self.surveys.lock().unnamed.contains(&place)
