@@ -8,6 +8,7 @@ use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
 use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
+use tracing::level_filters::LevelFilter;
 
 use super::Reading;
 use super::http_caller::HttpCaller;
@@ -69,10 +70,21 @@ where
         return text(StatusCode::FORBIDDEN, refusal);
     }
     let levels = String::from_utf8_lossy(&levels);
+    if !is_deliberate(&levels) {
+        return text(StatusCode::BAD_REQUEST, "expected a level or MODULE=LEVEL, such as info,cairn_master=debug");
+    }
     match change_log_levels(levels.trim()) {
         Ok(()) => text(StatusCode::OK, levels.trim()),
         Err(error) => text(StatusCode::BAD_REQUEST, &error.to_string()),
     }
+}
+
+/// Whether `levels` names any, and only levels and modules. `RUST_LOG` takes any other word for a module, so an empty
+/// body or a typo would switch the log off.
+fn is_deliberate(levels: &str) -> bool {
+    let is_known = |word: &str| word.contains('=') || word.starts_with("cairn") || word.parse::<LevelFilter>().is_ok();
+    let mut words = levels.split(',').map(str::trim).filter(|word| !word.is_empty()).peekable();
+    words.peek().is_some() && words.all(is_known)
 }
 
 /// Answers a request; there is no daemon yet while it starts.
@@ -153,6 +165,12 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     use super::{HttpCaller, Monitored, Reading, answer, change_log};
+
+    #[test]
+    fn an_empty_body_or_a_typo_is_no_set_of_levels() {
+        assert!(["debug", "OFF", "info,cairn_master=debug", "cairn_node"].into_iter().all(super::is_deliberate));
+        assert!(!["", " ,", "garbage", "info,debgu"].into_iter().any(super::is_deliberate));
+    }
 
     fn remote_caller(has_credentials: bool) -> HttpCaller {
         let [client, server] = ["192.0.2.2:5000", "192.0.2.1:7091"].map(|address| address.parse().unwrap());

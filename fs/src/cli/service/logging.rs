@@ -1,6 +1,7 @@
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
+use cairn_proto::security::AUDIT_TARGET;
 use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
@@ -74,13 +75,14 @@ pub(crate) fn log_levels() -> Option<String> {
     LEVELS.get().map(|levels| levels.said.lock().clone())
 }
 
-/// Has this process log at other levels, until it ends.
+/// Changes the log levels until the process ends. The audit trail stays on.
 pub(crate) fn change_log_levels(text: &str) -> Result<(), InvalidLogFilter> {
-    let filter = parsed(text)?;
+    let audit = format!("{AUDIT_TARGET}=info").parse().expect("this is a valid directive");
+    let filter = parsed(text)?.add_directive(audit);
     if let Some(levels) = LEVELS.get() {
         let mut said = levels.said.lock();
         if (levels.change)(filter) {
-            tracing::info!(before = *said, now = text, "the levels of the log are changed");
+            tracing::info!(target: AUDIT_TARGET, before = *said, now = text, "changed the log levels");
             text.clone_into(&mut said);
         }
     }
