@@ -66,7 +66,7 @@ where
     };
     if !caller.authorize("PUT /log").await {
         let refusal = "changing the log levels needs an administrator; send this request directly from the daemon's host, \
-                       as root or as the daemon's user";
+                       as root or as the daemon's user, to its IP address or localhost";
         return text(StatusCode::FORBIDDEN, refusal);
     }
     let levels = String::from_utf8_lossy(&levels);

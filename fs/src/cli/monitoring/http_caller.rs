@@ -4,11 +4,13 @@
 //! as the daemon's user: both can read the daemon's credentials anyway.
 
 use std::mem::take;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use cairn_proto::security::AUDIT_TARGET;
 use http::HeaderMap;
+use http::header::HOST;
+use http::uri::Authority;
 use nix::unistd::geteuid;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
@@ -36,7 +38,7 @@ pub(super) struct HttpCaller {
 
 impl HttpCaller {
     pub(super) fn new(client: SocketAddr, server: SocketAddr, has_credentials: bool, headers: &HeaderMap) -> Self {
-        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name));
+        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name)) || names_other_host(headers);
         Self { client, server, has_credentials, is_proxied }
     }
 
@@ -77,4 +79,20 @@ impl HttpCaller {
         }
         false
     }
+}
+
+/// Whether the request was addressed to a DNS name other than `localhost`. A web page can point such a name at this host,
+/// and so make a local browser send requests for it.
+fn names_other_host(headers: &HeaderMap) -> bool {
+    let is_literal = |host: &str| host == "localhost" || host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
+    headers
+        .get(HOST)
+        .is_some_and(|host| !Authority::try_from(host.as_bytes()).is_ok_and(|host| is_literal(host.host())))
+}
+
+#[test]
+fn only_an_address_or_localhost_names_this_host() {
+    let is_other = |host: &str| names_other_host(&HeaderMap::from_iter([(HOST, host.parse().unwrap())]));
+    assert!(!["10.0.0.1:7091", "[::1]:7091", "localhost"].into_iter().any(is_other));
+    assert!(["rebound.example:7091", "127.0.0.1.example", ""].into_iter().all(is_other));
 }
