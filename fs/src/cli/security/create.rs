@@ -166,6 +166,7 @@ impl SecretArguments {
         };
         let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", like.name).into());
         write_secret(&path, &secret).map_err(Failure::file("write", &path))?;
+        let was_disabled = like.disabled;
         let recorded =
             client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..like }).await;
         if matches!(recorded, Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) {
@@ -173,6 +174,12 @@ impl SecretArguments {
             std::fs::remove_file(&path).map_err(Failure::file("remove", &path))?;
         }
         recorded?;
+        if was_disabled {
+            console::message(format_args!(
+                "cairn: warning: the old access key is disabled, but the new one is enabled; to revoke it too, run cairn \
+                 key disable {id}"
+            ));
+        }
         console::line(format_args!("{id}  {}", path.display()))?;
         Ok(ExitStatus::Done)
     }

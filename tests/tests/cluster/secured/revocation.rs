@@ -67,7 +67,8 @@ fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() 
     let authority = cluster.credentials("authority");
     let rotate = ["key", "rotate", "job", "--authority", authority.to_str().unwrap(), "-o", "rotated.pem"];
     assert_refused(cluster.run(&rotate), "--expires");
-    cluster.run(&[&rotate[..], &["--expires", "2100-01-01"]].concat()).expect_success();
+    let rotated = cluster.run(&[&rotate[..], &["--expires", "2100-01-01"]].concat()).expect_success();
+    assert!(rotated.stderr.contains("the new one is enabled"), "{rotated}");
     assert!(cluster.run(&["key", "list"]).text().contains("2100-01-01T00:00:00Z"));
 
     cluster.run(&["key", "enable", listed()["id"].as_str().unwrap(), "--expires", "never"]).expect_success();
