@@ -1,20 +1,37 @@
 use super::InvalidValue;
 use crate::wire::Label;
 
+const QUOTES: [char; 2] = ['"', '\''];
+
 /// Parses locality labels `key=value`, separated by commas, semicolons or blanks.
 ///
-/// Blanks around keys and values are dropped. A key or value may contain blanks if commas set its label apart.
+/// Blanks and quotes around keys and values are dropped. A key or value may contain blanks if commas set its label apart.
+/// The value of a single label may also contain a comma that a blank follows, as in `dc=Washington, DC`.
 pub fn labels(text: &str) -> Result<Vec<Label>, InvalidValue> {
+    let entries: Vec<&str> = if is_one_label(text) { vec![text] } else { entries(text).collect() };
     let mut labels = Vec::new();
-    for entry in entries(text) {
-        let words = keys_and_values(entry)?;
-        let (pairs, rest) = words.as_chunks::<2>();
-        if !rest.is_empty() || words.contains(&"") {
+    for entry in entries {
+        let words: Option<Vec<&str>> = keys_and_values(entry)?.into_iter().map(unquoted).collect();
+        let Some((pairs, [])) = words.as_ref().map(|words| words.as_chunks::<2>()) else {
             return Err(InvalidValue::new(entry, "is not of the form key=value; write labels as dc=a,rack=r1"));
-        }
+        };
         labels.extend(pairs.iter().map(|&[key, value]| Label { key: key.to_owned(), value: value.to_owned() }));
     }
     Ok(labels)
+}
+
+fn is_one_label(text: &str) -> bool {
+    let Some((key, value)) = text.split_once('=') else { return false };
+    let mut rest = value.split(',').skip(1);
+    !key.contains([',', ';', '\n'])
+        && !value.contains(['=', ';', '\n'])
+        && rest.all(|part| part.starts_with(' ') && !part.trim().is_empty())
+}
+
+/// Removes one pair of quotes. Returns `None` if the word is empty or has a stray quote at one end.
+fn unquoted(word: &str) -> Option<&str> {
+    let inner = QUOTES.into_iter().find_map(|quote| word.strip_prefix(quote)?.strip_suffix(quote));
+    Some(inner.unwrap_or(word).trim()).filter(|word| !word.is_empty() && word.trim_matches(QUOTES) == *word)
 }
 
 /// Parses keys of labels, separated by commas or semicolons.

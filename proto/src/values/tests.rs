@@ -88,12 +88,14 @@ fn labels_are_split_and_trimmed() {
     let pairs = |text| -> Vec<String> {
         labels(text).unwrap().iter().map(|label| format!("{}|{}", label.key, label.value)).collect()
     };
-    for text in ["dc=a,rack=r1", "dc=a rack=r1", " dc = a  rack = r1 ", "dc=a; rack=r1,"] {
+    for text in ["dc=a,rack=r1", "dc=a rack=r1", " dc = a  rack = r1 ", "dc=a; rack=r1,", r#"dc="a", 'rack'=r1"#] {
         assert_eq!(pairs(text), ["dc|a", "rack|r1"], "{text}");
     }
     assert_eq!(pairs("data center=New York, rack=r1"), ["data center|New York", "rack|r1"]);
     assert_refused(labels, &[("rack", "key=value"), ("dc=", "key=value"), ("=a", "key=value"), ("dc=a,r1", "r1")]);
     assert_refused(labels, &[("dc=a/rack=r1", "commas"), ("dc=New York rack=r1", "commas"), ("dc= rack=r1", "commas")]);
+    assert_refused(labels, &[("'dc=a' 'rack=r1'", "key=value"), ("dc=''", "key=value")]);
+    assert_eq!(labels("dc=Washington, DC").unwrap()[0].value, "Washington, DC");
     assert_eq!(label_keys("dc, region").unwrap(), ["dc", "region"]);
     assert_refused(label_keys, &[("dc=a", "only its key")]);
 }
