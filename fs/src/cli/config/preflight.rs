@@ -18,7 +18,7 @@ pub(crate) async fn master(config: &cairn_master::Config) -> Result<(), Failure>
     let listen = config.listen_address().map_err(RunError::from)?;
     check_local(&[listen]).map_err(|error| RunError::Listen { listen: config.listen.clone(), error })?;
     check_http(config.http.as_deref(), config.public_http || config.insecure, listen).await?;
-    check_directory(&config.dir)
+    std::iter::once(&config.dir).chain(&config.backup.dir).try_for_each(|dir| check_directory(dir))
 }
 
 /// Fails if a node cannot start with `config` on this host.
@@ -29,6 +29,7 @@ pub(crate) async fn node(config: &cairn_node::Config) -> Result<(), Failure> {
     config.protection().map_err(RunError::from)?;
     check_local(&[config.listen]).map_err(|source| RunError::Listen { address: config.listen, source })?;
     check_http(config.http.as_deref(), config.public_http || config.insecure, config.listen).await?;
+    config.advertise.as_deref().map_or(Ok(()), check_advertised)?;
     check_directory(&config.dir)?;
     let mut devices = config.devices.iter().filter(|device| !config.without_devices.contains(&device.name));
     devices.try_for_each(|device| check_directory(&device.dir))
@@ -63,8 +64,20 @@ fn check_local(addresses: &[SocketAddr]) -> io::Result<()> {
     }
 }
 
-/// Fails if `dir`, or its nearest existing parent, is not a directory.
+fn check_advertised(address: &str) -> Result<(), Failure> {
+    if address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
+        let why = format!("other hosts cannot connect to {address}; set advertise to an address or name of this host");
+        return Err(Failure::System { action: "advertise the node", source: io::Error::other(why) });
+    }
+    Ok(())
+}
+
+/// Fails if `dir` is empty, or if it or its nearest existing parent is not a directory.
 fn check_directory(dir: &Path) -> Result<(), Failure> {
+    if dir.as_os_str().is_empty() {
+        let why = "dir is empty; name a directory, or write \".\" for the current one";
+        return Err(Failure::System { action: "use the configuration", source: io::Error::other(why) });
+    }
     match dir.ancestors().find(|path| path.exists()) {
         Some(file) if !file.is_dir() => {
             let why = format!("{} is not a directory; correct dir", file.display());
@@ -72,4 +85,10 @@ fn check_directory(dir: &Path) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
+}
+
+#[test]
+fn an_empty_directory_name_and_a_wildcard_to_advertise_are_refused() {
+    assert!(check_directory(Path::new("")).is_err() && check_directory(Path::new(".")).is_ok());
+    assert!(check_advertised("0.0.0.0:1").is_err() && check_advertised("n1:1").is_ok());
 }
