@@ -89,7 +89,7 @@ impl ClusterArguments {
         let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
         // The child must not find another access key in a default file.
         arguments.extend(["--config".into(), "/dev/null".into()]);
-        let configured = found.access_key.filter(|_| std::env::var_os(ACCESS_KEY_VARIABLE).is_none());
+        let configured = found.access_key.filter(|_| access_key_text().is_none());
         if let Some(file) = self.access_key.clone().or(configured) {
             let failed = |source| Failure::System { action: "resolve the path of the access key", source };
             arguments.extend(["--access-key".into(), std::path::absolute(file).map_err(failed)?.into()]);
@@ -99,7 +99,7 @@ impl ClusterArguments {
 
     /// The access key: what the command line says, else the environment, else the configuration file.
     fn protection(&self, configured: Option<&Path>) -> Result<Option<Protection>, CredentialsError> {
-        let credentials = match (&self.access_key, std::env::var_os(ACCESS_KEY_VARIABLE)) {
+        let credentials = match (&self.access_key, access_key_text()) {
             (Some(file), _) => Credentials::read(file)?,
             (None, Some(text)) => Credentials::of_variable(ACCESS_KEY_VARIABLE, &text.to_string_lossy())?,
             (None, None) => match configured {
@@ -267,6 +267,11 @@ fn find_masters(
         }
     }
     Err(NoMasters { looked_at: files.to_vec() }.into())
+}
+
+/// Returns the access key in the environment. An empty variable counts as unset, like the other variables.
+fn access_key_text() -> Option<std::ffi::OsString> {
+    std::env::var_os(ACCESS_KEY_VARIABLE).filter(|text| !text.is_empty())
 }
 
 #[cfg(test)]
