@@ -175,7 +175,14 @@ impl RequestedSettings {
         fixed("devices per node:", &existing.devices, self.devices.as_ref())?;
         begun("layout", "--layout", &existing.layout, self.layout.as_ref().map(shape).as_ref())?;
         let cell_size = ByteSize::b(u64::from(existing.cell_size_bytes));
-        begun("cells of", "--cell-size", &cell_size, self.cell_size.as_ref())?;
+        // Earlier versions read `64K` as 64,000 bytes and `1M` as 1,000,000.
+        let is_same_text = |asked: &ByteSize| {
+            let units = [(1 << 10, 1_000), (1 << 20, 1_000_000)];
+            units
+                .into_iter()
+                .any(|(binary, decimal)| asked.as_u64().checked_mul(decimal) == Some(cell_size.as_u64() * binary))
+        };
+        begun("cells of", "--cell-size", &cell_size, self.cell_size.filter(|asked| !is_same_text(asked)).as_ref())?;
         begun("overwriting:", "--overwrite", &existing.overwrite, self.overwrite.as_ref())?;
         if self.secure && !existing.secure {
             return Err(SettingsError::Insecure);
