@@ -1,6 +1,7 @@
 //! Finds the problems in a cluster's status.
 
-use cairn_proto::wire::{GetStatusResponse, MasterState, NodeState};
+use cairn_proto::ids::NodeId;
+use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind};
@@ -79,20 +80,29 @@ fn node_capacity(status: &GetStatusResponse) -> Vec<Problem> {
 }
 
 fn daemons(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
-    let nodes = |states: &'static [NodeState]| {
-        status.nodes.iter().filter(move |node| states.contains(&node.state())).map(|node| node.name.as_str())
+    // A node that was wiped and started again shares its name with its former self.
+    let label = |node: &NodeInfo| match NodeId::from_wire(&node.id) {
+        Ok(id) if status.nodes.iter().any(|other| other.name == node.name && other.id != node.id) => {
+            format!("{} with the id {id}", node.name)
+        }
+        _ => node.name.clone(),
     };
+    let in_state = |states: &[NodeState]| -> Vec<String> {
+        status.nodes.iter().filter(|node| states.contains(&node.state())).map(label).collect()
+    };
+    let (down, in_maintenance) =
+        (in_state(&[NodeState::Dead, NodeState::Suspect]), in_state(&[NodeState::Maintenance]));
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
     [
         named(
             ProblemKind::NodesDown,
-            nodes(&[NodeState::Dead, NodeState::Suspect]),
+            down.iter().map(String::as_str),
             "nodes that do not respond",
             "start them, and remove those that will never return",
         ),
         named(
             ProblemKind::NodesInMaintenance,
-            nodes(&[NodeState::Maintenance]),
+            in_maintenance.iter().map(String::as_str),
             "nodes in maintenance",
             "start them, or use cairn node undrain",
         ),
