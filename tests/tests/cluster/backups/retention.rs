@@ -5,7 +5,7 @@ use std::fs;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, Machine};
 use serde_json::{Value, json};
 
-use super::site::{Contents, Site, assert_says, key, large};
+use super::site::{Contents, Site, assert_says, files_of, flip_bit, key, large};
 
 #[test]
 fn an_unreadable_file_is_named_and_costs_neither_other_files_nor_its_earlier_version() {
@@ -110,7 +110,7 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
         .expect_success();
     cluster.dev_start("master-1").expect_success();
 
-    assert_says(&site.backup("create", &["--keep", "1"]).expect_code(5), "older state");
+    assert_says(&site.backup("create", &["--keep", "1"]).expect_code(5), "recovery of the masters was unfinished");
     assert_eq!((site.lists().len(), site.copies().len()), (2, 1));
 }
 
@@ -122,7 +122,7 @@ fn a_damaged_copy_stops_prune_and_fails_a_restore_that_stores_nothing() {
         site.put("file", &large(version));
         site.backup("create", &[]).expect_success();
     }
-    super::site::flip_bit(&site.copy_of(&super::site::files_of(&site.lists()[1])[0]), 80);
+    flip_bit(&site.copy_of(&files_of(&site.lists()[1])[0]), 80);
     assert_says(&site.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
     assert_eq!((site.lists().len(), site.copies().len()), (2, 2));
     assert_says(&site.backup("restore", &[]).expect_code(1), "damaged");
