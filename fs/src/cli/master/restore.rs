@@ -57,9 +57,9 @@ impl Restored {
         let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
         format!(
             "{master} has the state of the {backup}, and is the only master of the group.\n\
-             Start it. Files from before the backup can be read then; those written since are on the nodes:\n\
-             cairn orphans list shows them, cairn orphans adopt --all has them back.\n\
-             After that, end it with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"
+             Start it and every node, including those that joined after the backup. Newer files are still on the nodes:\n\
+             list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
+             Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"
         )
     }
 }
