@@ -31,7 +31,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
         (cluster.mount_with("reader", &SLOW), format!("dd if=stored iflag=direct bs=1M | cmp - '{source}'")),
         (
             cluster.mount_with("writers", &["-o", "bandwidth=1M,write_memory=1M"]),
-            format!("seq 36 | xargs -P 36 -I N {write} of=copy-N"),
+            format!("seq 36 | xargs -P 36 -I % {write} of=copy-%"),
         ),
     ];
     thread::scope(|scope| {
