@@ -18,7 +18,7 @@ pub(crate) async fn master(config: &cairn_master::Config) -> Result<(), Failure>
     let listen = config.listen_address().map_err(RunError::from)?;
     check_local(&[listen]).map_err(|error| RunError::Listen { listen: config.listen.clone(), error })?;
     check_http(config.http.as_deref(), config.public_http || config.insecure, listen).await?;
-    std::iter::once(&config.dir).chain(&config.backup.dir).try_for_each(|dir| check_directory(dir))
+    check_directory(&config.dir)
 }
 
 /// Fails if a node cannot start with `config` on this host.
