@@ -1,4 +1,4 @@
-//! Cells kept in memory for all readers of a client. See `DESIGN.md`.
+//! In-memory cell cache, shared by all readers of a client.
 
 mod cell_cache;
 mod shard;

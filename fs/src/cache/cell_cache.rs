@@ -6,36 +6,35 @@ use parking_lot::Mutex;
 
 use super::shard::Shard;
 
-/// Independently locked parts of the cache.
+/// Number of independently locked shards.
 const SHARDS: usize = 16;
-/// An entry above this part of its shard is refused: it would push out too much at once.
+/// An entry larger than 1/`LARGEST_SHARE` of its shard is not cached, because it would evict too many others.
 const LARGEST_SHARE: usize = 8;
-/// A value that keeps more than this many times its own bytes in memory is copied.
+/// A payload is copied if the buffer that it is a slice of is more than this many times its size.
 const PINNING_LIMIT: usize = 2;
 
-/// Which cell, over all blobs.
+/// Identifies a cell in the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CellKey {
-    /// The segment.
+    /// Segment that contains the cell.
     pub segment: SegmentId,
-    /// Row in the segment.
+    /// Row index within the segment.
     pub row: u64,
-    /// Index of the chunk.
+    /// Chunk index within the layout.
     pub chunk: u8,
 }
 
-/// How a cell enters the cache.
+/// Insertion policy for a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
-    /// As the most recently used; the least recently used make room.
+    /// Insert as the most recently used entry, evicting the least recently used ones if necessary.
     Warm,
-    /// By a reader that passes through: only where there is room, and first to go, so that one long read does not
-    /// push out what others use.
+    /// Insert only if there is free space, as the first entry to evict. One long sequential read then does not evict
+    /// the cells that other readers use.
     Streaming,
 }
 
-/// Payloads of cells, the least recently used dropped first, within a fixed number of bytes. Cells never change, so
-/// nothing is ever stale.
+/// LRU cache of cell payloads with a fixed size in bytes. Cells are immutable, so entries never become stale.
 #[derive(Debug)]
 pub struct CellCache {
     shards: Vec<Mutex<Shard>>,
@@ -44,7 +43,7 @@ pub struct CellCache {
 }
 
 impl CellCache {
-    /// A cache of `limit_bytes`, entries' overhead included. 0: nothing is kept.
+    /// Creates a cache of `limit_bytes`, including the overhead per entry. A limit of 0 disables caching.
     #[must_use]
     pub fn new(limit_bytes: usize) -> Self {
         let shard_bytes = limit_bytes / SHARDS;
@@ -52,17 +51,17 @@ impl CellCache {
         Self { shards, hasher: RandomState::new(), shard_bytes }
     }
 
-    /// The payload of a cell, which counts as used now.
+    /// Returns the payload of a cell and marks the cell as recently used.
     pub fn get(&self, key: &CellKey) -> Option<Bytes> {
         self.shard(key).lock().get(key)
     }
 
-    /// Keeps the payload of a cell. `pinned_bytes` is what the payload keeps in memory as a slice of something larger;
-    /// it is copied if that is out of proportion.
+    /// Caches the payload of a cell. `pinned_bytes` is the size of the buffer that `payload` is a slice of. The payload
+    /// is copied if that buffer is much larger.
     pub fn insert(&self, key: CellKey, payload: &Bytes, pinned_bytes: usize, admission: Admission) {
         let shard = self.shard(&key);
         if payload.len() > self.shard_bytes / LARGEST_SHARE
-            || (admission == Admission::Streaming && !shard.lock().has_room(payload.len()))
+            || (admission == Admission::Streaming && !shard.lock().has_space(payload.len()))
         {
             return;
         }
@@ -72,12 +71,12 @@ impl CellCache {
             payload.clone()
         };
         let weight = owned.len().max(if pinned_bytes > payload.len() * PINNING_LIMIT { 0 } else { pinned_bytes });
-        // Freeing the victims' memory takes a while: it happens here, outside the lock.
+        // Freeing the evicted payloads is slow, so it happens outside the lock.
         let victims = shard.lock().insert(key, owned, weight, admission);
         drop(victims);
     }
 
-    /// Bytes that count against the limit now.
+    /// Returns the bytes that currently count against the limit.
     pub fn used_bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock().used_bytes()).sum()
     }

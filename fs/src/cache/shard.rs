@@ -3,7 +3,7 @@ use lru::LruCache;
 
 use super::{Admission, CellKey};
 
-/// What an entry takes beside its payload: map, list and reference count.
+/// Memory used by an entry in addition to its payload: map slot, list node and reference count.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// One independently locked part of the cache.
@@ -29,12 +29,12 @@ impl Shard {
         self.entries.get(key).map(|entry| entry.payload.clone())
     }
 
-    /// Whether a payload of `length` fits without pushing anything out.
-    pub(super) fn has_room(&self, length: usize) -> bool {
+    /// Returns whether a payload of `length` bytes fits without an eviction.
+    pub(super) fn has_space(&self, length: usize) -> bool {
         self.used_bytes + length + ENTRY_OVERHEAD_BYTES <= self.limit_bytes
     }
 
-    /// Inserts a payload that keeps `bytes` in memory, and gives what was pushed out for the caller to drop.
+    /// Inserts a payload that pins `bytes` of memory. Returns the evicted payloads for the caller to drop.
     pub(super) fn insert(&mut self, key: CellKey, payload: Bytes, bytes: usize, admission: Admission) -> Vec<Bytes> {
         let weight = bytes + ENTRY_OVERHEAD_BYTES;
         let mut victims = Vec::new();
@@ -86,7 +86,7 @@ mod tests {
         })
     }
 
-    /// Keys and lengths from the least to the most recently used.
+    /// Reference model of a shard: keys and lengths, from least to most recently used.
     #[derive(Default)]
     struct Model(Vec<(u64, usize)>);
 

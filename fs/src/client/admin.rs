@@ -1,4 +1,4 @@
-//! For administrators: masters, nodes, settings, fsck and what was lost.
+//! Administrative calls: masters, nodes, settings, access keys, fsck and orphan recovery.
 
 mod access_keys;
 mod chunk_check;

@@ -3,11 +3,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// First delay between two attempts.
-const FIRST: Duration = Duration::from_millis(20);
+const INITIAL_DELAY: Duration = Duration::from_millis(20);
 /// Longest delay between two attempts.
-const LONGEST: Duration = Duration::from_millis(500);
+const MAX_DELAY: Duration = Duration::from_millis(500);
 
-/// Exponential backoff with jitter, so that clients do not retry all at once.
+/// Exponential backoff with jitter, so that clients do not retry simultaneously.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     next: Duration,
@@ -15,17 +15,17 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     pub(crate) fn new() -> Self {
-        Self { next: FIRST }
+        Self { next: INITIAL_DELAY }
     }
 
-    /// The next delay. `jitter`, from 0 to 1, says where in the upper half of it.
+    /// Returns the next delay. `jitter`, from 0 to 1, selects a value between half the nominal delay and all of it.
     fn step(&mut self, jitter: f64) -> Duration {
         let delay = self.next.mul_f64(0.5 + jitter / 2.0);
-        self.next = (self.next * 2).min(LONGEST);
+        self.next = (self.next * 2).min(MAX_DELAY);
         delay
     }
 
-    /// Waits for the next attempt. False, at once, if it would come after `deadline`.
+    /// Sleeps until the next attempt. Returns false immediately if that attempt would start after `deadline`.
     pub(crate) async fn wait(&mut self, deadline: Instant) -> bool {
         let attempt = Instant::now() + self.step(rand::random_range(0.0..1.0));
         if attempt >= deadline {
@@ -38,17 +38,17 @@ impl Backoff {
 
 #[cfg(test)]
 mod tests {
-    use super::{Backoff, FIRST, LONGEST};
+    use super::{Backoff, INITIAL_DELAY, MAX_DELAY};
 
     #[test]
     fn backoff_doubles_up_to_its_limit() {
         let mut backoff = Backoff::new();
-        assert_eq!(backoff.step(1.0), FIRST);
-        assert_eq!(backoff.step(0.0), FIRST);
-        assert_eq!(backoff.step(1.0), FIRST * 4);
+        assert_eq!(backoff.step(1.0), INITIAL_DELAY);
+        assert_eq!(backoff.step(0.0), INITIAL_DELAY);
+        assert_eq!(backoff.step(1.0), INITIAL_DELAY * 4);
         for _ in 0..8 {
             backoff.step(0.5);
         }
-        assert_eq!(backoff.step(1.0), LONGEST);
+        assert_eq!(backoff.step(1.0), MAX_DELAY);
     }
 }

@@ -1,4 +1,4 @@
-//! The registration with the masters, and what its heartbeats report.
+//! The client's session with the masters, and the state that its heartbeats report.
 
 mod aborts;
 mod open_segments;
@@ -6,10 +6,10 @@ mod open_transaction;
 mod prepared_writes;
 mod request_slots;
 mod session;
-mod session_keeper;
+mod session_manager;
 
 pub(crate) use open_segments::OpenSegments;
 pub(crate) use open_transaction::{NodeReport, OpenTransaction};
 pub(crate) use prepared_writes::PreparedWrite;
 pub(crate) use session::ClientSession;
-pub(crate) use session_keeper::SessionKeeper;
+pub(crate) use session_manager::SessionManager;

@@ -1,4 +1,4 @@
-//! Rows cut into cells and put together again, and layouts as messages carry them. No I/O.
+//! Encoding and decoding of rows, and conversion of layouts to and from messages. This module performs no I/O.
 
 mod row_encoder;
 mod row_gather;

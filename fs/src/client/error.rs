@@ -1,189 +1,230 @@
+use std::io;
+
 use cairn_proto::Refusal;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId};
 
-/// Why a call of the client library failed: the cause, on what, and the next step where there is one.
+/// Error of a client call. Its message names the operation, the cause and, where there is one, the next step.
+///
+/// Use [`ClientError::is_retryable`] to decide whether to repeat the call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// Nothing answered at any master's address.
+    /// No master responded at any known address.
     #[error(
-        "cannot {what}: no master answers at {masters} ({why}); check that the cluster runs and the addresses are right"
+        "cannot {what}: no master responds at {masters} ({why}); check that the cluster is running and the \
+         addresses are correct"
     )]
     Unreachable {
-        /// What was to be done.
+        /// The operation that failed.
         what: &'static str,
-        /// The addresses tried.
+        /// The addresses that were tried.
         masters: String,
-        /// The last failure.
+        /// The last connection error.
         why: String,
     },
-    /// Masters answer, and cannot do it now: none of them is elected, or the elected one is not ready.
+    /// Masters respond, but none is elected or the elected master is not ready.
     #[error("cannot {what} now: {why}")]
     Unavailable {
-        /// What was to be done.
+        /// The operation that failed.
         what: &'static str,
-        /// Which of the two, and the reason.
+        /// The reason why no master can serve the request.
         why: String,
     },
-    /// A mutation was sent and no answer came in time: it may or may not have been done, as a whole.
-    #[error("cannot tell whether to {what} succeeded: {why}; look before doing it again")]
+    /// A mutation was sent but no response arrived in time. It was either applied completely or not at all.
+    #[error("tried to {what}, but the outcome is unknown: {why}; check the result before retrying")]
     OutcomeUnknown {
-        /// What was to be done.
+        /// The operation that was attempted.
         what: &'static str,
-        /// Why no answer came.
+        /// The reason why no response arrived.
         why: String,
     },
-    /// The key exists and must not.
-    #[error("key {key:?} exists")]
+    /// The key exists, but the call requires that it does not.
+    #[error("key {key:?} already exists")]
     KeyExists {
-        /// The key.
+        /// The existing key.
         key: String,
     },
-    /// No such key.
-    #[error("no key {key:?}")]
+    /// The key does not exist.
+    #[error("key {key:?} not found")]
     KeyNotFound {
-        /// The key.
+        /// The missing key.
         key: String,
     },
-    /// The key no longer points at the blob that the precondition names.
-    #[error("key {key:?} was changed by someone else")]
+    /// The key no longer points to the blob that the precondition names.
+    #[error("key {key:?} was changed by another writer")]
     KeyChanged {
-        /// The key.
+        /// The key that was changed.
         key: String,
     },
-    /// No valid key.
+    /// The string is not a valid key.
     #[error("invalid key: {why}")]
     InvalidKey {
-        /// What is wrong with it.
+        /// The rule that the key violates.
         why: String,
     },
-    /// A value of the key-value service would be longer than it may be.
-    #[error("the value of {key:?} would be longer than the {limit} bytes it may have; store it as a blob")]
+    /// A value in the key-value service would exceed the size limit.
+    #[error("the value of {key:?} would exceed the limit of {limit} bytes; store it as a blob instead")]
     ValueTooLong {
-        /// The key.
+        /// The key of the value.
         key: String,
-        /// The limit.
+        /// The size limit in bytes.
         limit: String,
     },
-    /// No blob of that id, or it was deleted.
-    #[error("no blob {blob}; it was deleted")]
+    /// The blob does not exist or was deleted.
+    #[error("blob {blob} not found; it was deleted")]
     BlobNotFound {
-        /// The blob.
+        /// The id of the missing blob.
         blob: String,
     },
-    /// Too few nodes serve writes for the layout.
-    #[error("{serving} nodes serve writes and the layout needs {needed}; not serving: {missing}")]
+    /// Too few nodes accept writes for the layout.
+    #[error("too few nodes accept writes ({serving}, but the layout needs {needed}); unavailable: {missing}")]
     TooFewNodes {
-        /// Nodes that the layout needs at least.
+        /// Minimum number of nodes for the layout.
         needed: String,
-        /// Nodes that serve writes.
+        /// Number of nodes that accept writes.
         serving: String,
-        /// Names of those that do not.
+        /// Names of the nodes that do not accept writes.
         missing: String,
     },
-    /// The nodes that serve have no room.
+    /// The nodes or the masters have no free space.
     #[error("no space left: {why}; delete files or add space")]
     NoSpace {
-        /// Who says so.
+        /// The nodes or masters that are full.
         why: String,
     },
-    /// More nodes failed in mid-write than the layout lets be missing.
-    #[error("segment {segment} lost more nodes than layout {layout} lets be missing: {failures}; write it again")]
+    /// More nodes failed during a write than the layout tolerates.
+    #[error(
+        "more nodes failed while writing segment {segment} than layout {layout} tolerates: {failures}; retry the \
+     write"
+    )]
     TargetsLost {
         /// The segment being written.
         segment: SegmentId,
-        /// Its layout.
+        /// The segment's layout.
         layout: String,
-        /// Each lost node with its failure.
+        /// The failed nodes and their errors.
         failures: String,
     },
-    /// Too few chunks of a row can be read.
+    /// Too few chunks are readable to decode a row.
     #[error(
-        "row {row} of segment {segment} has {found} of {needed} chunks it takes to read it: {failures}; start nodes that are away, or see cairn fsck"
+        "cannot read row {row} of segment {segment}: only {found} of the {needed} required chunks could be \
+         read: {failures}; start the stopped nodes, or run `cairn fsck`"
     )]
     TooFewChunks {
-        /// The segment.
+        /// The segment being read.
         segment: SegmentId,
-        /// The row in it.
+        /// Row index within the segment.
         row: u64,
-        /// Cells that were read.
+        /// Number of cells that were read.
         found: usize,
-        /// Cells that are needed.
+        /// Number of cells required to decode the row.
         needed: usize,
-        /// Each missing chunk with its node and failure.
+        /// The missing chunks with their nodes and errors.
         failures: String,
     },
-    /// All cells are sound, and the blob's digest is another.
-    #[error("blob {blob} is corrupt: {why}; run fsck")]
+    /// Every cell passed its checksum, but the blob does not match its recorded digest.
+    #[error("blob {blob} is corrupt: {why}; run `cairn fsck`")]
     Corrupt {
-        /// The blob.
+        /// The id of the corrupt blob.
         blob: BlobId,
-        /// What does not agree.
+        /// Description of the mismatch.
         why: String,
     },
-    /// The session expired, and with it every transaction that it had open.
-    #[error("session {session} expired, so what it was writing is lost; write it again")]
+    /// The client's session expired, which aborted all of its open transactions.
+    #[error("session {session} expired and its uncommitted writes are lost; retry the write")]
     SessionLost {
-        /// The session.
+        /// The id of the expired session.
         session: SessionId,
     },
     /// The layout is invalid.
     #[error("invalid layout: {why}")]
     InvalidLayout {
-        /// What is wrong with it.
+        /// The rule that the layout violates.
         why: String,
     },
-    /// The client's access key does not allow it.
+    /// The client's access key lacks a required right.
     #[error("cannot {what}: {why}")]
     AccessDenied {
-        /// What was to be done.
+        /// The operation that was denied.
         what: &'static str,
-        /// Which right is missing.
+        /// The missing right.
         why: String,
     },
-    /// The client has no access key, or one that does not count.
+    /// The client's access key is missing, disabled, expired or from another cluster.
     #[error("cannot {what}: {why}")]
     NotAuthenticated {
-        /// What was to be done.
+        /// The operation that failed.
         what: &'static str,
-        /// What is wrong with the key.
+        /// The problem with the access key.
         why: String,
     },
-    /// The request makes no sense.
+    /// The request has an invalid argument.
     #[error("invalid request: {why}")]
     InvalidRequest {
-        /// What is wrong with it.
+        /// Description of the invalid argument.
         why: String,
     },
-    /// This cannot be done to a node as things are.
+    /// The node's current state does not allow the operation.
     #[error("{why}")]
     NodeRefused {
-        /// Why, and what comes first.
+        /// The reason and the required next step.
         why: String,
     },
-    /// A master refuses, for a reason that has no meaning of its own here.
+    /// A master refused the request for a reason that has no variant of its own.
     #[error("cannot {what}: {why}")]
     Refused {
-        /// What was to be done.
+        /// The operation that was refused.
         what: &'static str,
-        /// The master's words.
+        /// The master's error message.
         why: String,
     },
-    /// A peer answered what no correct peer answers.
-    #[error("{peer} broke the protocol: {why}; check that all parts are of one version")]
+    /// A master or node sent an invalid response.
+    #[error("invalid response from {peer}: {why}; check that clients and daemons run compatible versions")]
     Protocol {
-        /// Who answered.
+        /// The sender of the response.
         peer: String,
-        /// What is wrong with the answer.
+        /// Description of the protocol violation.
         why: String,
     },
 }
 
 impl ClientError {
+    /// Returns whether the cause is temporary and the operation had no effect, so that it is safe and useful to repeat it
+    /// later. A write must be repeated from its first byte, with a new writer.
+    ///
+    /// Returns false for [`Self::OutcomeUnknown`], because the operation may have been applied. Check the result first, or
+    /// repeat the operation only if applying it twice is harmless.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Unreachable { .. }
+            | Self::Unavailable { .. }
+            | Self::TooFewNodes { .. }
+            | Self::TargetsLost { .. }
+            | Self::TooFewChunks { .. }
+            | Self::SessionLost { .. } => true,
+            Self::OutcomeUnknown { .. }
+            | Self::KeyExists { .. }
+            | Self::KeyNotFound { .. }
+            | Self::KeyChanged { .. }
+            | Self::InvalidKey { .. }
+            | Self::ValueTooLong { .. }
+            | Self::BlobNotFound { .. }
+            | Self::NoSpace { .. }
+            | Self::Corrupt { .. }
+            | Self::InvalidLayout { .. }
+            | Self::AccessDenied { .. }
+            | Self::NotAuthenticated { .. }
+            | Self::InvalidRequest { .. }
+            | Self::NodeRefused { .. }
+            | Self::Refused { .. }
+            | Self::Protocol { .. } => false,
+        }
+    }
+
     pub(crate) fn protocol(peer: &str, why: impl std::fmt::Display) -> Self {
         Self::Protocol { peer: peer.to_owned(), why: why.to_string() }
     }
 
-    /// Whether no master said yes or no: asked again, one may.
+    /// Returns whether the call ended without a definite response from a master, so that a retry may get one.
     pub(crate) fn is_no_answer(&self) -> bool {
         matches!(
             self,
@@ -194,13 +235,13 @@ impl ClientError {
         )
     }
 
-    /// Adds why no other node could replace the lost ones.
+    /// Appends to the error the reason why the failed nodes could not be replaced.
     pub(crate) fn without_replacement(self, reason: &Self) -> Self {
         let why = match reason {
             Self::TooFewNodes { missing, .. } => missing.clone(),
             other => other.to_string(),
         };
-        let with_reason = |what: String| format!("{what}; no other node took their place: {why}");
+        let with_reason = |what: String| format!("{what}; no replacement node is available: {why}");
         match self {
             Self::TargetsLost { segment, layout, failures } => {
                 Self::TargetsLost { segment, layout, failures: with_reason(failures) }
@@ -210,7 +251,7 @@ impl ClientError {
         }
     }
 
-    /// What a master's refusal of `what` means to the caller.
+    /// Converts a master's refusal of the operation `what` into a client error.
     pub(crate) fn from_refusal(what: &'static str, refusal: Refusal) -> Self {
         match refusal {
             Refusal::KeyExists { key } => Self::KeyExists { key },
@@ -229,7 +270,10 @@ impl ClientError {
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },
-                Err(_) => Self::protocol("master", format!("expired session {session:?} is no number")),
+                Err(_) => Self::protocol(
+                    "the id {session:?} of an expired session is not a number",
+                    format!("expired session {session:?} is no number"),
+                ),
             },
             other => Self::Refused { what, why: other.to_string() },
         }
@@ -245,5 +289,24 @@ impl From<cairn_proto::transport::InvalidAddress> for ClientError {
 impl From<cairn_proto::records::InvalidKey> for ClientError {
     fn from(error: cairn_proto::records::InvalidKey) -> Self {
         Self::InvalidKey { why: error.to_string() }
+    }
+}
+
+/// Wraps the error with the closest [`io::ErrorKind`]. [`io::Error::downcast`] returns the original.
+impl From<ClientError> for io::Error {
+    fn from(error: ClientError) -> Self {
+        let kind = match &error {
+            ClientError::KeyNotFound { .. } | ClientError::BlobNotFound { .. } => io::ErrorKind::NotFound,
+            ClientError::KeyExists { .. } => io::ErrorKind::AlreadyExists,
+            ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. } => io::ErrorKind::PermissionDenied,
+            ClientError::InvalidKey { .. }
+            | ClientError::InvalidLayout { .. }
+            | ClientError::InvalidRequest { .. }
+            | ClientError::ValueTooLong { .. } => io::ErrorKind::InvalidInput,
+            ClientError::Corrupt { .. } | ClientError::Protocol { .. } => io::ErrorKind::InvalidData,
+            ClientError::NoSpace { .. } => io::ErrorKind::StorageFull,
+            _ => io::ErrorKind::Other,
+        };
+        Self::new(kind, error)
     }
 }

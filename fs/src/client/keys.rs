@@ -1,4 +1,4 @@
-//! Keys and small values, as the masters keep them: conditions, changes, watches.
+//! Metadata calls: lookups, listings, changes and watches of keys, and the key-value service.
 
 mod deferred_batch;
 mod entries;

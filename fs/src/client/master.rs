@@ -1,4 +1,4 @@
-//! Requests to the elected master: which master is asked, and how often.
+//! Requests to the elected master: master selection and retries.
 
 mod call;
 mod call_history;

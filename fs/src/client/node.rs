@@ -1,4 +1,4 @@
-//! Connections to storage nodes, which of them are avoided, and the cells that they send.
+//! Connections to storage nodes, tracking of recent node failures, and chunk read streams.
 
 mod chunk_stream;
 mod latency_estimate;

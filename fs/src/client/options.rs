@@ -8,44 +8,46 @@ use cairn_proto::security::Protection;
 use cairn_proto::transport::{Connector, TcpConnector};
 use cairn_proto::wire::Label;
 
-/// How a [`crate::client::Client`] is set up. [`ClientOptions::new`] gives the defaults.
+/// Configuration of a [`Client`](crate::client::Client). Start from [`ClientOptions::new`] and set the fields that you
+/// need.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// Masters as `host:port`; a name that resolves to several addresses counts as all of them.
+    /// Master addresses as `host:port`. A name that resolves to several addresses adds all of them.
     pub masters: Vec<String>,
-    /// How masters and nodes are connected to.
+    /// Opens the connections to masters and nodes. The default uses TCP.
     pub connector: Arc<dyn Connector>,
-    /// Credentials of this client: an access key, read from its file. Without, nothing is encrypted.
+    /// The client's access key, required by a secured cluster. With `None`, traffic is neither authenticated nor
+    /// encrypted.
     pub protection: Option<Protection>,
-    /// For people: what opened the session ("mount /mnt/blobs", "put").
+    /// Description of the client that administrators see, such as "mount /mnt/blobs".
     pub purpose: String,
-    /// How long a request may take, retries included.
+    /// Timeout of a request, including retries. The default is 30 s.
     pub deadline: Duration,
-    /// How long a request goes on while no master answers at all; no longer than `deadline` either.
+    /// Timeout of a request while no master responds at all. It is capped by `deadline`.
     pub unanswered_limit: Duration,
-    /// The same for a request that lists or counts: whoever waits for it may as well look again later.
+    /// Like `unanswered_limit`, for listings and status requests. The default is 5 s.
     pub unanswered_overview_limit: Duration,
-    /// Layout of new blobs; `None`: the cluster's default.
+    /// Layout of new blobs; `None` selects the cluster's default.
     pub layout: Option<Layout>,
-    /// Up to this length, a segment written at one go is kept by the masters, in its record, instead of on nodes; 0:
-    /// none is. At most [`KEPT_CONTENTS_LIMIT_BYTES`].
+    /// Maximum size of inline data. A segment up to this size that is written in one piece is stored in the masters'
+    /// metadata instead of on nodes. 0 disables inlining. The default and upper limit is [`KEPT_CONTENTS_LIMIT_BYTES`].
     pub kept_contents_bytes: usize,
-    /// Where this client is, widest failure domain first; nodes near it are read from first.
+    /// Locality labels of this client, widest failure domain first. Reads prefer nearby nodes.
     pub locality: Vec<Label>,
-    /// Bytes of encoded cells waiting to be sent, over all segments.
+    /// Memory limit for encoded cells waiting to be sent, over all writers.
     pub write_memory_bytes: usize,
-    /// Bytes of cells being read, read-ahead included.
+    /// Memory limit for cells being read, including read-ahead.
     pub read_memory_bytes: usize,
-    /// Bytes of the cell cache; 0 switches it off.
+    /// Size of the cell cache; 0 disables it.
     pub cache_bytes: usize,
-    /// What all files together may read and write in a second; without any, as much as goes.
+    /// Limit on the combined read and write rate of all files; `None` is unlimited.
     pub bandwidth: Option<Arc<RateLimit>>,
 }
 
 /// Default of [`ClientOptions::deadline`], and of [`ClientOptions::unanswered_limit`].
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Default of [`ClientOptions::unanswered_overview_limit`]: with the last attempt, `ls` on a mount of a cluster that is
-/// gone takes less than ten seconds.
+/// Default of [`ClientOptions::unanswered_overview_limit`]. Including the last attempt, `ls` on a mount of a stopped
+/// cluster fails within ten seconds.
 const UNANSWERED_OVERVIEW_LIMIT: Duration = Duration::from_secs(5);
 /// Default of [`ClientOptions::write_memory_bytes`].
 const WRITE_MEMORY_BYTES: usize = 96 << 20;
@@ -55,7 +57,7 @@ const READ_MEMORY_BYTES: usize = 64 << 20;
 const CACHE_BYTES: usize = 64 << 20;
 
 impl ClientOptions {
-    /// The defaults for a cluster with these masters.
+    /// Returns the default options for the cluster at `masters`. `purpose` describes the client to administrators.
     #[must_use]
     pub fn new(masters: Vec<String>, purpose: impl Into<String>) -> Self {
         Self {

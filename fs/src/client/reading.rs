@@ -1,4 +1,4 @@
-//! The read path: look up a blob, fetch its cells, decode what is missing.
+//! The read path: looks up a blob, fetches its cells and decodes missing ones.
 
 mod blob_reader;
 mod blob_view;
@@ -7,7 +7,7 @@ mod cell_request;
 mod chunk_state;
 mod found_blob;
 mod locality;
-mod look_up;
+mod lookup;
 mod read_ahead;
 
 pub use blob_reader::{BlobReader, VerifiedRows};

@@ -2,7 +2,7 @@ use std::error::Error;
 
 use tonic::Status;
 
-/// Whether the call failed before anything was sent.
+/// Returns whether the call failed before anything was sent.
 pub(crate) fn never_sent(status: &Status) -> bool {
     let mut cause: Option<&(dyn Error + 'static)> = status.source();
     while let Some(error) = cause {
@@ -14,7 +14,7 @@ pub(crate) fn never_sent(status: &Status) -> bool {
     false
 }
 
-/// A failed call in one line: tonic's own message leaves the causes out.
+/// Formats a failed call as one line, including the causes that tonic's own message omits.
 pub(crate) fn describe(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause: Option<&(dyn Error + 'static)> = status.source();

@@ -1,11 +1,9 @@
-//! The write path: open a segment, send its cells to their nodes, seal, commit.
+//! The write path: opens a segment, sends its cells to the nodes, seals it and commits the blob.
 
 mod blob_commit;
 mod blob_writer;
 mod chunk_account;
-mod lost_targets;
-mod outgoing;
-mod resending;
+mod outgoing_stream;
 mod restorer;
 mod segment_writer;
 mod sent_rows;
@@ -13,7 +11,7 @@ mod target_sender;
 mod target_state;
 mod target_stream;
 mod transactions;
-mod unsealed_row;
+mod unacknowledged_cells;
 mod unsealed_segment;
 mod used_nodes;
 

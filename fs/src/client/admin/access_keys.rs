@@ -1,4 +1,4 @@
-//! Who may do what.
+//! Listing and updating access keys.
 
 use cairn_proto::security::Peer;
 use cairn_proto::wire;
@@ -8,7 +8,7 @@ use crate::client::error::ClientError;
 use crate::client::shared::Client;
 
 impl Client {
-    /// The access keys that the masters know, the oldest first.
+    /// Lists the cluster's access keys, oldest first.
     pub async fn access_keys(&self) -> Result<Vec<wire::AccessKey>, ClientError> {
         Ok(self.access_key_listing().await?.keys)
     }
@@ -19,13 +19,13 @@ impl Client {
         self.connection.overview("list access keys", AccessClient::LIST_ACCESS_KEYS, request).await
     }
 
-    /// Returns the time by which access keys expire, in milliseconds since 1970. Fails with
-    /// [`ClientError::Unavailable`] if the elected master's version knows no expiry.
+    /// Returns the elected master's clock, which decides key expiry, in milliseconds since the Unix epoch. Fails with
+    /// [`ClientError::Unavailable`] if that master's version does not support expiry.
     pub async fn access_clock_ms(&self) -> Result<u64, ClientError> {
         match self.access_key_listing().await?.now_ms {
             0 => {
-                let why =
-                    "the elected master runs an earlier version that would not enforce it; upgrade all masters first";
+                let why = "the elected master runs an older version that would not enforce it; upgrade all masters \
+                     first";
                 Err(ClientError::Unavailable {
                     what: "set an expiry or disable administrator.cairn",
                     why: why.to_owned(),
@@ -35,15 +35,15 @@ impl Client {
         }
     }
 
-    /// Puts an access key on record, or changes what it may do. When this returns, a majority of masters has it on stable
-    /// storage, and it counts. Fails if the elected master's version would ignore a restriction in it.
+    /// Creates an access key or changes its rights. On return, the change is in effect and on stable storage at a
+    /// majority of the masters. Fails if the elected master's version would ignore one of the key's restrictions.
     pub async fn put_access_key(&self, key: wire::AccessKey) -> Result<(), ClientError> {
         let is_initial_administrator = key.id == Peer::ADMINISTRATOR_KEY.to_wire();
         if (key.disabled && is_initial_administrator) || (!key.disabled && key.expiry_ms().is_some()) {
             self.access_clock_ms().await?;
         }
         let request = wire::PutAccessKeyRequest { key: Some(key) };
-        self.connection.ask("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
+        self.connection.send_idempotent("change the access key", AccessClient::PUT_ACCESS_KEY, request).await?;
         Ok(())
     }
 }

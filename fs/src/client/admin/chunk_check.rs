@@ -1,4 +1,4 @@
-//! Reads all of one chunk of a segment and compares it with the segment's record.
+//! Verifies one chunk by reading it completely and comparing it with the segment's metadata.
 
 use std::sync::Arc;
 
@@ -14,26 +14,26 @@ use crate::client::node::{ChunkFailure, ChunkStream, ExpectedCell};
 use crate::client::reading::FoundBlob;
 use crate::client::shared::Client;
 
-/// Rows that are asked for at once.
+/// Maximum number of rows in one read request.
 const ROWS_PER_REQUEST: usize = 1_024;
 
-/// What is wrong with a chunk.
+/// Reason why a chunk failed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChunkFault {
-    /// Its node cannot be asked, or is gone.
+    /// The chunk's node is unreachable or no longer registered.
     Unreachable(String),
-    /// Its node does not have it as it is on record.
+    /// The node does not have the version of the chunk that the metadata lists.
     Absent(String),
-    /// A cell of it is damaged, or all of them together are not what the record says.
+    /// A cell is damaged, or the chunk's digest differs from the metadata.
     Damaged(String),
 }
 
 impl Client {
-    /// Reads every cell of a chunk that has any, at its node, and compares their sum with the record. Answers the
-    /// payload bytes that were read.
+    /// Reads every cell of a chunk from its node and compares the digest with the metadata. Returns the number of
+    /// payload bytes read, or the chunk's fault as the inner error.
     ///
     /// # Errors
-    /// When the layout on record is none. What is wrong with the chunk is an answer.
+    /// Fails if the segment's layout is invalid, or if its expired read token cannot be renewed.
     pub async fn check_chunk(
         &self,
         found: &FoundBlob,
@@ -43,7 +43,7 @@ impl Client {
         let layout = wire_layout::from_wire("master", Some(&segment.layout))?;
         let record = &segment.chunks[chunk];
         let Some(node) = record.place.and_then(|place| found.node(place.node)) else {
-            return Ok(Err(ChunkFault::Unreachable("no registered node keeps it".to_owned())));
+            return Ok(Err(ChunkFault::Unreachable("no registered node stores the chunk".to_owned())));
         };
         let connections = match self.connection.nodes.at(&node.address) {
             Ok(connections) => connections,
@@ -57,9 +57,9 @@ impl Client {
                 ChunkStream::open(Arc::clone(&connections), request(segment, chunk, token.clone()), cells.to_vec())
             };
             let mut stream = open(&token).await;
-            // It may have been looked up long ago.
-            while matches!(&stream, Err(failure) if failure.wants_token()) && backoff.wait(deadline).await {
-                token = self.connection.look_up_again(found).await?.token(segment.id);
+            // The read token may have expired since the lookup.
+            while matches!(&stream, Err(failure) if failure.needs_token()) && backoff.wait(deadline).await {
+                token = self.connection.refresh_blob(found).await?.token(segment.id);
                 stream = open(&token).await;
             }
             let added = match stream {
@@ -91,11 +91,11 @@ impl Sum {
         Ok(())
     }
 
-    /// A chunk may have cells of rows that a truncation cut off before the seal: these are not asked for, and the sum
-    /// of the others says nothing.
+    /// Compares the digest with the metadata, if all recorded cells were read. Rows that were truncated before the seal
+    /// are stored but not read, and the digest of the remaining cells cannot be checked.
     fn compare(self, record: &Chunk) -> Result<u64, ChunkFault> {
         if self.cells == record.cells && *self.digest.as_bytes() != record.digest {
-            let why = format!("its cells have digest {}, and another is recorded", self.digest);
+            let why = format!("the chunk's digest {} differs from the recorded digest", self.digest);
             return Err(ChunkFault::Damaged(why));
         }
         Ok(self.bytes)
@@ -105,7 +105,7 @@ impl Sum {
 impl From<ChunkFailure> for ChunkFault {
     fn from(failure: ChunkFailure) -> Self {
         let why = failure.to_string();
-        if failure.is_of_node() || failure.wants_token() {
+        if failure.is_node_failure() || failure.needs_token() {
             Self::Unreachable(why)
         } else if failure.is_misplaced() {
             Self::Absent(why)
@@ -127,7 +127,7 @@ fn request(segment: &Segment, chunk: usize, token: Bytes) -> wire::GetChunkReque
     }
 }
 
-/// The cells that a chunk has of the rows of its segment.
+/// Returns the cells that a chunk must contain, one for each row that is long enough.
 fn cells(layout: &Layout, segment: &Segment, chunk: usize) -> Vec<ExpectedCell> {
     let rows = 0..layout.row_count(segment.length_bytes);
     let with_length = rows.map(|row| (row, layout.row_length(segment.length_bytes, row)));

@@ -1,4 +1,4 @@
-//! Settings of the whole cluster.
+//! Reading and changing cluster-wide settings.
 
 use cairn_codec::Layout;
 use cairn_proto::wire;
@@ -9,29 +9,31 @@ use crate::client::master::CallKind;
 use crate::client::shared::Client;
 
 impl Client {
-    /// The settings of the cluster, whoever is elected.
+    /// Returns the cluster-wide settings.
     pub async fn cluster_settings(&self) -> Result<wire::ClusterSettings, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Overview,
             "get the settings",
             SettingsClient::GET_SETTINGS,
             wire::GetSettingsRequest {},
         );
-        Ok(answer.await?.settings.unwrap_or_default())
+        Ok(response.await?.settings.unwrap_or_default())
     }
 
-    /// Changes the settings that `change` names, exactly once, and answers all of them. When this returns, a majority
-    /// of masters has them on stable storage, and they count.
+    /// Applies the settings that are set in `change`, exactly once, and returns all settings. On return, the change is
+    /// in effect and on stable storage at a majority of the masters.
     pub async fn change_cluster_settings(
         &self,
         change: wire::ClusterSettings,
     ) -> Result<wire::ClusterSettings, ClientError> {
         let request = |id| wire::ChangeSettingsRequest { request: Some(id), change: Some(change) };
-        let answer = self.connection.mutate("change the settings", SettingsClient::CHANGE_SETTINGS, request);
-        Ok(answer.await?.settings.unwrap_or_default())
+        let response = self.connection.mutate("change the settings", SettingsClient::CHANGE_SETTINGS, request);
+        Ok(response.await?.settings.unwrap_or_default())
     }
 
-    /// The layout of blobs that name none: the client's own, else the cluster's. Opens the session.
+    /// Returns the layout for blobs written without one:
+    /// [`ClientOptions::layout`](crate::client::ClientOptions::layout) if set, otherwise the cluster's default. Opens a
+    /// session if necessary.
     pub async fn default_layout(&self) -> Result<Layout, ClientError> {
         if let Some(layout) = self.connection.options.layout {
             return Ok(layout);
@@ -40,8 +42,7 @@ impl Client {
         Ok(session.default_layout())
     }
 
-    /// Whether a key that exists cannot be written again, as the masters said in the latest heartbeat. Opens the
-    /// session.
+    /// Returns whether the cluster forbids overwriting keys, as of the last heartbeat. Opens a session if necessary.
     pub async fn is_write_once(&self) -> Result<bool, ClientError> {
         let session = self.connection.sessions.current(self.connection.deadline()).await?;
         Ok(session.is_write_once())

@@ -10,41 +10,44 @@ use crate::client::master::{Call, CallKind};
 use crate::client::shared::Client;
 use crate::client::transport;
 
-/// What is done, for messages.
-const WHAT: &str = "compare records with nodes";
-/// A master reports progress every second, or after ten where a node keeps it waiting.
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+/// Name of the operation in error messages.
+const OPERATION: &str = "check the metadata against the nodes";
+/// Timeout between two messages. The master reports progress every second, or every ten while it waits for a node.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An fsck by the elected master, with its findings as they come.
+/// Stream of results from a consistency check (fsck) that runs on the elected master.
 #[derive(Debug)]
 pub struct Inspection {
     messages: MessageStream<wire::FsckResponse>,
 }
 
 impl Client {
-    /// Has the elected master compare its records with one another and with what nodes keep.
+    /// Starts a consistency check of the metadata, against itself and against the chunks on the nodes.
     pub async fn inspect(&self) -> Result<Inspection, ClientError> {
-        let call = Call { what: WHAT, deadline: self.connection.deadline(), kind: CallKind::Overview };
+        let call = Call { what: OPERATION, deadline: self.connection.deadline(), kind: CallKind::Overview };
         let begun = self
             .connection
             .masters
             .call_by(call, |channel| async move { MetadataClient::new(channel).fsck(wire::FsckRequest {}).await });
-        Ok(Inspection { messages: begun.await.map_err(|error| error.into_client_error(WHAT))? })
+        Ok(Inspection { messages: begun.await.map_err(|error| error.into_client_error(OPERATION))? })
     }
 }
 
 impl Inspection {
-    /// What was found next, and how far it is; `None` after the message that says that it is finished.
+    /// Returns the next findings and progress, or `None` after the final message.
     ///
     /// # Errors
-    /// [`ClientError::Unavailable`] when the master ends, or is not elected any more: what was told so far is not all.
+    /// Fails with [`ClientError::Unavailable`] if the master stops or loses its lease. The results are then incomplete.
     pub async fn next(&mut self) -> Result<Option<wire::FsckResponse>, ClientError> {
-        let broken = |why: String| ClientError::Unavailable { what: WHAT, why };
-        let heard = timeout(SILENCE_LIMIT, self.messages.message()).await;
-        let heard = heard.map_err(|_| broken(format!("the master is silent for {} s", SILENCE_LIMIT.as_secs())))?;
-        heard.map_err(|status| match WireRefusal::from(status) {
-            WireRefusal::Refused(Refusal::NotElected { .. }) => broken("another master is elected by now".to_owned()),
-            WireRefusal::Refused(refusal) => ClientError::from_refusal(WHAT, refusal),
+        let broken = |why: String| ClientError::Unavailable { what: OPERATION, why };
+        let received = timeout(IDLE_TIMEOUT, self.messages.message()).await;
+        let received =
+            received.map_err(|_| broken(format!("the master sent nothing for {} s", IDLE_TIMEOUT.as_secs())))?;
+        received.map_err(|status| match WireRefusal::from(status) {
+            WireRefusal::Refused(Refusal::NotElected { .. }) => {
+                broken("another master was elected during the check".to_owned())
+            }
+            WireRefusal::Refused(refusal) => ClientError::from_refusal(OPERATION, refusal),
             WireRefusal::Transport(status) => broken(transport::describe(&status)),
         })
     }

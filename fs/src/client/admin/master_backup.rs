@@ -11,56 +11,59 @@ use crate::client::master::{Call, CallKind};
 use crate::client::shared::Client;
 use crate::client::transport;
 
-/// What is done, for messages.
-const WHAT: &str = "copy the masters' state";
-/// How long a master may take over one piece.
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
-/// How long a master may verify its state before the first piece. The connection's probes detect a dead master sooner.
-const VERIFICATION_LIMIT: Duration = Duration::from_hours(1);
+/// Name of the operation in error messages.
+const OPERATION: &str = "back up the metadata";
+/// Timeout between two pieces of the backup.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the first piece, before which the master verifies its state. Connection probes detect a dead master
+/// sooner.
+const VERIFICATION_TIMEOUT: Duration = Duration::from_hours(1);
 
-/// All that the masters keep, as it is sent.
+/// Stream of the pieces of a metadata backup.
 #[derive(Debug)]
 pub struct MasterBackup {
     pieces: MessageStream<wire::SnapshotPiece>,
-    has_begun: bool,
-    is_whole: bool,
+    has_started: bool,
+    is_complete: bool,
 }
 
 impl Client {
-    /// Has the elected master send all that the masters keep.
+    /// Starts a backup of all metadata, streamed from the elected master.
     pub async fn back_up_masters(&self) -> Result<MasterBackup, ClientError> {
-        // Masters of earlier versions read their whole state before they respond.
-        let call = Call { what: WHAT, deadline: self.connection.deadline(), kind: CallKind::Scan };
+        // Masters of formats 1 and 2 read their whole state before they respond.
+        let call = Call { what: OPERATION, deadline: self.connection.deadline(), kind: CallKind::Scan };
         let begun = self
             .connection
             .masters
             .call_by(call, |channel| async move { AdminClient::new(channel).backup(wire::BackupRequest {}).await });
         Ok(MasterBackup {
-            pieces: begun.await.map_err(|error| error.into_client_error(WHAT))?,
-            has_begun: false,
-            is_whole: false,
+            pieces: begun.await.map_err(|error| error.into_client_error(OPERATION))?,
+            has_started: false,
+            is_complete: false,
         })
     }
 }
 
 impl MasterBackup {
-    /// The next piece; `None` after the last.
+    /// Returns the next piece, or `None` after the last.
     ///
     /// # Errors
-    /// [`ClientError::Unavailable`] when the master ends before that: what came so far is no backup.
+    /// Fails with [`ClientError::Unavailable`] if the stream ends early. The caller must then discard the pieces.
     pub async fn next(&mut self) -> Result<Option<wire::SnapshotPiece>, ClientError> {
-        let broken = |why: String| ClientError::Unavailable { what: WHAT, why };
-        let limit = if self.has_begun { SILENCE_LIMIT } else { VERIFICATION_LIMIT };
-        let heard = timeout(limit, self.pieces.message()).await;
-        self.has_begun = true;
-        let heard = heard.map_err(|_| broken(format!("the master is silent for {} s", limit.as_secs())))?;
-        let piece = heard.map_err(|status| match WireRefusal::from(status) {
-            WireRefusal::Refused(refusal) => ClientError::from_refusal(WHAT, refusal),
+        let broken = |why: String| ClientError::Unavailable { what: OPERATION, why };
+        let limit = if self.has_started { IDLE_TIMEOUT } else { VERIFICATION_TIMEOUT };
+        let received = timeout(limit, self.pieces.message()).await;
+        self.has_started = true;
+        let received = received.map_err(|_| broken(format!("the master sent nothing for {} s", limit.as_secs())))?;
+        let piece = received.map_err(|status| match WireRefusal::from(status) {
+            WireRefusal::Refused(refusal) => ClientError::from_refusal(OPERATION, refusal),
             WireRefusal::Transport(status) => broken(transport::describe(&status)),
         })?;
         match &piece {
-            Some(wire::SnapshotPiece { piece: Some(Piece::End(_)) }) => self.is_whole = true,
-            None if !self.is_whole => return Err(broken("the master broke off".to_owned())),
+            Some(wire::SnapshotPiece { piece: Some(Piece::End(_)) }) => self.is_complete = true,
+            None if !self.is_complete => {
+                return Err(broken("the master ended the stream before the last piece".to_owned()));
+            }
             _ => {}
         }
         Ok(piece)

@@ -11,46 +11,47 @@ use crate::client::master::CallKind;
 use crate::client::shared::Client;
 
 impl Client {
-    /// All nodes except removed ones, with what each of them stores.
+    /// Lists all nodes that have not been removed, with their state and usage.
     pub async fn nodes(&self) -> Result<Vec<wire::NodeStatus>, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Overview,
             "list the nodes",
             NodeAdminClient::LIST_NODES,
             wire::ListNodesRequest {},
         );
-        Ok(answer.await?.nodes)
+        Ok(response.await?.nodes)
     }
 
-    /// What clients read and wrote at each node, and as many of the latest events of all nodes, the latest first.
+    /// Returns the client traffic of each node and the latest `events` node events, newest first.
     pub async fn activity(&self, events: u32) -> Result<wire::GetActivityResponse, ClientError> {
         let request = wire::GetActivityRequest { events };
-        self.connection.overview("ask what goes on at the nodes", NodeAdminClient::GET_ACTIVITY, request).await
+        self.connection.overview("get the node activity", NodeAdminClient::GET_ACTIVITY, request).await
     }
 
-    /// The latest events of a node, oldest first. Works for removed nodes, too.
+    /// Returns the latest events of a node, oldest first. The node may have been removed.
     pub async fn node_events(&self, node: NodeId) -> Result<Vec<wire::NodeEvent>, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Overview,
-            "list what happened to the node",
+            "list the node's events",
             NodeAdminClient::LIST_NODE_EVENTS,
             wire::ListNodeEventsRequest { node: node.to_wire() },
         );
-        Ok(answer.await?.events)
+        Ok(response.await?.events)
     }
 
-    /// What draining a node would move, and where to.
+    /// Returns the chunks that draining a node would move and their destinations, without changing anything.
     pub async fn plan_drain(&self, node: NodeId) -> Result<wire::PlanDrainResponse, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Scan,
-            "plan the draining",
+            "plan the drain",
             NodeAdminClient::PLAN_DRAIN,
             wire::PlanDrainRequest { node: node.to_wire() },
         );
-        answer.await
+        response.await
     }
 
-    /// Sets the intended state of a node; `maintenance` is its duration, if that is the state.
+    /// Sets the intended state of a node. `maintenance` is the duration of the maintenance state, and is otherwise
+    /// ignored.
     pub async fn set_node_intent(
         &self,
         node: NodeId,
@@ -59,76 +60,80 @@ impl Client {
     ) -> Result<(), ClientError> {
         let maintenance_ms = u64::try_from(maintenance.as_millis()).unwrap_or(u64::MAX);
         let request = wire::SetNodeIntentRequest { node: node.to_wire(), intent: intent.into(), maintenance_ms };
-        // Idempotent: it sets a state.
-        let answer =
-            self.connection.ask_as(CallKind::Scan, "change the node", NodeAdminClient::SET_NODE_INTENT, request);
-        answer.await.map(drop)
+        // Retrying is safe, because the request sets a state.
+        let response = self.connection.send_as(
+            CallKind::Scan,
+            "change the node's state",
+            NodeAdminClient::SET_NODE_INTENT,
+            request,
+        );
+        response.await.map(drop)
     }
 
-    /// What removing a node would lose.
+    /// Returns the data that removing a node would lose, without changing anything.
     pub async fn plan_removal(&self, node: NodeId) -> Result<wire::PlanRemovalResponse, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Scan,
             "plan the removal",
             NodeAdminClient::PLAN_REMOVAL,
             wire::PlanRemovalRequest { node: node.to_wire() },
         );
-        answer.await
+        response.await
     }
 
-    /// Removes a node for ever. With `accept_loss`, the chunks of a dead one are given up.
+    /// Removes a node permanently. With `accept_loss`, a dead node is removed even if that loses data.
     pub async fn remove_node(&self, node: NodeId, accept_loss: bool) -> Result<wire::RemoveNodeResponse, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Scan,
             "remove the node",
             NodeAdminClient::REMOVE_NODE,
             wire::RemoveNodeRequest { node: node.to_wire(), accept_loss },
         );
-        answer.await
+        response.await
     }
 
-    /// Accepts the masters' state although nodes have seen a newer one, and gives up the orphans of the nodes that respond.
-    /// No orphan is deleted while another node is unreviewed.
+    /// Accepts restored metadata although nodes have seen a newer state, and allows the orphans on the responding nodes
+    /// to be deleted. No orphan is deleted while any node is unreviewed.
     pub async fn accept_older_state(&self) -> Result<(), ClientError> {
         self.send_acceptance(None).await
     }
 
-    /// As [`Self::accept_older_state`], but gives up only the orphans of the `reviewed` nodes: those that every page of
-    /// [`Self::orphans_page`] has listed.
+    /// Like [`Self::accept_older_state`], but covers only the `reviewed` nodes, which must appear in every page of
+    /// [`Self::orphans_page`].
     pub async fn accept_older_state_of(&self, reviewed: &[NodeId]) -> Result<(), ClientError> {
         let nodes = reviewed.iter().map(|node| node.to_wire()).collect();
         self.send_acceptance(Some(wire::ReviewedNodes { nodes })).await
     }
 
     async fn send_acceptance(&self, reviewed: Option<wire::ReviewedNodes>) -> Result<(), ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Idempotent,
-            "accept the older state",
+            "accept the restored metadata",
             NodeAdminClient::ACCEPT_OLDER_STATE,
             wire::AcceptOlderStateRequest { reviewed },
         );
-        answer.await.map(drop)
+        response.await.map(drop)
     }
 
-    /// The state of rebalancing: chunks move from fuller nodes to emptier ones.
+    /// Returns the status of the rebalancer, which moves chunks from fuller nodes to emptier ones.
     pub async fn rebalance(&self) -> Result<wire::GetRebalanceResponse, ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Overview,
-            "get the state of the rebalancing",
+            "get the rebalance status",
             NodeAdminClient::GET_REBALANCE,
             wire::GetRebalanceRequest {},
         );
-        answer.await
+        response.await
     }
 
     /// Stops rebalancing, or resumes it.
     pub async fn set_rebalance(&self, stopped: bool) -> Result<(), ClientError> {
-        let answer = self.connection.ask_as(
+        let response = self.connection.send_as(
             CallKind::Idempotent,
-            "change the rebalancing",
+            "start or stop rebalancing",
             NodeAdminClient::SET_REBALANCE,
             wire::SetRebalanceRequest { stopped },
         );
-        answer.await.map(drop)
+        response.await.map(drop)
     }
 }

@@ -1,4 +1,4 @@
-//! Files whose chunks nodes keep although no record of the masters names them.
+//! Listing and adopting orphans: segments that are stored on nodes but missing from the metadata.
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
@@ -19,10 +19,10 @@ impl Client {
         Ok((page.orphans, next.map_err(|error| ClientError::protocol("master", error))?))
     }
 
-    /// As [`Self::orphans`], but also returns which nodes the page covers and which are silent.
+    /// Like [`Self::orphans`], but also returns the nodes that the page covers and the nodes that did not respond.
     pub async fn orphans_page(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, ClientError> {
         let request = wire::ListOrphansRequest { start_after: start_after.map(SegmentId::to_wire).unwrap_or_default() };
-        self.connection.ask("list orphans", NodeAdminClient::LIST_ORPHANS, request).await
+        self.connection.send_idempotent("list orphans", NodeAdminClient::LIST_ORPHANS, request).await
     }
 
     /// Commits an orphan under the key that it was written to, and returns that key. Fails with
@@ -31,7 +31,7 @@ impl Client {
         Ok(self.send_adoption(segment, false).await?.key)
     }
 
-    /// As [`Self::adopt_orphan`], but gives the orphan a recovery key if its own key has a newer file.
+    /// Like [`Self::adopt_orphan`], but commits the orphan under a recovery key if its own key has a newer file.
     pub async fn recover_orphan(&self, segment: SegmentId) -> Result<wire::AdoptOrphanResponse, ClientError> {
         self.send_adoption(segment, true).await
     }
@@ -42,6 +42,6 @@ impl Client {
         keep_both: bool,
     ) -> Result<wire::AdoptOrphanResponse, ClientError> {
         let request = wire::AdoptOrphanRequest { segment: segment.to_wire(), keep_both };
-        self.connection.ask_as(CallKind::Mutation, "adopt the orphan", NodeAdminClient::ADOPT_ORPHAN, request).await
+        self.connection.send_as(CallKind::Mutation, "adopt the orphan", NodeAdminClient::ADOPT_ORPHAN, request).await
     }
 }

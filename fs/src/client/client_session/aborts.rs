@@ -7,19 +7,19 @@ use tokio::time::Instant;
 
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
 
-/// Unanswered aborts that are kept: as many as a session may have open writes. The chunks of further ones stay on their
-/// nodes until the session ends.
-const KEPT_LIMIT: usize = 16_384;
+/// Maximum number of queued aborts, equal to a session's limit of open writes. The chunks of further aborted writes
+/// stay on their nodes until the session ends.
+const QUEUE_LIMIT: usize = 16_384;
 
-/// Tells the masters which transactions are given up. What got no answer is kept, the oldest first, and said again: a
-/// session may live on for months, and its nodes keep what was written.
+/// Sends transaction aborts to the masters, and queues those without a response for a retry. A session may last for
+/// months, and nodes store an aborted write's chunks until the abort arrives.
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
     unanswered: Mutex<VecDeque<wire::AbortTransactionRequest>>,
 }
 
 impl Aborts {
-    /// Sends an abort. False: no master has answered, and it is kept.
+    /// Sends an abort. If no master responds, queues it for a retry and returns false.
     pub(crate) async fn send(
         &self,
         masters: &MasterClient,
@@ -27,18 +27,18 @@ impl Aborts {
         deadline: Instant,
     ) -> bool {
         let call = Call { what: "abort the write", deadline, kind: CallKind::Idempotent };
-        let answer = masters.call(call, MetadataClient::ABORT_TRANSACTION, request.clone()).await;
-        let Err(error) = answer else { return true };
-        tracing::debug!(transaction = ?request.transaction, ?error, "a write was not aborted");
-        let is_answered = matches!(error, CallError::Refused { .. });
-        if !is_answered {
-            self.keep(request);
+        let response = masters.call(call, MetadataClient::ABORT_TRANSACTION, request.clone()).await;
+        let Err(error) = response else { return true };
+        tracing::debug!(transaction = ?request.transaction, ?error, "cannot abort a write");
+        let has_response = matches!(error, CallError::Refused { .. });
+        if !has_response {
+            self.enqueue(request);
         }
-        is_answered
+        has_response
     }
 
-    /// Sends what was kept, until one gets no answer again.
-    pub(crate) async fn send_again(&self, masters: &MasterClient, deadline: Instant) {
+    /// Retries the queued aborts, oldest first, and stops at the first that gets no response.
+    pub(crate) async fn retry_queued(&self, masters: &MasterClient, deadline: Instant) {
         while let Some(request) = self.take_oldest() {
             if !self.send(masters, request, deadline).await {
                 return;
@@ -47,9 +47,9 @@ impl Aborts {
     }
 
     /// Queues an abort, which is sent after the next successful heartbeat.
-    pub(crate) fn keep(&self, request: wire::AbortTransactionRequest) {
+    pub(crate) fn enqueue(&self, request: wire::AbortTransactionRequest) {
         let mut unanswered = self.unanswered.lock();
-        if unanswered.len() < KEPT_LIMIT {
+        if unanswered.len() < QUEUE_LIMIT {
             unanswered.push_back(request);
         }
     }

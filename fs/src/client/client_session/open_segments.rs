@@ -14,35 +14,36 @@ pub(crate) struct OpenSegments {
 struct SegmentUses {
     applied_index: u64,
     uses: HashMap<SegmentId, usize>,
-    /// Look-ups under way by the lowest index that their answers may have.
-    looking_up: BTreeMap<u64, usize>,
+    /// Number of lookups in flight, by the lowest log index that their responses can have.
+    lookups_in_flight: BTreeMap<u64, usize>,
 }
 
-/// A look-up under way.
+/// Guard that marks a lookup as in flight.
 #[derive(Debug)]
-pub(crate) struct LookUp<'a> {
+pub(crate) struct LookupGuard<'a> {
     open: &'a OpenSegments,
     min_applied_index: u64,
 }
 
 impl OpenSegments {
-    /// Remembers an index that a master answered with.
+    /// Records the log index of a master's response.
     pub(crate) fn observe_index(&self, applied_index: u64) {
         let mut state = self.state.lock();
         state.applied_index = state.applied_index.max(applied_index);
     }
 
-    /// The highest index seen: no answer may be older.
+    /// Returns the highest log index seen. Later responses must not be older.
     pub(crate) fn applied_index(&self) -> u64 {
         self.state.lock().applied_index
     }
 
-    /// Must be held from before a look-up is sent until its segments are [`OpenSegments::add`]ed.
-    pub(crate) fn start_look_up(&self) -> LookUp<'_> {
+    /// Registers a lookup. Hold the guard from before the request is sent until its segments are passed to
+    /// [`OpenSegments::add`].
+    pub(crate) fn start_lookup(&self) -> LookupGuard<'_> {
         let mut state = self.state.lock();
         let min_applied_index = state.applied_index;
-        *state.looking_up.entry(min_applied_index).or_default() += 1;
-        LookUp { open: self, min_applied_index }
+        *state.lookups_in_flight.entry(min_applied_index).or_default() += 1;
+        LookupGuard { open: self, min_applied_index }
     }
 
     pub(crate) fn add(&self, segments: &[SegmentId]) {
@@ -64,28 +65,28 @@ impl OpenSegments {
         }
     }
 
-    /// The open segments, and the index as of which they are complete: an answer that is still under way may name
-    /// segments that were deleted after the index it was asked at, so the report stops there.
+    /// Returns the open segments and the log index up to which that list is complete. A lookup in flight may return
+    /// segments that were deleted after it started, so the index stops at the oldest such lookup.
     pub(crate) fn report(&self) -> (Vec<SegmentId>, u64) {
         let state = self.state.lock();
-        let as_of = state.looking_up.keys().next().copied().unwrap_or(state.applied_index);
+        let as_of = state.lookups_in_flight.keys().next().copied().unwrap_or(state.applied_index);
         (state.uses.keys().copied().collect(), as_of)
     }
 
-    /// Whether nothing is open, nor about to be.
+    /// Returns whether no segment is open and no lookup is in flight.
     pub(crate) fn is_empty(&self) -> bool {
         let state = self.state.lock();
-        state.uses.is_empty() && state.looking_up.is_empty()
+        state.uses.is_empty() && state.lookups_in_flight.is_empty()
     }
 }
 
-impl Drop for LookUp<'_> {
+impl Drop for LookupGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.open.state.lock();
-        if let Some(count) = state.looking_up.get_mut(&self.min_applied_index) {
+        if let Some(count) = state.lookups_in_flight.get_mut(&self.min_applied_index) {
             *count -= 1;
             if *count == 0 {
-                state.looking_up.remove(&self.min_applied_index);
+                state.lookups_in_flight.remove(&self.min_applied_index);
             }
         }
     }
@@ -98,7 +99,7 @@ mod tests {
     use super::OpenSegments;
 
     #[test]
-    fn a_segment_is_open_until_its_last_user_is_gone() {
+    fn segment_is_open_until_its_last_user_closes_it() {
         let open = OpenSegments::default();
         let segment = SegmentId::generate();
         open.add(&[segment]);
@@ -110,9 +111,9 @@ mod tests {
     }
 
     #[test]
-    fn a_look_up_under_way_needs_a_session() {
+    fn lookup_in_flight_needs_a_session() {
         let open = OpenSegments::default();
-        let look_up = open.start_look_up();
+        let look_up = open.start_lookup();
         assert!(!open.is_empty());
         drop(look_up);
         assert!(open.is_empty());
@@ -122,9 +123,9 @@ mod tests {
     fn report_index_stops_at_pending_look_ups() {
         let open = OpenSegments::default();
         open.observe_index(5);
-        let look_up = open.start_look_up();
+        let look_up = open.start_lookup();
         open.observe_index(9);
-        let later = open.start_look_up();
+        let later = open.start_lookup();
         assert_eq!(open.report().1, 5);
         drop(look_up);
         assert_eq!(open.report().1, 9);

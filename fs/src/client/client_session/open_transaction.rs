@@ -13,24 +13,25 @@ pub(crate) struct OpenTransaction {
     pub(crate) id: TransactionId,
     pub(crate) segment: SegmentId,
     pub(crate) key: Key,
-    /// File number to use if the key is new; 0 if the masters gave none.
+    /// File number to use if the key is new; 0 if the masters assigned none.
     pub(crate) file: u64,
     pub(crate) exclusive: bool,
-    /// Bytes sent so far to the node that received most.
+    /// Largest number of bytes sent to any one node.
     pub(crate) sent_bytes_per_node: AtomicU64,
-    /// A commit that is refused because its key has changed leaves the transaction open, for its writer to abort.
+    /// If set, a commit that fails because its key has changed leaves the transaction open, and the writer must abort
+    /// it.
     pub(crate) survives_conflict: AtomicBool,
     pub(crate) report: Mutex<NodeReport>,
     /// Set after every heartbeat; the default value if the masters consider the segment complete.
     pub(crate) degraded: watch::Sender<wire::DegradedSegment>,
 }
 
-/// The nodes of an open segment.
+/// The nodes of an open segment, as heartbeats report them.
 #[derive(Debug, Default)]
 pub(crate) struct NodeReport {
-    /// Every node that cells are or were sent to, with its latest boot.
+    /// Every node that has been sent cells, with its latest boot id and its role.
     pub(crate) nodes: Vec<(NodeId, Bytes, NodeRole)>,
-    /// Chunks of the layout; 0 once lost chunks are no longer restored.
+    /// Number of chunks in the layout; 0 once lost chunks are no longer restored.
     pub(crate) chunks: usize,
 }
 

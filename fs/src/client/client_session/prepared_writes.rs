@@ -7,41 +7,41 @@ use tokio::time::Instant;
 
 use crate::client::node::PlannedTarget;
 
-/// How long a prepared write may wait for its file. Short, so that its nodes were healthy a moment ago, and shorter
-/// than the masters keep a transaction that no heartbeat names.
+/// Lifetime of an unused prepared write. It is short so that the chosen nodes are probably still healthy, and so that
+/// it ends before the masters expire a transaction that no heartbeat reports.
 const LIFETIME: Duration = Duration::from_secs(1);
-/// Transactions requested at a time: the first batch, and the largest.
+/// Number of transactions in the first batch. Later batches double up to [`LARGEST_BATCH`].
 const FIRST_BATCH: usize = 2;
 const LARGEST_BATCH: usize = 16;
 
-/// A transaction as the masters opened it, checked.
+/// A validated transaction that the masters have opened.
 #[derive(Debug, Clone)]
 pub(crate) struct PreparedWrite {
     pub(crate) id: TransactionId,
     pub(crate) segment: SegmentId,
     pub(crate) layout: Layout,
-    /// File number to use if the key is new; 0 if the masters gave none.
+    /// File number to use if the key is new; 0 if the masters assigned none.
     pub(crate) file: u64,
-    /// In chunk order; `None` is a hole.
+    /// Target nodes in chunk order; `None` if a chunk has no node.
     pub(crate) targets: Vec<Option<PlannedTarget>>,
 }
 
-/// Transactions opened in advance, so that a program that writes many files does not wait for the masters at each. They
-/// are requested only while files are created in quick succession, and the batch doubles each time it is used up.
+/// Pool of transactions opened in advance, which saves a round trip per file when many files are written. The pool is
+/// filled only while files are created in quick succession, and the batch size doubles with each refill.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedWrites {
     waiting: VecDeque<PreparedWrite>,
-    /// The layout that was asked for with them.
+    /// The layout that the pooled transactions were requested with.
     layout: Option<Layout>,
     opened_at: Option<Instant>,
     last_take: Option<Instant>,
     batch: usize,
-    /// Until then, more are on their way.
-    asking_until: Option<Instant>,
+    /// Deadline of the refill request in flight, if any.
+    refill_deadline: Option<Instant>,
 }
 
 impl PreparedWrites {
-    /// One for a file that is to have `layout` (`None`: the cluster's default), on none of the nodes to avoid.
+    /// Removes and returns a transaction for `layout` (`None` is the cluster's default) that uses no node in `avoided`.
     pub(crate) fn take(&mut self, layout: Option<Layout>, avoided: &[NodeId], now: Instant) -> Option<PreparedWrite> {
         if self.opened_at.is_some_and(|at| now.duration_since(at) >= LIFETIME) {
             self.forget();
@@ -56,24 +56,25 @@ impl PreparedWrites {
         std::iter::from_fn(|| self.waiting.pop_front()).find(suits)
     }
 
-    /// How many to request after a file was opened: 0 if enough are there or coming, or if files are opened rarely.
+    /// Returns the number of transactions to request after a file was opened. Returns 0 if the pool is full enough, a
+    /// refill is in flight, or files are opened rarely.
     pub(crate) fn count_to_request(&mut self, now: Instant) -> usize {
         let is_soon = |earlier: Option<Instant>| earlier.is_some_and(|at| now.duration_since(at) < LIFETIME);
         let follows = is_soon(self.last_take.replace(now));
-        let is_asking = self.asking_until.is_some_and(|until| now < until);
-        if !follows || is_asking || self.waiting.len() > self.batch / 2 {
+        let is_refilling = self.refill_deadline.is_some_and(|until| now < until);
+        if !follows || is_refilling || self.waiting.len() > self.batch / 2 {
             return 0;
         }
         self.batch = (2 * self.batch).clamp(FIRST_BATCH, LARGEST_BATCH);
-        self.asking_until = Some(now + LIFETIME);
+        self.refill_deadline = Some(now + LIFETIME);
         self.batch
     }
 
-    /// Those that were asked for with `layout`, opened since `now`.
+    /// Adds transactions that were requested with `layout` and opened no earlier than `now`.
     pub(crate) fn add(&mut self, opened: Vec<PreparedWrite>, layout: Option<Layout>, now: Instant) {
-        self.asking_until = None;
+        self.refill_deadline = None;
         if self.layout == layout {
-            // Older ones are kept as long as these, a moment beyond their own lifetime.
+            // Older entries now expire with the new ones, slightly after their own lifetime.
             self.waiting.extend(opened);
             self.waiting.truncate(2 * LARGEST_BATCH);
             self.opened_at = Some(now);
@@ -120,17 +121,17 @@ mod tests {
     fn batch_of_prepared_writes_grows_with_use() {
         let (mut ahead, now) = (PreparedWrites::default(), Instant::now());
         assert_eq!(ahead.count_to_request(now), 0);
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for _ in 0..100 {
             let count = ahead.count_to_request(now);
             if count > 0 {
                 assert_eq!(ahead.count_to_request(now), 0, "one request at a time");
-                asked.push(count);
+                requested.push(count);
                 ahead.add(opened(count), None, now);
             }
             assert!(ahead.take(None, &[], now).is_some());
         }
-        assert_eq!(asked[..5], [2, 4, 8, 16, 16]);
+        assert_eq!(requested[..5], [2, 4, 8, 16, 16]);
     }
 
     #[test]
@@ -141,7 +142,10 @@ mod tests {
         ahead.add(opened(2), None, now);
         assert!(ahead.take(Some(Layout::default()), &[], now).is_none());
         ahead.add(opened(2), None, now);
-        assert!(ahead.take(Some(Layout::default()), &[], now).is_none(), "it came for the layout before");
+        assert!(
+            ahead.take(Some(Layout::default()), &[], now).is_none(),
+            "the transactions were opened for the previous layout"
+        );
     }
 
     #[test]

@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::client::error::ClientError;
 
-/// Limit of unanswered mutations of a session: the masters keep that many replies.
+/// Maximum number of mutations in flight per session. The masters store this many responses for deduplication.
 const IN_FLIGHT_LIMIT: u64 = 64;
 
-/// Numbers the mutations of a session, so that each is applied exactly once however often it is sent.
+/// Assigns sequence numbers to a session's mutations, so that the masters apply each exactly once despite retries.
 #[derive(Debug)]
 pub(crate) struct RequestSlots {
     session: SessionId,
@@ -31,7 +31,7 @@ impl Sequences {
     }
 }
 
-/// A mutation under way. Dropped once its answer is known, or is no longer wanted.
+/// The sequence number of a mutation in flight. Dropping it marks the mutation as finished.
 #[derive(Debug)]
 pub(crate) struct RequestSlot<'a> {
     slots: &'a RequestSlots,
@@ -43,7 +43,8 @@ impl RequestSlots {
         Self { session, state: Mutex::new(Sequences { next: 1, unanswered: BTreeSet::new() }), freed: Notify::new() }
     }
 
-    /// Waits while [`IN_FLIGHT_LIMIT`] later mutations would share the slot of one that is still unanswered.
+    /// Acquires the next sequence number. Waits while that number is [`IN_FLIGHT_LIMIT`] ahead of the oldest mutation
+    /// in flight.
     pub(crate) async fn take(&self) -> RequestSlot<'_> {
         loop {
             let freed = self.freed.notified();
@@ -54,7 +55,7 @@ impl RequestSlots {
         }
     }
 
-    /// As [`Self::take`], but fails at `deadline`: a mutation may hold its slot throughout an outage.
+    /// Like [`Self::take`], but fails at `deadline`, because a mutation may hold its slot throughout an outage.
     pub(crate) async fn take_before(
         &self,
         deadline: Instant,
@@ -77,7 +78,7 @@ impl RequestSlots {
 }
 
 impl RequestSlot<'_> {
-    /// The id to send, the same in every attempt but for the lowest unanswered sequence.
+    /// Returns the request id to send. Only its `lowest_unanswered` field differs between attempts.
     pub(crate) fn id(&self) -> wire::RequestId {
         wire::RequestId {
             client: self.slots.session.0,

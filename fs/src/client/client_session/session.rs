@@ -29,9 +29,9 @@ pub(crate) struct ClientSession {
     heartbeat_interval: Duration,
     default_layout: Mutex<Layout>,
     write_once: AtomicBool,
-    /// What the keys begin with that its client may do everything with, as of its opening.
+    /// Key prefixes on which the client had all rights when the session was opened.
     own_prefixes: Vec<String>,
-    /// The client's grants; `None` if the masters named no restriction.
+    /// The client's grants; `None` if its access is unrestricted.
     rights: Mutex<Option<wire::Rights>>,
     requests: RequestSlots,
     last_transaction: AtomicU64,
@@ -42,18 +42,18 @@ pub(crate) struct ClientSession {
 }
 
 impl ClientSession {
-    pub(crate) fn from_wire(answer: &wire::OpenSessionResponse) -> Result<Self, ClientError> {
-        if answer.session == 0 || answer.heartbeat_interval_ms == 0 {
-            return Err(ClientError::protocol(PEER, "a session without a number or heartbeat interval"));
+    pub(crate) fn from_wire(response: &wire::OpenSessionResponse) -> Result<Self, ClientError> {
+        if response.session == 0 || response.heartbeat_interval_ms == 0 {
+            return Err(ClientError::protocol(PEER, "the session has no id or no heartbeat interval"));
         }
-        let id = SessionId(answer.session);
+        let id = SessionId(response.session);
         Ok(Self {
             id,
-            heartbeat_interval: Duration::from_millis(answer.heartbeat_interval_ms),
-            default_layout: Mutex::new(wire_layout::from_wire(PEER, answer.default_layout.as_ref())?),
-            write_once: AtomicBool::new(answer.write_once),
-            own_prefixes: answer.own_prefixes.clone(),
-            rights: Mutex::new(answer.rights.clone()),
+            heartbeat_interval: Duration::from_millis(response.heartbeat_interval_ms),
+            default_layout: Mutex::new(wire_layout::from_wire(PEER, response.default_layout.as_ref())?),
+            write_once: AtomicBool::new(response.write_once),
+            own_prefixes: response.own_prefixes.clone(),
+            rights: Mutex::new(response.rights.clone()),
             requests: RequestSlots::new(id),
             last_transaction: AtomicU64::new(0),
             transactions: Mutex::default(),
@@ -75,7 +75,7 @@ impl ClientSession {
         *self.default_layout.lock()
     }
 
-    /// Whether keys are never overwritten.
+    /// Returns whether the cluster forbids overwriting keys.
     pub(crate) fn is_write_once(&self) -> bool {
         self.write_once.load(Ordering::Relaxed)
     }
@@ -89,13 +89,13 @@ impl ClientSession {
         self.rights.lock().as_ref().is_none_or(|rights| is_granted(&rights.grants, right, key.as_str()))
     }
 
-    /// Updates the cluster's settings from a heartbeat's answer. Earlier versions of the masters leave them out.
-    pub(crate) fn follow(&self, answer: &wire::HeartbeatResponse) -> Result<(), ClientError> {
-        if answer.default_layout.is_some() {
-            *self.default_layout.lock() = wire_layout::from_wire(PEER, answer.default_layout.as_ref())?;
+    /// Updates the cluster's settings from a heartbeat response. Settings that an older master omits keep their values.
+    pub(crate) fn follow(&self, response: &wire::HeartbeatResponse) -> Result<(), ClientError> {
+        if response.default_layout.is_some() {
+            *self.default_layout.lock() = wire_layout::from_wire(PEER, response.default_layout.as_ref())?;
         }
-        self.rights.lock().clone_from(&answer.rights);
-        if let Some(write_once) = answer.write_once {
+        self.rights.lock().clone_from(&response.rights);
+        if let Some(write_once) = response.write_once {
             self.write_once.store(write_once, Ordering::Relaxed);
         }
         Ok(())
@@ -109,7 +109,7 @@ impl ClientSession {
         &self.aborts
     }
 
-    /// Numbers for transactions, never given out again.
+    /// Allocates `count` transaction ids, which are never reused.
     pub(crate) fn next_transactions(&self, count: u64) -> Range<TransactionId> {
         let first = self.last_transaction.fetch_add(count, Ordering::Relaxed) + 1;
         let id = |sequence| TransactionId { session: self.id, sequence };
@@ -120,7 +120,7 @@ impl ClientSession {
         self.prepared_writes.lock()
     }
 
-    /// The masters said that the session has expired: nothing of it can be committed any more.
+    /// Marks the session as expired. None of its transactions can commit afterwards.
     pub(crate) fn mark_expired(&self) {
         self.expired.cancel();
     }
@@ -141,13 +141,13 @@ impl ClientSession {
         self.transactions.lock().remove(&transaction.sequence)
     }
 
-    /// Whether the writer of `transaction` reads its rows back after a commit that conflicts.
+    /// Returns whether `transaction` stays open after a commit conflict, so that its writer can read the rows back.
     pub(crate) fn survives_conflict(&self, transaction: TransactionId) -> bool {
         let transactions = self.transactions.lock();
         transactions.get(&transaction.sequence).is_some_and(|open| open.survives_conflict.load(Ordering::Relaxed))
     }
 
-    /// Every open transaction, for the heartbeat.
+    /// Returns the state of every open transaction for the heartbeat.
     pub(crate) fn transactions(&self) -> Vec<wire::OpenTransactionState> {
         self.transactions.lock().values().map(|transaction| transaction.to_wire()).collect()
     }

@@ -16,7 +16,7 @@ impl CellMark {
     }
 }
 
-/// A cell ready to be sent.
+/// A framed cell that is ready to be sent.
 #[derive(Debug, Clone)]
 pub(crate) struct EncodedCell {
     pub(crate) mark: CellMark,
@@ -29,15 +29,15 @@ impl EncodedCell {
     }
 }
 
-/// The identity of a cell.
+/// Returns the id of the cell at `row` of `chunk`.
 pub(crate) fn cell_id(layout: &Layout, segment: SegmentId, row: u64, chunk: usize) -> CellId {
     let position = layout.position(row);
     let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
     CellId { segment: *segment.as_bytes(), stripe: position.stripe, row: position.row, chunk }
 }
 
-/// Cuts one row into cells, codes it, and puts each cell in a frame of its own. User bytes are copied once;
-/// code cells are made where they are sent from.
+/// Splits one row into data cells, computes its code cells, and frames each cell. User data is copied once, and code
+/// cells are computed directly in their frames.
 pub(crate) fn encode_row(coder: &Coder, segment: SegmentId, row: u64, data: &[u8]) -> Vec<EncodedCell> {
     let layout = coder.layout();
     let mut frames: Vec<(usize, BytesMut)> =

@@ -1,49 +1,49 @@
 use bytes::Bytes;
 use cairn_codec::{Coder, Layout};
 
-/// How promising a request for a chunk is; the best sorts first.
+/// Rank of a chunk as a source for reads. Better sources sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChunkHealth {
-    /// No recent failure is known. Nearer ones are better.
+    /// The chunk has no recent failure. A shorter distance ranks higher.
     Good {
-        /// By locality.
+        /// Distance to the chunk's node, computed from locality labels.
         distance: usize,
     },
-    /// Its node, or the chunk, failed just now.
-    Doubtful,
-    /// No node keeps it.
+    /// The chunk or its node failed recently.
+    RecentlyFailed,
+    /// No node stores the chunk.
     Gone,
 }
 
 #[derive(Debug, Clone)]
 enum Cell {
-    /// The row is too short to have it.
+    /// The row is too short to have this cell.
     Nonexistent,
-    Unasked,
-    Asked,
-    /// Asked for, and slow to come.
+    Unrequested,
+    Requested,
+    /// The cell was requested and its response is overdue.
     Late,
-    Here(Bytes),
+    Available(Bytes),
     Failed,
 }
 
-/// What to do next for a row.
+/// The next action in reading a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum GatherStep {
-    /// Every wanted cell is here, or can be decoded from what is here.
+    /// Every wanted cell has arrived or can be decoded.
     Finish,
-    /// Ask for the cells of these chunks.
-    Ask(Vec<usize>),
-    /// Cells are under way.
+    /// Request the cells of these chunks.
+    Request(Vec<usize>),
+    /// Wait for the requests in flight.
     Wait,
-    /// Nothing is under way, and what is left is not enough.
+    /// No request is in flight, and too few cells are available to decode the row.
     TooFew {
-        /// Cells that are here.
+        /// Number of available cells.
         found: usize,
     },
 }
 
-/// Gathers cells of one row until those wanted are here or can be decoded.
+/// State machine that selects which cells of a row to request until the wanted ones have arrived or can be decoded.
 #[derive(Debug)]
 pub(crate) struct RowGather {
     layout: Layout,
@@ -53,104 +53,107 @@ pub(crate) struct RowGather {
 }
 
 impl RowGather {
-    /// `wanted` are chunks of which a row of `row_length` has a cell.
+    /// Starts a row. `wanted` must list only chunks that have a cell in a row of `row_length` bytes.
     pub(crate) fn new(layout: Layout, row_length: usize, wanted: Vec<usize>) -> Self {
-        let cell = |chunk| if layout.cell_length(row_length, chunk) == 0 { Cell::Nonexistent } else { Cell::Unasked };
+        let cell =
+            |chunk| if layout.cell_length(row_length, chunk) == 0 { Cell::Nonexistent } else { Cell::Unrequested };
         let cells = (0..layout.chunks()).map(cell).collect();
         Self { layout, row_length, wanted, cells }
     }
 
     pub(crate) fn arrived(&mut self, chunk: usize, payload: Bytes) {
-        self.cells[chunk] = Cell::Here(payload);
+        self.cells[chunk] = Cell::Available(payload);
     }
 
-    /// The cell is damaged, or not to be had from its node.
+    /// Marks a cell as damaged or unavailable.
     pub(crate) fn failed(&mut self, chunk: usize) {
-        if matches!(self.cells[chunk], Cell::Asked | Cell::Late | Cell::Unasked) {
+        if matches!(self.cells[chunk], Cell::Requested | Cell::Late | Cell::Unrequested) {
             self.cells[chunk] = Cell::Failed;
         }
     }
 
-    /// The cell was asked for and is slow: others are asked for in its place.
+    /// Marks a requested cell as overdue, so that the next step requests other cells instead.
     pub(crate) fn late(&mut self, chunk: usize) {
-        if matches!(self.cells[chunk], Cell::Asked) {
+        if matches!(self.cells[chunk], Cell::Requested) {
             self.cells[chunk] = Cell::Late;
         }
     }
 
-    /// Allows another request for the chunk, at another place or time.
+    /// Allows the cell to be requested again, later or from another node.
     pub(crate) fn retry(&mut self, chunk: usize) {
-        if matches!(self.cells[chunk], Cell::Failed | Cell::Asked | Cell::Late) {
-            self.cells[chunk] = Cell::Unasked;
+        if matches!(self.cells[chunk], Cell::Failed | Cell::Requested | Cell::Late) {
+            self.cells[chunk] = Cell::Unrequested;
         }
     }
 
-    /// Cells that count towards a decoding: those that are here, and those known to be zeros.
-    pub(crate) fn here(&self) -> usize {
-        self.count(|cell| matches!(cell, Cell::Here(_) | Cell::Nonexistent))
+    /// Returns the number of cells usable for decoding: received cells and cells known to be zeros.
+    pub(crate) fn available(&self) -> usize {
+        self.count(|cell| matches!(cell, Cell::Available(_) | Cell::Nonexistent))
     }
 
-    /// Decides what to do next, and marks the cells to ask for as requested.
+    /// Returns the next action, and marks the cells in it as requested.
     pub(crate) fn step(&mut self, health: impl Fn(usize) -> ChunkHealth) -> GatherStep {
-        let here = self.here();
+        let available = self.available();
         let missing: Vec<usize> =
-            self.wanted.iter().copied().filter(|chunk| !matches!(self.cells[*chunk], Cell::Here(_))).collect();
-        if missing.is_empty() || here >= self.layout.data() {
+            self.wanted.iter().copied().filter(|chunk| !matches!(self.cells[*chunk], Cell::Available(_))).collect();
+        if missing.is_empty() || available >= self.layout.data() {
             return GatherStep::Finish;
         }
-        let asks = if !self.is_of_copies() && missing.iter().all(|chunk| self.is_promising(*chunk, &health)) {
-            missing.into_iter().filter(|chunk| matches!(self.cells[*chunk], Cell::Unasked)).collect()
+        let requests = if !self.is_replicated() && missing.iter().all(|chunk| self.is_likely_to_arrive(*chunk, &health))
+        {
+            missing.into_iter().filter(|chunk| matches!(self.cells[*chunk], Cell::Unrequested)).collect()
         } else {
-            let under_way = self.count(|cell| matches!(cell, Cell::Asked));
-            self.best_unasked(self.layout.data().saturating_sub(here + under_way), health)
+            let in_flight = self.count(|cell| matches!(cell, Cell::Requested));
+            self.best_unrequested(self.layout.data().saturating_sub(available + in_flight), health)
         };
-        if !asks.is_empty() {
-            for chunk in &asks {
-                self.cells[*chunk] = Cell::Asked;
+        if !requests.is_empty() {
+            for chunk in &requests {
+                self.cells[*chunk] = Cell::Requested;
             }
-            return GatherStep::Ask(asks);
+            return GatherStep::Request(requests);
         }
-        if self.count(|cell| matches!(cell, Cell::Asked | Cell::Late)) > 0 {
+        if self.count(|cell| matches!(cell, Cell::Requested | Cell::Late)) > 0 {
             GatherStep::Wait
         } else {
-            GatherStep::TooFew { found: here }
+            GatherStep::TooFew { found: available }
         }
     }
 
-    /// The wanted cells that are here already, and those that are not, decoded. To be called at [`GatherStep::Finish`].
+    /// Returns the wanted cells, decoding those that have not arrived. Call this only after [`GatherStep::Finish`].
     pub(crate) fn finish(&self, coder: &Coder) -> Vec<(usize, Bytes)> {
         let (mut found, mut lost) = (Vec::new(), Vec::new());
         for chunk in &self.wanted {
             match &self.cells[*chunk] {
-                Cell::Here(payload) => found.push((*chunk, payload.clone())),
+                Cell::Available(payload) => found.push((*chunk, payload.clone())),
                 _ => lost.push(*chunk),
             }
         }
         if lost.is_empty() {
             return found;
         }
-        let have: Vec<(usize, &[u8])> = self.cells.iter().enumerate().filter_map(here).collect();
+        let have: Vec<(usize, &[u8])> = self.cells.iter().enumerate().filter_map(available).collect();
         let decoded = coder.reconstruct(self.row_length, &have, &lost).expect("`step` counted N cells or more");
         found.extend(lost.into_iter().zip(decoded.into_iter().map(Bytes::from)));
         found
     }
 
-    /// Whether every cell is a copy of the whole row, so that the nearest will do.
-    fn is_of_copies(&self) -> bool {
+    /// Returns whether every cell is a copy of the whole row, in which case the nearest one is enough.
+    fn is_replicated(&self) -> bool {
         self.count(|cell| matches!(cell, Cell::Nonexistent)) + 1 >= self.layout.data()
     }
 
-    fn is_promising(&self, chunk: usize, health: impl Fn(usize) -> ChunkHealth) -> bool {
+    fn is_likely_to_arrive(&self, chunk: usize, health: impl Fn(usize) -> ChunkHealth) -> bool {
         match self.cells[chunk] {
-            Cell::Asked => true,
-            Cell::Unasked => matches!(health(chunk), ChunkHealth::Good { .. }),
+            Cell::Requested => true,
+            Cell::Unrequested => matches!(health(chunk), ChunkHealth::Good { .. }),
             _ => false,
         }
     }
 
-    /// The best chunks to ask for: data before code within the same distance, doubtful ones last.
-    fn best_unasked(&self, count: usize, health: impl Fn(usize) -> ChunkHealth) -> Vec<usize> {
-        let unasked = (0..self.cells.len()).filter(|chunk| matches!(self.cells[*chunk], Cell::Unasked));
+    /// Returns the best `count` chunks that were not yet requested: nearest first, data before code, recently failed
+    /// last.
+    fn best_unrequested(&self, count: usize, health: impl Fn(usize) -> ChunkHealth) -> Vec<usize> {
+        let unasked = (0..self.cells.len()).filter(|chunk| matches!(self.cells[*chunk], Cell::Unrequested));
         let mut ranked: Vec<(ChunkHealth, usize)> =
             unasked.map(|chunk| (health(chunk), chunk)).filter(|(health, _)| *health != ChunkHealth::Gone).collect();
         ranked.sort_unstable();
@@ -162,9 +165,9 @@ impl RowGather {
     }
 }
 
-fn here((chunk, cell): (usize, &Cell)) -> Option<(usize, &[u8])> {
+fn available((chunk, cell): (usize, &Cell)) -> Option<(usize, &[u8])> {
     match cell {
-        Cell::Here(payload) => Some((chunk, payload)),
+        Cell::Available(payload) => Some((chunk, payload)),
         _ => None,
     }
 }
@@ -189,7 +192,7 @@ mod tests {
     #[test]
     fn healthy_row_requests_only_data_cells() {
         let mut row = full_row(&[1, 2]);
-        assert_eq!(row.step(|_| GOOD), GatherStep::Ask(vec![1, 2]));
+        assert_eq!(row.step(|_| GOOD), GatherStep::Request(vec![1, 2]));
         assert_eq!(row.step(|_| GOOD), GatherStep::Wait);
         arrive(&mut row, 1);
         arrive(&mut row, 2);
@@ -201,27 +204,27 @@ mod tests {
         let far_but_two = |chunk| ChunkHealth::Good { distance: usize::from(chunk != 2) };
         let copies = Layout::new(1, 2, 4096, 1 << 20).unwrap();
         let mut row = RowGather::new(copies, 4096, vec![0]);
-        assert_eq!(row.step(far_but_two), GatherStep::Ask(vec![2]));
+        assert_eq!(row.step(far_but_two), GatherStep::Request(vec![2]));
         assert_eq!(row.step(far_but_two), GatherStep::Wait);
         row.late(2);
-        assert_eq!(row.step(far_but_two), GatherStep::Ask(vec![0]));
+        assert_eq!(row.step(far_but_two), GatherStep::Request(vec![0]));
         arrive(&mut row, 2);
         assert_eq!(row.step(far_but_two), GatherStep::Finish);
-        assert_eq!(RowGather::new(copies, 4096, vec![0]).step(|_| GOOD), GatherStep::Ask(vec![0]));
+        assert_eq!(RowGather::new(copies, 4096, vec![0]).step(|_| GOOD), GatherStep::Request(vec![0]));
         let far_but_five = |chunk| ChunkHealth::Good { distance: usize::from(chunk != 5) };
-        assert_eq!(RowGather::new(Layout::DEFAULT, 10, vec![0]).step(far_but_five), GatherStep::Ask(vec![5]));
-        assert_eq!(full_row(&[0]).step(far_but_five), GatherStep::Ask(vec![0]));
+        assert_eq!(RowGather::new(Layout::DEFAULT, 10, vec![0]).step(far_but_five), GatherStep::Request(vec![5]));
+        assert_eq!(full_row(&[0]).step(far_but_five), GatherStep::Request(vec![0]));
     }
 
     #[test]
     fn failed_cell_is_decoded_from_the_nearest_others() {
         let mut row = full_row(&[0]);
         let far_two = |chunk| if chunk == 2 { ChunkHealth::Good { distance: 1 } } else { GOOD };
-        assert_eq!(row.step(far_two), GatherStep::Ask(vec![0]));
+        assert_eq!(row.step(far_two), GatherStep::Request(vec![0]));
         row.failed(0);
-        assert_eq!(row.step(far_two), GatherStep::Ask(vec![1, 3, 4, 5]));
+        assert_eq!(row.step(far_two), GatherStep::Request(vec![1, 3, 4, 5]));
         row.failed(5);
-        assert_eq!(row.step(far_two), GatherStep::Ask(vec![2]));
+        assert_eq!(row.step(far_two), GatherStep::Request(vec![2]));
         for chunk in [1, 2, 3, 4] {
             arrive(&mut row, chunk);
         }
@@ -231,11 +234,11 @@ mod tests {
     #[test]
     fn doubtful_chunk_is_requested_only_when_needed() {
         let mut row = full_row(&[0]);
-        let doubtful = |chunk| if chunk == 0 { ChunkHealth::Doubtful } else { GOOD };
-        assert_eq!(row.step(doubtful), GatherStep::Ask(vec![1, 2, 3, 4]));
+        let doubtful = |chunk| if chunk == 0 { ChunkHealth::RecentlyFailed } else { GOOD };
+        assert_eq!(row.step(doubtful), GatherStep::Request(vec![1, 2, 3, 4]));
         row.failed(1);
         row.failed(2);
-        assert_eq!(row.step(doubtful), GatherStep::Ask(vec![5, 0]));
+        assert_eq!(row.step(doubtful), GatherStep::Request(vec![5, 0]));
     }
 
     #[test]
@@ -243,7 +246,7 @@ mod tests {
         let mut row = full_row(&[0]);
         row.step(|_| GOOD);
         row.late(0);
-        assert_eq!(row.step(|_| GOOD), GatherStep::Ask(vec![1, 2, 3, 4]));
+        assert_eq!(row.step(|_| GOOD), GatherStep::Request(vec![1, 2, 3, 4]));
         arrive(&mut row, 0);
         assert_eq!(row.step(|_| GOOD), GatherStep::Finish);
     }
@@ -252,7 +255,7 @@ mod tests {
     fn a_short_row_is_decoded_from_any_copy() {
         let mut row = RowGather::new(Layout::DEFAULT, 10, vec![0]);
         let gone = |chunk| if chunk < 5 { ChunkHealth::Gone } else { GOOD };
-        assert_eq!(row.step(gone), GatherStep::Ask(vec![5]));
+        assert_eq!(row.step(gone), GatherStep::Request(vec![5]));
         arrive(&mut row, 5);
         assert_eq!(row.step(gone), GatherStep::Finish);
     }
@@ -261,7 +264,7 @@ mod tests {
     fn too_few_cells_are_reported_once_no_request_is_pending() {
         let mut row = full_row(&[0]);
         let gone = |chunk| if chunk < 2 { ChunkHealth::Gone } else { GOOD };
-        assert_eq!(row.step(gone), GatherStep::Ask(vec![2, 3, 4, 5]));
+        assert_eq!(row.step(gone), GatherStep::Request(vec![2, 3, 4, 5]));
         row.failed(3);
         assert_eq!(row.step(gone), GatherStep::Wait);
         for chunk in [2, 4, 5] {
@@ -269,6 +272,6 @@ mod tests {
         }
         assert_eq!(row.step(gone), GatherStep::TooFew { found: 3 });
         row.retry(3);
-        assert_eq!(row.step(gone), GatherStep::Ask(vec![3]));
+        assert_eq!(row.step(gone), GatherStep::Request(vec![3]));
     }
 }

@@ -1,4 +1,5 @@
-//! Sends changes that were acknowledged in advance, so that they apply at most once however long the masters are away.
+//! Sends changes that a mount has already acknowledged. They are applied at most once, even across a long outage of the
+//! masters.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use cairn_proto::{Refusal, wire};
 use tokio::time::sleep;
 
-use super::name_changes::{NameChange, WHAT};
+use super::name_changes::{NameChange, OPERATION};
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::shared::{Client, Connection};
@@ -15,10 +16,10 @@ use crate::client::shared::{Client, Connection};
 /// Pause after a call that ended without a response.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// A change together with the change time that its file already shows to the client's user.
+/// A name change together with the change time that the mount already reports for the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StampedChange {
-    /// The change.
+    /// The change to apply.
     pub change: NameChange,
     /// The masters raise the file's change time to at least this. Zero selects their own clock.
     pub changed: ChangeTime,
@@ -48,24 +49,24 @@ impl Connection {
             let slot = session.requests().take().await;
             let mut may_be_applied = false;
             loop {
-                let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Mutation };
+                let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Mutation };
                 let request = wire::ChangeNamesRequest { request: Some(slot.id()), changes: changes.clone() };
                 let error = match self.masters.call(call, MetadataClient::CHANGE_NAMES, request).await {
                     Ok(response) => return Ok(response),
                     Err(CallError::Refused { refusal: refusal @ Refusal::SessionExpired { .. }, maybe_ran }) => {
                         session.mark_expired();
                         if may_be_applied || maybe_ran {
-                            return Err(CallError::Refused { refusal, maybe_ran: true }.into_client_error(WHAT));
+                            return Err(CallError::Refused { refusal, maybe_ran: true }.into_client_error(OPERATION));
                         }
                         break;
                     }
-                    Err(error) => error.into_client_error(WHAT),
+                    Err(error) => error.into_client_error(OPERATION),
                 };
                 if !error.is_no_answer() {
                     return Err(error);
                 }
                 may_be_applied |= matches!(error, ClientError::OutcomeUnknown { .. });
-                tracing::warn!(%error, changes = changes.len(), "deferred changes wait for the masters");
+                tracing::warn!(%error, changes = changes.len(), "cannot send deferred changes to the masters; retrying");
                 sleep(RETRY_PAUSE).await;
             }
         }

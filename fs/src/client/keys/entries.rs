@@ -1,4 +1,4 @@
-//! What keys point at: looked up, listed and changed.
+//! Looking up, listing, deleting and renaming keys, and setting their attributes.
 
 use std::sync::Arc;
 
@@ -16,18 +16,18 @@ const PEER: &str = "master";
 /// One page of a listing, in key order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListPage {
-    /// Keys and what they point at.
+    /// The listed keys and their entries.
     pub keys: Vec<(Key, KeyEntry)>,
-    /// Where the next page starts; `None` at the end.
+    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
     pub continue_after: Option<Key>,
 }
 
 /// A [`ListPage`] with the change time of each file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StampedPage {
-    /// Keys and their entries.
+    /// The listed keys and their entries.
     pub keys: Vec<(Key, StampedEntry)>,
-    /// Where the next page starts; `None` at the end.
+    /// Cursor to pass as `start_after` for the next page; `None` on the last page.
     pub continue_after: Option<Key>,
 }
 
@@ -46,7 +46,7 @@ impl From<ListPage> for StampedPage {
 }
 
 impl Client {
-    /// What `key` points at now.
+    /// Returns the current entry of `key` (blob id, size and attributes), or `None` if the key does not exist.
     pub async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
         Ok(self.stamped_entry(key).await?.map(|stamped| stamped.entry))
     }
@@ -58,18 +58,17 @@ impl Client {
             min_applied_index: self.connection.open_segments.applied_index(),
             entry_only: true,
         };
-        let answer = self.connection.ask("look up the key", MetadataClient::LOOK_UP, request);
-        let Some(answer) = none_if_not_found(answer.await)? else {
+        let response = self.connection.send_idempotent("look up the key", MetadataClient::LOOK_UP, request);
+        let Some(response) = none_if_not_found(response.await)? else {
             self.connection.key_cache.invalidate(key);
             return Ok(None);
         };
-        self.connection.open_segments.observe_index(answer.applied_index);
-        self.connection.cache_entry(key, answer.applied_index, answer.entry).map(Some)
+        self.connection.open_segments.observe_index(response.applied_index);
+        self.connection.cache_entry(key, response.applied_index, response.entry).map(Some)
     }
 
-    /// What `key` points at, if this client knows without asking: a master said so to it, and a
-    /// [`crate::client::KeyWatch`] of all keys has told of no change since and goes on. Never older than what that
-    /// watch was told.
+    /// Returns the cached entry of `key` without sending a request. The cache is active only while a
+    /// [`crate::client::KeyWatch`] of all keys is connected, and an entry is never older than that watch's last event.
     pub fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
         self.known_stamped_entry(key).map(|stamped| stamped.entry)
     }
@@ -79,7 +78,8 @@ impl Client {
         self.connection.key_cache.get(key)
     }
 
-    /// Keys that match the shell pattern (empty: all), in order.
+    /// Lists one page of at most `limit` keys after `start_after`, in key order. `pattern` is a shell pattern; an empty
+    /// pattern matches all keys. [`Blobs::list`](crate::client::Blobs::list) returns all pages as a stream.
     pub async fn list(&self, pattern: &str, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
         Ok(self.list_stamped(pattern, start_after, limit).await?.into())
     }
@@ -97,21 +97,22 @@ impl Client {
             limit,
             min_applied_index: self.connection.open_segments.applied_index(),
         };
-        let answer = self.connection.overview("list keys", MetadataClient::LIST, request);
-        let answer = answer.await?;
-        self.connection.open_segments.observe_index(answer.applied_index);
-        let mut keys = Vec::with_capacity(answer.keys.len());
-        for listed in answer.keys {
+        let response = self.connection.overview("list keys", MetadataClient::LIST, request);
+        let response = response.await?;
+        self.connection.open_segments.observe_index(response.applied_index);
+        let mut keys = Vec::with_capacity(response.keys.len());
+        for listed in response.keys {
             keys.push(checked_entry(&listed.key, listed.entry)?);
         }
-        let more = (!answer.continue_after.is_empty()).then_some(answer.continue_after);
+        let more = (!response.continue_after.is_empty()).then_some(response.continue_after);
         let more = more.map(Key::try_from).transpose().map_err(|error| ClientError::protocol(PEER, error))?;
         if more.is_some() {
-            // The request for the next page must not wait for the cache, which takes answers in any order.
+            // Fill the cache in the background, so that the next page is not delayed. The cache accepts responses in
+            // any order.
             let (connection, keys) = (Arc::clone(&self.connection), keys.clone());
-            tokio::spawn(async move { connection.key_cache.insert_listed(answer.applied_index, &keys) });
+            tokio::spawn(async move { connection.key_cache.insert_listed(response.applied_index, &keys) });
         } else {
-            self.connection.key_cache.insert_listed(answer.applied_index, &keys);
+            self.connection.key_cache.insert_listed(response.applied_index, &keys);
         }
         Ok(StampedPage { keys, continue_after: more })
     }
@@ -121,30 +122,32 @@ impl Client {
         self.connection.open_segments.applied_index()
     }
 
-    /// Deletes a key.
+    /// Deletes a key if `precondition` holds. Fails with [`ClientError::KeyNotFound`] if the key does not exist.
     pub async fn delete(&self, key: &Key, precondition: Precondition) -> Result<(), ClientError> {
         let request =
             wire::DeleteRequest { request: None, key: key.as_str().to_owned(), precondition: precondition.to_wire() };
-        let answer = self.connection.mutate("delete the key", MetadataClient::DELETE, |id| wire::DeleteRequest {
+        let response = self.connection.mutate("delete the key", MetadataClient::DELETE, |id| wire::DeleteRequest {
             request: Some(id),
             ..request.clone()
         });
-        let applied_index = self.connection.invalidate_on_error(&[key], answer.await)?.applied_index;
+        let applied_index = self.connection.invalidate_on_error(&[key], response.await)?.applied_index;
         self.connection.changed(applied_index);
         self.connection.key_cache.mark_changed(key, applied_index);
         Ok(())
     }
 
-    /// Renames a key, atomically replacing `to` unless `no_replace`.
+    /// Renames a key atomically. An existing `to` is replaced; with `no_replace`, the call fails with
+    /// [`ClientError::KeyExists`] instead.
     pub async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
         let keys = [from, to];
         let (from, to) = (from.as_str().to_owned(), to.as_str().to_owned());
         let request = wire::RenameRequest { request: None, from, to, no_replace };
-        let answer = self.connection.mutate("rename the key", MetadataClient::RENAME, |id| wire::RenameRequest {
+        let response = self.connection.mutate("rename the key", MetadataClient::RENAME, |id| wire::RenameRequest {
             request: Some(id),
             ..request.clone()
         });
-        let wire::RenameResponse { applied_index, entry } = self.connection.invalidate_on_error(&keys, answer.await)?;
+        let wire::RenameResponse { applied_index, entry } =
+            self.connection.invalidate_on_error(&keys, response.await)?;
         self.connection.changed(applied_index);
         let [from, to] = keys;
         self.connection.key_cache.mark_changed(from, applied_index);
@@ -157,7 +160,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sets the attributes of a key that must still point at `blob`.
+    /// Sets the attributes of a key. Fails with [`ClientError::KeyChanged`] unless the key still points to `blob`.
     pub async fn set_attributes(
         &self,
         key: &Key,
@@ -167,7 +170,7 @@ impl Client {
         Ok(self.set_attributes_stamped(key, blob, attributes).await?.entry)
     }
 
-    /// As [`Client::set_attributes`], and returns the file's new change time too.
+    /// Like [`Client::set_attributes`], but also returns the file's new change time.
     pub async fn set_attributes_stamped(
         &self,
         key: &Key,
@@ -180,23 +183,23 @@ impl Client {
             blob: blob.to_wire(),
             attributes: Some(attributes.into()),
         };
-        let answer = self.connection.mutate("set the attributes", MetadataClient::SET_ATTRIBUTES, |id| {
+        let response = self.connection.mutate("set the attributes", MetadataClient::SET_ATTRIBUTES, |id| {
             wire::SetAttributesRequest { request: Some(id), ..request.clone() }
         });
-        let answer = self.connection.invalidate_on_error(&[key], answer.await)?;
-        self.connection.changed(answer.applied_index);
-        self.connection.cache_entry(key, answer.applied_index, answer.entry)
+        let response = self.connection.invalidate_on_error(&[key], response.await)?;
+        self.connection.changed(response.applied_index);
+        self.connection.cache_entry(key, response.applied_index, response.entry)
     }
 }
 
 impl Connection {
-    /// This client changed a key by the command at `applied_index`.
+    /// Records that this client's command at `applied_index` changed a key.
     pub(crate) fn changed(&self, applied_index: u64) {
         self.own_changes.add(applied_index);
         self.open_segments.observe_index(applied_index);
     }
 
-    /// This client has `key` point at `entry` by the command at `applied_index`.
+    /// Records that this client's command at `applied_index` set `key` to `entry`, and returns the validated entry.
     pub(crate) fn changed_to(
         &self,
         key: &Key,
@@ -219,32 +222,32 @@ impl Connection {
         Ok(entry)
     }
 
-    /// Passes on the answer to a mutation of `keys`. On an error, their cached entries are dropped: the mutation may
-    /// have been applied.
+    /// Returns the result of a mutation unchanged. On an error, drops the cached entries of `keys`, because the
+    /// mutation may have been applied.
     pub(crate) fn invalidate_on_error<T>(
         &self,
         keys: &[&Key],
-        answer: Result<T, ClientError>,
+        response: Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        if answer.is_err() {
+        if response.is_err() {
             for key in keys {
                 self.key_cache.invalidate(key);
             }
         }
-        answer
+        response
     }
 }
 
-/// Checks the key and entry of a listing or look-up.
+/// Validates a key and its entry from a listing or lookup.
 pub(crate) fn checked_entry(key: &str, entry: Option<wire::KeyEntry>) -> Result<(Key, StampedEntry), ClientError> {
     let key = Key::try_from(key).map_err(|error| ClientError::protocol(PEER, error))?;
-    let entry = entry.ok_or_else(|| ClientError::protocol(PEER, "a key without an entry"))?;
+    let entry = entry.ok_or_else(|| ClientError::protocol(PEER, "a key has no entry"))?;
     Ok((key, StampedEntry::try_from(entry).map_err(|error| ClientError::protocol(PEER, error))?))
 }
 
 /// Turns `KeyNotFound` into `None`.
-pub(crate) fn none_if_not_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match answer {
+pub(crate) fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match response {
         Ok(found) => Ok(Some(found)),
         Err(ClientError::KeyNotFound { .. }) => Ok(None),
         Err(error) => Err(error),

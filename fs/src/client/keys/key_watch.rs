@@ -14,143 +14,152 @@ use crate::client::master::{Call, CallError, CallKind};
 use crate::client::shared::{Client, Connection};
 use crate::client::transport;
 
-/// What is done, for messages.
-const WHAT: &str = "watch keys";
-/// A master sends a message every second: after this long without one the watch is cut off.
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
-/// How long is tried for a master that serves the watch, before it is tried anew.
-const OPENING_LIMIT: Duration = Duration::from_secs(5);
+/// Name of the operation in error messages.
+const OPERATION: &str = "watch keys";
+/// Time without a message after which the watch counts as disconnected. Masters send a message every second.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of one attempt to open the watch stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a watcher of keys is told.
+/// An event from a [`KeyWatch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEvent {
-    /// The watch begins: every change behind this index will be told.
+    /// The watch has started and will report every change after `applied_index`.
     Begun {
-        /// The index.
+        /// Log index at which the watch starts.
         applied_index: u64,
     },
-    /// These changes follow on what was told before, each told once, and there are no others up to the index.
+    /// The next changes. Each change is reported once, and the list is complete up to `applied_index`.
     Changes {
-        /// The changes, in the order in which they were made; none, while nothing changes.
+        /// The changes in commit order; empty if nothing changed.
         changes: Vec<KeyChange>,
-        /// The index.
+        /// Log index up to which all changes have been reported.
         applied_index: u64,
     },
-    /// Changes in between are not known: whoever keeps something reads it again. Every change behind this index will be
-    /// told.
+    /// Some changes were missed, so the caller must reload any cached state. The watch will report every change after
+    /// `applied_index`.
     HistoryLost {
-        /// The index.
+        /// Log index at which the watch resumes.
         applied_index: u64,
     },
-    /// No master has said anything for three seconds. What changes meanwhile is told later, or lost.
+    /// No master has responded for three seconds. The watch reconnects, then reports either the missed changes or
+    /// [`WatchEvent::HistoryLost`].
     CutOff,
 }
 
-/// A watch of the keys that match a pattern. It goes on at another master by itself, where it was.
+/// Stream of changes to the keys that match a pattern. After a failover it resumes automatically at the same position.
 #[derive(Debug)]
 pub struct KeyWatch {
     connection: Arc<Connection>,
     pattern: String,
     messages: Option<MessageStream<wire::WatchResponse>>,
-    has_begun: bool,
-    /// Every change up to here was told; none before the watch begins, or begins anew.
+    has_started: bool,
+    /// Log index up to which all changes were reported; `None` before the watch starts or restarts.
     position: Option<u64>,
-    is_cut_off: bool,
-    heard_at: Instant,
-    /// It is of all keys: the client knows what they are as long as it goes on.
-    tells_all: bool,
-    /// Told next: changes that came with the beginning.
+    is_disconnected: bool,
+    received_at: Instant,
+    /// Whether the watch covers all keys, in which case it keeps the client's key cache valid.
+    watches_all_keys: bool,
+    /// Changes that arrived with the first message, to be returned after the start event.
     queued: Option<WatchEvent>,
     backoff: Backoff,
 }
 
 impl Client {
-    /// Watches the keys that match the shell pattern (empty: all), from the moment of its first event on.
+    /// Watches the keys that match a shell pattern; an empty pattern matches all keys. Changes are reported from the
+    /// first event onward.
     pub fn watch(&self, pattern: &str) -> KeyWatch {
         KeyWatch {
             connection: Arc::clone(&self.connection),
             pattern: pattern.to_owned(),
             messages: None,
-            has_begun: false,
+            has_started: false,
             position: None,
-            is_cut_off: false,
-            heard_at: Instant::now(),
-            tells_all: pattern.is_empty(),
+            is_disconnected: false,
+            received_at: Instant::now(),
+            watches_all_keys: pattern.is_empty(),
             queued: None,
             backoff: Backoff::new(),
         }
     }
 
-    /// Whether the command at `index` is known to be a change that this client made. Only the latest are remembered.
+    /// Returns whether this client sent the command at log index `index`. Only recent commands are remembered.
     pub fn made_change(&self, index: u64) -> bool {
         self.connection.own_changes.contains(index)
     }
 }
 
 impl KeyWatch {
-    /// The next event, as long as it takes. May be broken off and called again, also after an error.
+    /// Waits for the next event, without a timeout. The call is cancel safe and may be repeated after an error.
     ///
     /// # Errors
-    /// When a master refuses the watch, or answers what no correct one answers.
+    /// Fails if a master refuses the watch or sends an invalid response.
     pub async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         if let Some(event) = self.queued.take() {
             return Ok(event);
         }
-        let heard = if self.is_cut_off || !self.has_begun {
-            self.hear().await
+        let received = if self.is_disconnected || !self.has_started {
+            self.receive().await
         } else {
-            timeout_at(self.heard_at + SILENCE_LIMIT, self.hear()).await.unwrap_or_else(|_| {
-                self.is_cut_off = true;
+            timeout_at(self.received_at + IDLE_TIMEOUT, self.receive()).await.unwrap_or_else(|_| {
+                self.is_disconnected = true;
                 self.messages = None;
                 Ok(WatchEvent::CutOff)
             })
         };
-        if !matches!(heard, Ok(WatchEvent::Begun { .. } | WatchEvent::HistoryLost { .. } | WatchEvent::Changes { .. }))
-        {
-            self.lose_track();
+        if !matches!(
+            received,
+            Ok(WatchEvent::Begun { .. } | WatchEvent::HistoryLost { .. } | WatchEvent::Changes { .. })
+        ) {
+            self.suspend_key_cache();
         }
-        heard
+        received
     }
 
-    /// From now on changes may be made that are told late, or not at all.
-    fn lose_track(&self) {
-        if self.tells_all {
+    /// Suspends the key cache, because changes may now be reported late or not at all.
+    fn suspend_key_cache(&self) {
+        if self.watches_all_keys {
             self.connection.key_cache.suspend();
         }
     }
 
-    async fn hear(&mut self) -> Result<WatchEvent, ClientError> {
+    async fn receive(&mut self) -> Result<WatchEvent, ClientError> {
         loop {
             let messages = match &mut self.messages {
                 Some(messages) => messages,
                 none => none.insert(open(&self.connection, &self.pattern, self.position).await?),
             };
-            let heard = timeout(SILENCE_LIMIT, messages.message()).await;
-            if let Ok(Ok(Some(message))) = heard {
+            let received = timeout(IDLE_TIMEOUT, messages.message()).await;
+            if let Ok(Ok(Some(message))) = received {
                 return self.take(message);
             }
             self.messages = None;
-            if let Ok(Err(status)) = heard {
-                self.note_end(status)?;
+            if let Ok(Err(status)) = received {
+                self.handle_stream_end(status)?;
             }
-            self.backoff.wait(Instant::now() + OPENING_LIMIT).await;
+            self.backoff.wait(Instant::now() + OPEN_TIMEOUT).await;
         }
     }
 
-    /// Why a stream ended. An election, or a connection that broke, is no reason to end the watch.
-    fn note_end(&mut self, status: Status) -> Result<(), ClientError> {
+    /// Handles the end of a stream. Returns `Ok` if the watch can reconnect, such as after an election or a connection
+    /// error.
+    fn handle_stream_end(&mut self, status: Status) -> Result<(), ClientError> {
         match WireRefusal::from(status) {
             WireRefusal::Refused(Refusal::HistoryLost { lost }) => {
-                tracing::info!(lost, position = self.position, "changes of keys were missed");
+                tracing::info!(
+                    lost,
+                    position = self.position,
+                    "watch missed changes of keys; restarting from the current state"
+                );
                 self.position = None;
-                self.lose_track();
+                self.suspend_key_cache();
             }
             WireRefusal::Refused(refusal @ (Refusal::NotElected { .. } | Refusal::NotReady { .. })) => {
-                tracing::debug!(%refusal, "the watch goes on elsewhere");
+                tracing::debug!(%refusal, "master no longer serves the watch; reconnecting");
             }
-            WireRefusal::Refused(refusal) => return Err(ClientError::from_refusal(WHAT, refusal)),
+            WireRefusal::Refused(refusal) => return Err(ClientError::from_refusal(OPERATION, refusal)),
             WireRefusal::Transport(status) => {
-                tracing::debug!(why = transport::describe(&status), "the watch broke off and goes on");
+                tracing::debug!(why = transport::describe(&status), "watch disconnected; reconnecting");
             }
         }
         Ok(())
@@ -164,26 +173,26 @@ impl KeyWatch {
                 return Err(error);
             }
         };
-        // First of all: no later answer may be older than this change.
+        // Record the index first, so that no later response is older than this change.
         self.connection.open_segments.observe_index(applied_index);
-        self.heard_at = Instant::now();
-        self.is_cut_off = false;
+        self.received_at = Instant::now();
+        self.is_disconnected = false;
         self.backoff = Backoff::new();
         if self.position.replace(applied_index).is_some() {
-            if self.tells_all {
+            if self.watches_all_keys {
                 self.connection.key_cache.apply(&changes);
             }
             return Ok(WatchEvent::Changes { changes, applied_index });
         }
         let begun_at = changes.first().map_or(applied_index, |first| first.index - 1);
-        if self.tells_all {
+        if self.watches_all_keys {
             self.connection.key_cache.resume(begun_at);
             self.connection.key_cache.apply(&changes);
         }
         if !changes.is_empty() {
             self.queued = Some(WatchEvent::Changes { changes, applied_index });
         }
-        if std::mem::replace(&mut self.has_begun, true) {
+        if std::mem::replace(&mut self.has_started, true) {
             Ok(WatchEvent::HistoryLost { applied_index: begun_at })
         } else {
             Ok(WatchEvent::Begun { applied_index: begun_at })
@@ -193,11 +202,11 @@ impl KeyWatch {
 
 impl Drop for KeyWatch {
     fn drop(&mut self) {
-        self.lose_track();
+        self.suspend_key_cache();
     }
 }
 
-/// Finds a master that serves the watch, however long that takes.
+/// Opens the watch stream, retrying without a deadline until a master accepts or refuses it.
 async fn open(
     connection: &Connection,
     pattern: &str,
@@ -205,35 +214,35 @@ async fn open(
 ) -> Result<MessageStream<wire::WatchResponse>, ClientError> {
     let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index };
     loop {
-        let call = Call { what: WHAT, deadline: Instant::now() + OPENING_LIMIT, kind: CallKind::Idempotent };
-        let answer = connection.masters.call_by(call, |channel| {
+        let call = Call { what: OPERATION, deadline: Instant::now() + OPEN_TIMEOUT, kind: CallKind::Idempotent };
+        let response = connection.masters.call_by(call, |channel| {
             let request = request.clone();
             async move { MetadataClient::new(channel).watch(request).await }
         });
-        match answer.await {
+        match response.await {
             Ok(messages) => return Ok(messages),
-            Err(CallError::GaveUp(error)) => tracing::debug!(%error, "nobody serves the watch yet"),
-            Err(refused @ CallError::Refused { .. }) => return Err(refused.into_client_error(WHAT)),
+            Err(CallError::GaveUp(error)) => tracing::debug!(%error, "no master accepted the watch; retrying"),
+            Err(refused @ CallError::Refused { .. }) => return Err(refused.into_client_error(OPERATION)),
         }
     }
 }
 
-/// Checks that the changes of a message follow on `position` and on one another.
+/// Checks that the changes in a message are in order and come after `position`.
 fn checked(message: wire::WatchResponse, position: Option<u64>) -> Result<(Vec<KeyChange>, u64), ClientError> {
     let broken = |why: String| ClientError::protocol("master", why);
     let applied_index = message.applied_index;
     let mut changes = Vec::with_capacity(message.changes.len());
-    let (told, mut last) = (position.unwrap_or(0), 0);
+    let (reported, mut last) = (position.unwrap_or(0), 0);
     for change in message.changes {
         let change = KeyChange::try_from(change).map_err(|refusal| broken(refusal.to_string()))?;
-        if change.index <= told || change.index < last || change.index > applied_index {
-            return Err(broken(format!("a change at index {} out of its turn", change.index)));
+        if change.index <= reported || change.index < last || change.index > applied_index {
+            return Err(broken(format!("the change at index {} is out of order", change.index)));
         }
         last = change.index;
         changes.push(change);
     }
-    if applied_index < told {
-        return Err(broken(format!("the keys went back from index {told} to {applied_index}")));
+    if applied_index < reported {
+        return Err(broken(format!("the watch went back from index {reported} to {applied_index}")));
     }
     Ok((changes, applied_index))
 }

@@ -9,35 +9,36 @@ use cairn_proto::{Refusal, wire};
 use crate::client::error::ClientError;
 use crate::client::shared::{Client, Connection};
 
-/// Changes that the masters make by one command.
+/// Maximum number of name changes that the masters apply in one command.
 pub const NAME_CHANGES_LIMIT: usize = 256;
 
-pub(super) const WHAT: &str = "change names";
+pub(super) const OPERATION: &str = "apply deletions, renames or attribute changes";
 
-/// A change of the name of a committed file.
+/// A deletion, rename or attribute change of a committed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameChange {
-    /// What is changed.
+    /// The operation and its keys.
     pub kind: NameChangeKind,
-    /// Number of the file that the key, or the old one of two, must still stand for, whatever was written to it; 0: any.
+    /// Precondition: the file number that the key (for a rename, the source) must still have. 0 matches any file.
     pub file: u64,
-    /// Serial of the blob that it is known by; what was written over it since stays as it is, under its key. 0: any.
+    /// Precondition: the change is refused if the file was overwritten after the blob with this serial. 0 matches any
+    /// version.
     pub serial: u64,
 }
 
-/// What is changed of a name.
+/// The operation of a [`NameChange`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NameChangeKind {
-    /// The key is deleted.
+    /// Deletes the key.
     Delete(Key),
-    /// The first key is renamed to the second, and replaces what that points at.
+    /// Renames the first key to the second, replacing any file there.
     Rename(Key, Key),
-    /// All attributes of the key are set.
+    /// Replaces all attributes of the key.
     Attributes(Key, Attributes),
 }
 
 impl NameChange {
-    /// The keys that it touches.
+    /// Returns the keys that the change affects.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         let (first, second) = match &self.kind {
             NameChangeKind::Delete(key) | NameChangeKind::Attributes(key, _) => (key, None),
@@ -46,7 +47,7 @@ impl NameChange {
         std::iter::once(first).chain(second)
     }
 
-    /// The same change of other keys.
+    /// Returns a copy of the change with each key mapped through `other`.
     pub fn with_keys<E>(&self, other: impl Fn(&Key) -> Result<Key, E>) -> Result<Self, E> {
         let kind = match &self.kind {
             NameChangeKind::Delete(key) => NameChangeKind::Delete(other(key)?),
@@ -80,33 +81,34 @@ impl NameChange {
 }
 
 impl Client {
-    /// Whether this client may do everything with these keys, and the masters make several changes by one command.
+    /// Returns whether this client has all rights on all `keys`, which is required to batch changes to them.
     pub async fn owns(&self, keys: &[&Key]) -> bool {
         let session = self.connection.sessions.current(self.connection.deadline()).await;
         session.is_ok_and(|session| keys.iter().all(|key| session.owns(key)))
     }
 
-    /// Makes changes of names, one after the other, many by one command. One that fails does not keep the others from being
-    /// made.
+    /// Applies name changes in order, batched where possible, and returns the result of each. A failed change does not
+    /// stop the others.
     ///
-    /// What succeeded is on stable storage at a majority of masters when this returns.
+    /// On return, the successful changes are on stable storage at a majority of the masters.
     pub async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
         let mut results = Vec::with_capacity(changes.len());
         for batch in changes.chunks(NAME_CHANGES_LIMIT) {
             let keys: Vec<&Key> = batch.iter().flat_map(NameChange::keys).collect();
             if self.owns(&keys).await {
-                results.extend(self.connection.change_together(batch).await);
+                results.extend(self.connection.change_as_batch(batch).await);
             } else {
                 for change in batch {
-                    results.push(self.change_alone(change).await);
+                    results.push(self.change_individually(change).await);
                 }
             }
         }
         results
     }
 
-    /// Sends a change as a request of its own. Those name a blob instead of a file, so the file is compared here.
-    async fn change_alone(&self, change: &NameChange) -> Result<(), ClientError> {
+    /// Sends one change as a separate request. Such requests identify a blob and not a file, so the file number is
+    /// checked here.
+    async fn change_individually(&self, change: &NameChange) -> Result<(), ClientError> {
         match &change.kind {
             NameChangeKind::Delete(key) if change.file == 0 => self.delete(key, Precondition::None).await,
             NameChangeKind::Delete(key) => {
@@ -124,7 +126,7 @@ impl Client {
         }
     }
 
-    /// Returns the blob of `key`. Fails if the key does not have the file that `change` is meant for.
+    /// Returns the blob of `key`. Fails if the file does not meet the preconditions of `change`.
     async fn target_of(&self, key: &Key, change: &NameChange) -> Result<BlobId, ClientError> {
         let entry = self.entry(key).await?.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?;
         let is_overwritten = change.serial != 0 && entry.grown_since > change.serial;
@@ -136,51 +138,51 @@ impl Client {
 }
 
 impl Connection {
-    async fn change_together(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
+    async fn change_as_batch(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
         let wanted: Vec<wire::NameChange> = changes.iter().map(NameChange::to_wire).collect();
         let request = |id| wire::ChangeNamesRequest { request: Some(id), changes: wanted.clone() };
-        self.batch_results(changes, self.mutate(WHAT, MetadataClient::CHANGE_NAMES, request).await)
+        self.batch_results(changes, self.mutate(OPERATION, MetadataClient::CHANGE_NAMES, request).await)
     }
 
     /// Returns the result of each change of a batch, and updates the key cache.
     pub(super) fn batch_results(
         &self,
         changes: &[NameChange],
-        answer: Result<wire::ChangeNamesResponse, ClientError>,
+        response: Result<wire::ChangeNamesResponse, ClientError>,
     ) -> Vec<Result<(), ClientError>> {
         let keys: Vec<&Key> = changes.iter().flat_map(NameChange::keys).collect();
-        let answer = match self.invalidate_on_error(&keys, answer) {
-            Ok(answer) => answer,
+        let response = match self.invalidate_on_error(&keys, response) {
+            Ok(response) => response,
             Err(error) => return vec![Err(error); changes.len()],
         };
-        let index = answer.applied_index;
-        self.changed_names(changes, Some(answer), index)
+        let index = response.applied_index;
+        self.changed_names(changes, Some(response), index)
     }
 
-    /// What became of each change, by the answer to all of them.
+    /// Returns the result of each change from the response to their batch.
     pub(crate) fn changed_names(
         &self,
         changes: &[NameChange],
-        answer: Option<wire::ChangeNamesResponse>,
+        response: Option<wire::ChangeNamesResponse>,
         applied_index: u64,
     ) -> Vec<Result<(), ClientError>> {
-        let Some(answer) = answer else {
-            let why = || "the elected master is of an earlier version".to_owned();
-            return changes.iter().map(|_| Err(ClientError::Unavailable { what: WHAT, why: why() })).collect();
+        let Some(response) = response else {
+            let why = || "the elected master runs an older version; upgrade all masters".to_owned();
+            return changes.iter().map(|_| Err(ClientError::Unavailable { what: OPERATION, why: why() })).collect();
         };
         self.changed(applied_index);
         for key in changes.iter().flat_map(NameChange::keys) {
             self.key_cache.mark_changed(key, applied_index);
         }
         let mut refused: HashMap<u32, ClientError> =
-            answer.refused.into_iter().map(|refused| (refused.position, reason(refused))).collect();
+            response.refused.into_iter().map(|refused| (refused.position, reason(refused))).collect();
         (0..).zip(changes).map(|(position, _)| refused.remove(&position).map_or(Ok(()), Err)).collect()
     }
 }
 
 fn reason(refused: wire::RefusedChange) -> ClientError {
     match Refusal::from_details(refused.details) {
-        Some(refusal) => ClientError::from_refusal(WHAT, refusal),
-        None => ClientError::protocol("master", "a refusal without a reason"),
+        Some(refusal) => ClientError::from_refusal(OPERATION, refusal),
+        None => ClientError::protocol("a refused change has no reason", "a refusal without a reason"),
     }
 }

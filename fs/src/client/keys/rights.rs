@@ -11,7 +11,7 @@ impl Client {
         let session = self.connection.sessions.current(self.connection.deadline()).await?;
         let Some(missing) = rights.iter().find(|right| !session.may(**right, key)) else { return Ok(()) };
         let (right, key) = (missing.name(), key.as_str());
-        let why = format!("the access key may not {right} {key:?}; use one that was created with --{right}");
+        let why = format!("the access key may not {right} {key:?}; use an access key created with --{right}");
         Err(ClientError::AccessDenied { what: "change the file", why })
     }
 }

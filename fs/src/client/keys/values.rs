@@ -12,36 +12,36 @@ use crate::client::master::{Call, CallKind};
 use crate::client::shared::Client;
 
 impl Client {
-    /// The value of `key` in the key-value service at some moment between call and return; `None` if it has none.
+    /// Reads the value of `key` from the key-value service, or `None` if it has none. The read is linearizable.
     pub async fn get_value(&self, key: &Key) -> Result<Option<Bytes>, ClientError> {
         let request = wire::GetValueRequest { key: key.as_str().to_owned() };
-        Ok(self.connection.ask("get the value", KeyValueClient::GET, request).await?.value)
+        Ok(self.connection.send_idempotent("get the value", KeyValueClient::GET, request).await?.value)
     }
 
-    /// Sets the value of `key` in the key-value service, exactly once. When this returns, a majority of masters has it
-    /// on stable storage. At most 64 changes and 4 MiB of a client are under way at a time; further ones wait.
+    /// Sets the value of `key` in the key-value service, exactly once. On return, the value is on stable storage at a
+    /// majority of the masters. A client has at most 64 changes and 4 MiB in flight; further calls wait.
     pub async fn put_value(&self, key: &Key, value: Bytes) -> Result<(), ClientError> {
-        let _turn = self.turn_of(key, &value).await?;
-        let answer = self.connection.mutate("put the value", KeyValueClient::PUT, |id| wire::PutValueRequest {
+        let _turn = self.reserve_value_memory(key, &value).await?;
+        let response = self.connection.mutate("put the value", KeyValueClient::PUT, |id| wire::PutValueRequest {
             request: Some(id),
             key: key.as_str().to_owned(),
             value: value.clone(),
         });
-        answer.await.map(drop)
+        response.await.map(drop)
     }
 
-    /// Adds to the end of the value of `key` in the key-value service, exactly once; a key without a value starts
-    /// empty. Durable as [`Self::put_value`].
+    /// Appends to the value of `key` in the key-value service, exactly once. A missing key counts as empty. Durability
+    /// is the same as for [`Self::put_value`].
     pub async fn append_value(&self, key: &Key, suffix: Bytes) -> Result<(), ClientError> {
-        let _turn = self.turn_of(key, &suffix).await?;
-        let answer = self.connection.mutate("append to the value", KeyValueClient::APPEND, |id| {
+        let _turn = self.reserve_value_memory(key, &suffix).await?;
+        let response = self.connection.mutate("append to the value", KeyValueClient::APPEND, |id| {
             wire::AppendValueRequest { request: Some(id), key: key.as_str().to_owned(), suffix: suffix.clone() }
         });
-        answer.await.map(drop)
+        response.await.map(drop)
     }
 
-    /// Lists one page of the entries under `prefix` that follow `start_after`. Returns `None` if the elected master is of
-    /// an earlier version, which cannot list entries.
+    /// Lists one page of the entries under `prefix` after `start_after`. Returns `None` if the elected master is of
+    /// format 1 or 2, which cannot list entries.
     pub(crate) async fn list_values(
         &self,
         prefix: &str,
@@ -62,9 +62,9 @@ impl Client {
         response.await.map_err(|error| error.into_client_error(what))
     }
 
-    /// Waits until the value may be sent. One that is too long is refused here: a message over the limit of all
-    /// messages would never leave, and be tried until the deadline.
-    async fn turn_of(&self, key: &Key, value: &Bytes) -> Result<OwnedSemaphorePermit, ClientError> {
+    /// Acquires memory budget for sending `value`. An oversized value is refused here, because a request over the
+    /// message limit could never be sent and would be retried until the deadline.
+    async fn reserve_value_memory(&self, key: &Key, value: &Bytes) -> Result<OwnedSemaphorePermit, ClientError> {
         if value.len() > VALUE_LIMIT_BYTES {
             return Err(ClientError::ValueTooLong { key: key.to_string(), limit: VALUE_LIMIT_BYTES.to_string() });
         }
@@ -82,7 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn oversized_value_is_refused_before_it_is_sent() {
-        // Nobody listens there, so whatever is sent fails otherwise.
+        // No server listens at this address, so a request that was sent would fail with another error.
         let client = Client::open(ClientOptions::new(vec!["127.0.0.1:0".to_owned()], "test")).await.unwrap();
         for length in [VALUE_LIMIT_BYTES + 1, MESSAGE_LIMIT_BYTES + 1] {
             let value = Bytes::from(vec![0; length]);

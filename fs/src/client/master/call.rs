@@ -9,42 +9,42 @@ use crate::client::error::ClientError;
 /// One request to the elected master, retried until the deadline.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {
-    /// What is to be done, for messages: "commit the blob".
+    /// Name of the operation in error messages, such as "commit the blob".
     pub(crate) what: &'static str,
-    /// When to give up.
+    /// Time after which the call is no longer retried.
     pub(crate) deadline: Instant,
-    /// What it does.
+    /// Retry and timeout policy.
     pub(crate) kind: CallKind,
 }
 
-/// Whether a request may be sent twice, and how long it is worth waiting for.
+/// Class of a request, which determines its retry and timeout policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallKind {
-    /// Read-only, such as a listing or a status. It gives up early, since the user can repeat it.
+    /// A read-only request, such as a listing or a status. It has a short timeout, since the user can repeat it.
     Overview,
-    /// Sending it twice does no harm.
+    /// A request that is safe to send twice.
     Idempotent,
-    /// The same, and the master looks at every file to answer it.
+    /// An idempotent request for which the master scans every file, so it has a long timeout.
     Scan,
-    /// Must not be applied twice; without an answer its outcome is unknown.
+    /// A request that must not be applied twice. Without a response, its outcome is unknown.
     Mutation,
 }
 
-/// How long a call goes on while no master answers at all.
+/// Timeouts of a call while no master responds at all.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct UnansweredLimits {
-    /// Read-only calls.
+    /// Timeout for [`CallKind::Overview`] calls.
     pub(crate) overviews: Duration,
-    /// All other calls.
+    /// Timeout for all other calls.
     pub(crate) others: Duration,
 }
 
-/// Why a call failed.
+/// Error of a call to the masters.
 #[derive(Debug)]
 pub(crate) enum CallError {
-    /// The elected master refused. `maybe_ran`: an earlier attempt got no answer.
+    /// The elected master refused the request. `maybe_ran` is set if an earlier attempt got no response.
     Refused { refusal: Refusal, maybe_ran: bool },
-    /// No elected master answered in time.
+    /// No elected master responded before the deadline.
     GaveUp(ClientError),
 }
 
@@ -52,7 +52,10 @@ impl CallError {
     pub(crate) fn into_client_error(self, what: &'static str) -> ClientError {
         match self {
             Self::Refused { refusal: Refusal::SessionExpired { session }, maybe_ran: true } => {
-                ClientError::OutcomeUnknown { what, why: format!("session {session} expired before an answer came") }
+                ClientError::OutcomeUnknown {
+                    what,
+                    why: format!("session {session} expired before a response arrived"),
+                }
             }
             Self::Refused { refusal, .. } => ClientError::from_refusal(what, refusal),
             Self::GaveUp(error) => error,
@@ -60,16 +63,16 @@ impl CallError {
     }
 }
 
-/// How an attempt ended without an answer.
+/// Reason why one attempt of a call got no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AttemptFailure {
-    /// The master says that it cannot answer now.
+    /// The master responded that it cannot serve the request yet.
     NotReady,
-    /// Request or answer got lost on the way; most likely the master is well.
+    /// The request or response was lost in transit; the master is probably healthy.
     Lost,
-    /// The connection is still being opened. Another attempt at this master costs no further wait.
+    /// The connection is still being opened. Retrying at this master adds no extra wait.
     Connecting,
-    /// The master took no connection, or its time.
+    /// The master refused the connection or timed out.
     Unresponsive,
     /// The TLS handshake failed because of a certificate.
     Rejected(Rejection),

@@ -5,34 +5,34 @@ use cairn_proto::security::Rejection;
 use super::call::{AttemptFailure, Call, CallKind};
 use crate::client::error::ClientError;
 
-/// The outcomes of the attempts at one call so far.
+/// Outcomes of the attempts of one call, used to build its error message.
 #[derive(Debug, Default)]
 pub(crate) struct CallHistory {
     reached: bool,
     maybe_ran: bool,
     last: String,
-    /// What the elected master waits for, as far as others still take it for the elected one.
+    /// The elected master's reason for not being ready. Cleared when another master reports that none is elected.
     not_ready: Option<String>,
-    /// The master that the last attempt was sent to, if it got lost.
+    /// Address of the last attempt, if that attempt was lost in transit.
     lost_at: Option<String>,
     /// The masters whose latest handshake failed because of a certificate.
     rejections: BTreeMap<String, Rejection>,
 }
 
 impl CallHistory {
-    /// The master at `address` is not the elected one and names `elected`, or nobody.
+    /// Records that the master at `address` is not elected. `elected` is the master that it redirects to, or empty.
     pub(crate) fn not_elected(&mut self, address: &str, elected: &str) {
         self.reached = true;
         if elected.is_empty() {
             self.not_ready = None;
             self.last = format!("{address} is not elected");
         } else {
-            self.last = format!("{address} is not elected, but {elected}");
+            self.last = format!("{address} is not elected and redirects to {elected}");
         }
     }
 
-    /// An attempt at `address` ended without an answer.
-    pub(crate) fn no_answer(&mut self, address: &str, why: &str, maybe_ran: bool, failure: AttemptFailure) {
+    /// Records that an attempt at `address` got no result.
+    pub(crate) fn no_response(&mut self, address: &str, why: &str, maybe_ran: bool, failure: AttemptFailure) {
         self.maybe_ran |= maybe_ran;
         self.last = format!("{address}: {why}");
         match failure {
@@ -45,7 +45,7 @@ impl CallHistory {
         }
     }
 
-    /// Whether the last attempt got lost at `address`, and the one before it did not.
+    /// Returns whether the last attempt was lost at `address` and the previous attempt was not.
     pub(crate) fn is_first_loss(&mut self, address: &str, failure: AttemptFailure) -> bool {
         let lost_before = self.lost_at.take();
         let is_first = failure == AttemptFailure::Lost && lost_before.as_deref() != Some(address);
@@ -58,17 +58,17 @@ impl CallHistory {
         !self.reached && masters.iter().all(|master| self.rejections.contains_key(master))
     }
 
-    /// Whether some master has answered, be it that it cannot.
+    /// Returns whether any master has responded, even with a refusal.
     pub(crate) fn reached(&self) -> bool {
         self.reached
     }
 
-    /// Whether an attempt may have been carried out.
+    /// Returns whether an attempt may have been applied.
     pub(crate) fn maybe_ran(&self) -> bool {
         self.maybe_ran
     }
 
-    /// The error for the caller once the call gives up. `masters` are the configured addresses.
+    /// Builds the error for a call that has timed out. `masters` are the configured addresses.
     pub(crate) fn into_error(self, call: Call, masters: &[String]) -> ClientError {
         let what = call.what;
         if call.kind == CallKind::Mutation && self.maybe_ran {
@@ -80,8 +80,9 @@ impl CallHistory {
             }
             return ClientError::Unreachable { what, masters: masters.join(", "), why: self.last };
         }
-        let none_elected =
-            || format!("masters answer, but none is elected ({}); a majority of them must run", self.last);
+        let none_elected = || {
+            format!("masters respond, but none is elected ({}); a majority of the masters must be running", self.last)
+        };
         ClientError::Unavailable { what, why: self.not_ready.unwrap_or_else(none_elected) }
     }
 }
@@ -105,13 +106,13 @@ mod tests {
     use crate::client::ClientError;
     use crate::client::master::call::{AttemptFailure, Call, CallKind};
 
-    fn told(history: CallHistory, kind: CallKind) -> String {
+    fn message(history: CallHistory, kind: CallKind) -> String {
         history.into_error(Call { what: "act", deadline: Instant::now(), kind }, &["a:1".to_owned()]).to_string()
     }
 
     fn full() -> CallHistory {
         let mut history = CallHistory::default();
-        history.no_answer("a:1", "100000 sessions are open, which is the limit", true, AttemptFailure::NotReady);
+        history.no_response("a:1", "100000 sessions are open, which is the limit", true, AttemptFailure::NotReady);
         history.not_elected("b:1", "a:1");
         history
     }
@@ -119,8 +120,8 @@ mod tests {
     #[test]
     fn not_ready_master_gives_the_reason_of_the_failure() {
         let expected = "cannot act now: a:1: 100000 sessions are open, which is the limit";
-        assert_eq!(told(full(), CallKind::Idempotent), expected);
-        let unknown = told(full(), CallKind::Mutation);
+        assert_eq!(message(full(), CallKind::Idempotent), expected);
+        let unknown = message(full(), CallKind::Mutation);
         assert!(unknown.contains("100000 sessions") && !unknown.contains("not elected"), "{unknown}");
     }
 
@@ -128,14 +129,14 @@ mod tests {
     fn missing_election_is_the_reason_of_the_failure() {
         let mut history = full();
         history.not_elected("b:1", "");
-        let told = told(history, CallKind::Idempotent);
-        assert!(told.contains("none is elected (b:1 is not elected); a majority"), "{told}");
+        let message = message(history, CallKind::Idempotent);
+        assert!(message.contains("none is elected (b:1 is not elected); a majority"), "{message}");
     }
 
     #[test]
     fn unanswered_attempts_count_as_unreachable() {
         let mut history = CallHistory::default();
-        history.no_answer("a:1", "refused", false, AttemptFailure::Unresponsive);
+        history.no_response("a:1", "refused", false, AttemptFailure::Unresponsive);
         let error = history.into_error(Call { what: "act", deadline: Instant::now(), kind: CallKind::Mutation }, &[]);
         assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     }
@@ -144,14 +145,14 @@ mod tests {
     fn one_foreign_master_neither_ends_a_call_nor_hides_an_election() {
         let (mut history, masters) = (CallHistory::default(), ["a:1", "b:1"].map(str::to_owned));
         let rejected = AttemptFailure::Rejected(Rejection::PeerUntrusted);
-        history.no_answer("a:1", "rejected", false, rejected);
-        history.no_answer("b:1", "refused", false, AttemptFailure::Unresponsive);
+        history.no_response("a:1", "rejected", false, rejected);
+        history.no_response("b:1", "refused", false, AttemptFailure::Unresponsive);
         assert!(!history.is_rejected_by_all(&masters));
-        history.no_answer("b:1", "rejected", false, rejected);
+        history.no_response("b:1", "rejected", false, rejected);
         assert!(history.is_rejected_by_all(&masters));
         history.not_elected("b:1", "");
         assert!(!history.is_rejected_by_all(&masters));
-        assert!(told(history, CallKind::Idempotent).contains("none is elected"));
+        assert!(message(history, CallKind::Idempotent).contains("none is elected"));
     }
 
     #[test]

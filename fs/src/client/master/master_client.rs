@@ -21,29 +21,28 @@ use crate::client::backoff::Backoff;
 use crate::client::error::ClientError;
 use crate::client::transport;
 
-/// How long a request may wait without any payload moving before another master is tried: the cost of a stopped master.
-/// Waiting for the connection has the same limit.
-const ATTEMPT: Duration = Duration::from_secs(2);
-/// The same, where it looks at every file. A master gives no request more time.
-const SCAN_ATTEMPT: Duration = Duration::from_secs(20);
-/// A read-only call gives up after this long when masters answer but none is elected. One that no master answers ends
-/// sooner.
-const OVERVIEW_LIMIT: Duration = Duration::from_secs(9);
-/// A call that starts after others have timed out gets this fraction of its time: programs that run one after another
-/// would otherwise wait for the sum of all timeouts.
-const LATE_PART: u32 = 6;
-/// How long the resolution of a name may take.
-const RESOLVE: Duration = Duration::from_secs(2);
+/// Time without progress after which an attempt moves to another master. It also limits the wait for a connection, and
+/// is the delay that a stopped master causes.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Like [`ATTEMPT_TIMEOUT`], for requests that scan every file. It equals the longest time that a master gives any request.
+const SCAN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout of a read-only call while masters respond but none is elected. The timeout is shorter if no master responds.
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(9);
+/// A call that starts after other calls have timed out gets this fraction of its timeout. Otherwise, calls made in
+/// sequence during an outage would wait for the sum of all timeouts.
+const OUTAGE_TIMEOUT_DIVISOR: u32 = 6;
+/// Timeout for resolving a host name.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What one attempt came to.
+/// Outcome of one attempt of a call.
 enum Attempt<T> {
     Done(T),
     Refused(Refusal),
     NotElected(String),
-    NoAnswer { why: String, maybe_ran: bool, failure: AttemptFailure },
+    NoResponse { why: String, maybe_ran: bool, failure: AttemptFailure },
 }
 
-/// The masters of a cluster, of which one is elected.
+/// Sends requests to the elected master, following redirects and retrying at other masters.
 #[derive(Debug)]
 pub(crate) struct MasterClient {
     configured: Vec<String>,
@@ -52,19 +51,19 @@ pub(crate) struct MasterClient {
     ring: Mutex<MasterRing>,
     outage: Mutex<Outage>,
     channels: Mutex<HashMap<String, DirectChannel>>,
-    /// Where masters are besides those that it was configured with, as they said last.
+    /// Master addresses from the last heartbeat response, used in addition to the configured ones.
     learned: Mutex<Vec<String>>,
 }
 
 impl MasterClient {
-    /// Names are resolved now, and again while nobody answers.
+    /// Creates the client and resolves the host names. They are resolved again whenever a round over all masters fails.
     pub(crate) async fn new(
         configured: Vec<String>,
         connector: Arc<dyn Connector>,
         unanswered_limits: UnansweredLimits,
     ) -> Result<Self, ClientError> {
         if configured.is_empty() {
-            return Err(ClientError::InvalidRequest { why: "no address of a master is given".to_owned() });
+            return Err(ClientError::InvalidRequest { why: "no master address was given".to_owned() });
         }
         let addresses = resolve(&configured).await;
         let ring = Mutex::new(MasterRing::new(addresses));
@@ -72,20 +71,20 @@ impl MasterClient {
         Ok(Self { configured, connector, unanswered_limits, ring, outage: Mutex::default(), channels, learned })
     }
 
-    /// Takes over where all masters are now, for when none of the configured ones answers: they may be replaced one after
-    /// the other.
+    /// Replaces the learned master addresses. They keep the client connected after all configured masters have been
+    /// replaced.
     pub(crate) fn learn(&self, masters: Vec<String>) {
         if !masters.is_empty() {
             *self.learned.lock() = masters;
         }
     }
 
-    /// Returns since when no elected master has been reachable; `None` if one is.
+    /// Returns the start of the current outage, or `None` if an elected master is reachable.
     pub(crate) fn outage_since(&self) -> Option<Instant> {
         self.outage.lock().since(Instant::now())
     }
 
-    /// Sends a request to the elected master, wherever it is; also follows a master that names the one that leads Raft.
+    /// Sends a request to the elected master. Also follows redirects to the Raft leader.
     pub(crate) async fn call<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, CallError>
     where
         Q: WireMessage,
@@ -94,12 +93,12 @@ impl MasterClient {
         read(self.send(call, method.path(), Arc::new(request)).await?).map_err(CallError::GaveUp)
     }
 
-    /// As [`Self::call`], without types.
+    /// Like [`Self::call`], with type-erased messages.
     async fn send(&self, call: Call, path: &'static str, request: AnyMessage) -> Result<Bytes, CallError> {
         self.call_by(call, |channel| send(channel, path, Arc::clone(&request))).await
     }
 
-    /// As [`Self::call`], for a request that is answered by a stream. `request` runs once for every attempt.
+    /// Like [`Self::call`], for arbitrary requests such as streams. `request` is invoked once per attempt.
     pub(crate) async fn call_by<T, F, R>(&self, call: Call, request: F) -> Result<T, CallError>
     where
         F: Fn(DirectChannel) -> R,
@@ -107,7 +106,7 @@ impl MasterClient {
     {
         let start = Instant::now();
         let (limit, deadline) = match call.kind {
-            CallKind::Overview => (self.unanswered_limits.overviews, call.deadline.min(start + OVERVIEW_LIMIT)),
+            CallKind::Overview => (self.unanswered_limits.overviews, call.deadline.min(start + OVERVIEW_TIMEOUT)),
             CallKind::Idempotent | CallKind::Scan | CallKind::Mutation => {
                 (self.unanswered_limits.others, call.deadline)
             }
@@ -124,12 +123,12 @@ impl MasterClient {
             let outcome = attempt(&channel, others, pin!(request(channel.clone())), call).await;
             self.record(&outcome, started);
             match outcome {
-                Attempt::Done(answer) => {
-                    self.ring.lock().answered(&address);
-                    return Ok(answer);
+                Attempt::Done(response) => {
+                    self.ring.lock().responded(&address);
+                    return Ok(response);
                 }
                 Attempt::Refused(refusal) => {
-                    self.ring.lock().answered(&address);
+                    self.ring.lock().responded(&address);
                     return Err(CallError::Refused { refusal, maybe_ran: history.maybe_ran() });
                 }
                 Attempt::NotElected(elected) => {
@@ -138,12 +137,13 @@ impl MasterClient {
                         continue;
                     }
                 }
-                Attempt::NoAnswer { why, maybe_ran, failure } => {
-                    history.no_answer(&address, &why, maybe_ran, failure);
-                    if self.is_worth_asking_again(&address, failure, &mut history) {
+                Attempt::NoResponse { why, maybe_ran, failure } => {
+                    history.no_response(&address, &why, maybe_ran, failure);
+                    if self.should_retry_same_master(&address, failure, &mut history) {
                         continue;
                     }
-                    // A mutation waits for the masters' credentials to be corrected: its data is lost if it fails.
+                    // A mutation keeps retrying in case the masters' credentials are corrected, because failing loses
+                    // its data.
                     if call.kind != CallKind::Mutation && history.is_rejected_by_all(self.ring.lock().addresses()) {
                         return Err(self.gave_up(call, history));
                     }
@@ -160,32 +160,34 @@ impl MasterClient {
         let mut outage = self.outage.lock();
         match attempt {
             Attempt::Done(_) | Attempt::Refused(_) => outage.record_success(),
-            Attempt::NotElected(_) | Attempt::NoAnswer { .. } => outage.record_failure(started, Instant::now()),
+            Attempt::NotElected(_) | Attempt::NoResponse { .. } => outage.record_failure(started, Instant::now()),
         }
     }
 
-    /// When a call gives up that began at `start` and may go on until `end`. A mutation always has all its time: what
-    /// was written is lost if it fails.
+    /// Returns the effective deadline of a call that started at `start` with the deadline `end`. A mutation's deadline
+    /// is never shortened, because failing loses its data.
     fn end(&self, kind: CallKind, start: Instant, end: Instant) -> Instant {
         let limit = end.duration_since(start);
-        match self.ring.lock().vain_since() {
-            Some(since) if kind != CallKind::Mutation => end.min((since + limit).max(start + limit / LATE_PART)),
+        match self.ring.lock().failing_since() {
+            Some(since) if kind != CallKind::Mutation => {
+                end.min((since + limit).max(start + limit / OUTAGE_TIMEOUT_DIVISOR))
+            }
             _ => end,
         }
     }
 
-    /// Asks one master after the other until one answers, elected or not.
-    pub(crate) async fn ask_any<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, ClientError>
+    /// Sends the request to each master in turn until one responds, whether or not it is elected.
+    pub(crate) async fn send_to_any<Q, A>(&self, call: Call, method: Method<Q, A>, request: Q) -> Result<A, ClientError>
     where
         Q: WireMessage,
         A: WireMessage,
     {
         let addresses = self.ring.lock().addresses().to_vec();
-        self.ask_in_turn(call, &addresses, method, request).await
+        self.send_in_turn(call, &addresses, method, request).await
     }
 
-    /// Asks these masters, one after the other, each once, until one answers.
-    pub(crate) async fn ask_in_turn<Q, A>(
+    /// Sends the request once to each of `addresses` in turn until one responds.
+    pub(crate) async fn send_in_turn<Q, A>(
         &self,
         call: Call,
         addresses: &[String],
@@ -200,20 +202,22 @@ impl MasterClient {
         let mut history = CallHistory::default();
         for (index, address) in addresses.iter().enumerate() {
             let channel = self.channel(address)?;
-            let answering = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
-            match attempt(&channel, || self.channels_to(&addresses[index + 1..]), answering, call).await {
-                Attempt::Done(answer) => return read(answer),
+            let responding = pin!(send(channel.clone(), method.path(), Arc::clone(&request)));
+            match attempt(&channel, || self.channels_to(&addresses[index + 1..]), responding, call).await {
+                Attempt::Done(response) => return read(response),
                 Attempt::Refused(refusal) => return Err(ClientError::from_refusal(call.what, refusal)),
                 Attempt::NotElected(elected) => history.not_elected(address, &elected),
-                Attempt::NoAnswer { why, maybe_ran, failure } => history.no_answer(address, &why, maybe_ran, failure),
+                Attempt::NoResponse { why, maybe_ran, failure } => {
+                    history.no_response(address, &why, maybe_ran, failure);
+                }
             }
         }
         Err(self.gave_up(call, history).into_client_error(call.what))
     }
 
-    /// Whether a master that did not answer is asked once more at once, since only a message got lost; otherwise the
-    /// next one is.
-    fn is_worth_asking_again(&self, address: &str, failure: AttemptFailure, history: &mut CallHistory) -> bool {
+    /// Returns whether to retry immediately at the same master, which is the case after a single lost message.
+    /// Otherwise advances to the next master.
+    fn should_retry_same_master(&self, address: &str, failure: AttemptFailure, history: &mut CallHistory) -> bool {
         if history.is_first_loss(address, failure) {
             return true;
         }
@@ -228,7 +232,8 @@ impl MasterClient {
         false
     }
 
-    /// Backs off after each round over all masters, and resolves their names again. False if the deadline is too near.
+    /// After each failed round over all masters, backs off and resolves their names again. Returns false if the
+    /// deadline is too close for another attempt.
     async fn pace(&self, backoff: &mut Backoff, deadline: Instant) -> bool {
         if !self.ring.lock().round_ended() {
             return true;
@@ -260,7 +265,7 @@ impl MasterClient {
         Ok(made)
     }
 
-    /// Leaves out invalid addresses, which are reported when their turn comes.
+    /// Returns the channels to `addresses`. Skips invalid addresses, which are reported when they are tried.
     fn channels_to<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> Vec<DirectChannel> {
         addresses.into_iter().filter_map(|address| self.channel(address).ok()).collect()
     }
@@ -274,11 +279,11 @@ async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -
     Calls::new(channel).send(path, request).await
 }
 
-fn read<A: WireMessage>(answer: Bytes) -> Result<A, ClientError> {
-    A::read_from(answer).map_err(|status| ClientError::protocol("master", status.message()))
+fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
+    A::read_from(response).map_err(|status| ClientError::protocol("master", status.message()))
 }
 
-/// Connects and sends one request. `others` are the masters to turn to if this one is slow to connect.
+/// Connects and sends one request. `others` returns the masters to try if this one is slow to connect.
 async fn attempt<T>(
     channel: &DirectChannel,
     others: impl FnOnce() -> Vec<DirectChannel>,
@@ -286,19 +291,19 @@ async fn attempt<T>(
     call: Call,
 ) -> Attempt<T> {
     let connecting = channel.connect_unless_overtaken(others);
-    let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT), connecting).await {
+    let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT_TIMEOUT), connecting).await {
         Ok(Ok(())) => return exchange(channel, request, call).await,
         Ok(Err(error)) => {
             if let Some(rejection) = Rejection::find(&error) {
                 let failure = AttemptFailure::Rejected(rejection);
-                return Attempt::NoAnswer { why: rejection.to_string(), maybe_ran: false, failure };
+                return Attempt::NoResponse { why: rejection.to_string(), maybe_ran: false, failure };
             }
             transport::describe(&Status::from_error(error.into()))
         }
-        Err(_) => "no connection in time".to_owned(),
+        Err(_) => "connection timed out".to_owned(),
     };
     let failure = if channel.is_connecting() { AttemptFailure::Connecting } else { AttemptFailure::Unresponsive };
-    Attempt::NoAnswer { why, maybe_ran: false, failure }
+    Attempt::NoResponse { why, maybe_ran: false, failure }
 }
 
 async fn exchange<T>(
@@ -306,10 +311,10 @@ async fn exchange<T>(
     request: impl Future<Output = Result<Response<T>, Status>>,
     call: Call,
 ) -> Attempt<T> {
-    let limit = if call.kind == CallKind::Scan { SCAN_ATTEMPT } else { ATTEMPT };
+    let limit = if call.kind == CallKind::Scan { SCAN_ATTEMPT_TIMEOUT } else { ATTEMPT_TIMEOUT };
     let Ok(Some(result)) = timeout_at(call.deadline, channel.unless_stalled(limit, request)).await else {
-        let why = "no answer in time".to_owned();
-        return Attempt::NoAnswer { why, maybe_ran: true, failure: AttemptFailure::Unresponsive };
+        let why = "request timed out".to_owned();
+        return Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::Unresponsive };
     };
     let status = match result {
         Ok(response) => return Attempt::Done(response.into_inner()),
@@ -320,22 +325,22 @@ async fn exchange<T>(
         WireRefusal::Refused(Refusal::NotElected { elected: named } | Refusal::NotLeading { leader: named }) => {
             Attempt::NotElected(named)
         }
-        // A master may lose its standing between proposing a command and answering.
+        // A master may lose its lease after proposing a command, so the command may still be applied.
         WireRefusal::Refused(Refusal::NotReady { why }) => {
-            Attempt::NoAnswer { why, maybe_ran: true, failure: AttemptFailure::NotReady }
+            Attempt::NoResponse { why, maybe_ran: true, failure: AttemptFailure::NotReady }
         }
         WireRefusal::Refused(refusal) => Attempt::Refused(refusal),
         WireRefusal::Transport(status) => {
             let failure = if maybe_ran { AttemptFailure::Lost } else { AttemptFailure::Unresponsive };
-            Attempt::NoAnswer { why: transport::describe(&status), maybe_ran, failure }
+            Attempt::NoResponse { why: transport::describe(&status), maybe_ran, failure }
         }
     }
 }
 
-/// All addresses that the configured names stand for; a name that does not resolve now stands for itself.
+/// Resolves the configured host names to addresses. A name that fails to resolve is returned unchanged.
 async fn resolve(configured: &[String]) -> Vec<String> {
     let mut addresses = Vec::new();
-    let lookups = configured.iter().map(|name| timeout(RESOLVE, tokio::net::lookup_host(name)));
+    let lookups = configured.iter().map(|name| timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(name)));
     for (name, found) in configured.iter().zip(join_all(lookups).await) {
         match found {
             Ok(Ok(found)) => addresses.extend(found.map(|address| address.to_string())),

@@ -2,29 +2,29 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A master that took no connection or no time to answer is passed over for this long, even where others name it: they
-/// take it for the elected one until its lease runs out.
-const DISTRUST: Duration = Duration::from_secs(2);
+/// Time for which an unresponsive master is skipped. Redirects to it are ignored too, because other masters consider it
+/// elected until its lease expires.
+const SKIP_FAILED_MASTER: Duration = Duration::from_secs(2);
 
-/// Which master to ask next: the one that answered last as elected, else one after the other.
+/// Selects the master for the next attempt: the last known elected master, or else each master in turn.
 #[derive(Debug)]
 pub(crate) struct MasterRing {
     addresses: Vec<String>,
     next: usize,
     elected: Option<String>,
     failed: Option<(String, Instant)>,
-    /// Attempts since the last answer of an elected master.
+    /// Number of failed attempts since the last response from an elected master.
     misses: usize,
-    /// When the first of them had failed.
-    vain_since: Option<Instant>,
+    /// Time of the first of those failed attempts.
+    failing_since: Option<Instant>,
 }
 
 impl MasterRing {
     pub(crate) fn new(addresses: Vec<String>) -> Self {
-        Self { addresses, next: 0, elected: None, failed: None, misses: 0, vain_since: None }
+        Self { addresses, next: 0, elected: None, failed: None, misses: 0, failing_since: None }
     }
 
-    /// Takes over a new list, as a name resolves now.
+    /// Replaces the addresses, unless the new list is empty.
     pub(crate) fn replace(&mut self, addresses: Vec<String>) {
         if !addresses.is_empty() {
             self.addresses = addresses;
@@ -32,72 +32,75 @@ impl MasterRing {
         }
     }
 
-    /// The address to ask. None if there is no address at all.
+    /// Returns the address for the next attempt, or `None` if there are no addresses.
     pub(crate) fn target(&mut self, now: Instant) -> Option<String> {
         if let Some(elected) = &self.elected {
             return Some(elected.clone());
         }
-        if self.addresses.get(self.next).is_some_and(|next| self.is_distrusted(next, now)) {
+        if self.addresses.get(self.next).is_some_and(|next| self.is_skipped(next, now)) {
             self.next = (self.next + 1) % self.addresses.len();
         }
         self.addresses.get(self.next).cloned()
     }
 
-    /// The master at `address` answered as the elected one.
-    pub(crate) fn answered(&mut self, address: &str) {
+    /// Records a response from the elected master at `address`.
+    pub(crate) fn responded(&mut self, address: &str) {
         self.misses = 0;
-        self.vain_since = None;
+        self.failing_since = None;
         self.failed = None;
         if self.elected.as_deref() != Some(address) {
             self.elected = Some(address.to_owned());
         }
     }
 
-    /// The answer of the master at `address` was lost. Other masters are asked; a redirect back to it is followed.
+    /// Records that the response from `address` was lost. Other masters are tried next, but a redirect back is
+    /// followed.
     pub(crate) fn unanswered(&mut self, address: &str, now: Instant) {
-        self.pass_over(address, now);
+        self.advance_past(address, now);
     }
 
-    /// The master at `address` seems to be down or stopped.
+    /// Records that the master at `address` appears to be down or stopped.
     pub(crate) fn failed(&mut self, address: &str, now: Instant) {
         self.failed = Some((address.to_owned(), now));
-        self.pass_over(address, now);
+        self.advance_past(address, now);
     }
 
-    /// The master at `address` is not the elected one and names `elected` (or nobody). True if the named one is
-    /// worth asking at once.
+    /// Records that the master at `address` redirected to `elected`, which may be empty. Returns whether to follow the
+    /// redirect immediately.
     pub(crate) fn redirected(&mut self, address: &str, elected: &str, now: Instant) -> bool {
-        self.pass_over(address, now);
-        if elected.is_empty() || elected == address || self.is_distrusted(elected, now) {
+        self.advance_past(address, now);
+        if elected.is_empty() || elected == address || self.is_skipped(elected, now) {
             return false;
         }
         self.elected = Some(elected.to_owned());
-        // Masters that name each other in turn are asked at the pace of a round.
+        // A redirect loop must end in a backoff after one round.
         self.misses <= self.addresses.len()
     }
 
-    /// Whether a whole round over all masters has just failed.
+    /// Returns whether a whole round over all masters has just failed.
     pub(crate) fn round_ended(&self) -> bool {
         self.misses > 0 && self.misses.is_multiple_of(self.addresses.len().max(1))
     }
 
-    fn is_distrusted(&self, address: &str, now: Instant) -> bool {
-        self.failed.as_ref().is_some_and(|(failed, at)| failed == address && now.duration_since(*at) < DISTRUST)
+    fn is_skipped(&self, address: &str, now: Instant) -> bool {
+        self.failed
+            .as_ref()
+            .is_some_and(|(failed, at)| failed == address && now.duration_since(*at) < SKIP_FAILED_MASTER)
     }
 
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// The start of the current run of failed attempts of all callers; `None` if the last attempt succeeded.
-    pub(crate) fn vain_since(&self) -> Option<Instant> {
-        self.vain_since
+    /// Returns the start of the current run of failed attempts, over all callers; `None` if the last attempt succeeded.
+    pub(crate) fn failing_since(&self) -> Option<Instant> {
+        self.failing_since
     }
 
-    /// Another caller may have moved on from `address` already; then there is nothing to change.
-    fn pass_over(&mut self, address: &str, now: Instant) {
+    /// Counts a failed attempt and advances past `address`, unless another caller has already done so.
+    fn advance_past(&mut self, address: &str, now: Instant) {
         self.misses += 1;
-        self.vain_since.get_or_insert(now);
+        self.failing_since.get_or_insert(now);
         if self.elected.as_deref() == Some(address) {
             self.elected = None;
         }
@@ -111,7 +114,7 @@ impl MasterRing {
 mod tests {
     use tokio::time::Instant;
 
-    use super::{DISTRUST, MasterRing};
+    use super::{MasterRing, SKIP_FAILED_MASTER};
 
     fn ring() -> MasterRing {
         MasterRing::new(["a", "b", "c"].map(str::to_owned).to_vec())
@@ -124,7 +127,7 @@ mod tests {
     #[test]
     fn the_elected_master_is_remembered() {
         let mut ring = ring();
-        ring.answered("c");
+        ring.responded("c");
         assert_eq!(target(&mut ring), "c");
         ring.failed("c", Instant::now());
         assert_eq!(target(&mut ring), "a");
@@ -171,14 +174,14 @@ mod tests {
         ring.failed("c", now);
         assert!(!ring.redirected("b", "c", now));
         assert_ne!(ring.elected.as_deref(), Some("c"));
-        ring.redirected("a", "c", now + DISTRUST);
+        ring.redirected("a", "c", now + SKIP_FAILED_MASTER);
         assert_eq!(ring.elected.as_deref(), Some("c"));
     }
 
     #[test]
     fn lost_answer_does_not_block_a_redirect_to_the_same_master() {
         let mut ring = ring();
-        ring.answered("c");
+        ring.responded("c");
         ring.unanswered("c", Instant::now());
         assert_eq!(target(&mut ring), "a");
         assert!(ring.redirected("a", "c", Instant::now()));

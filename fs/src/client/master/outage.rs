@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Failures that are further apart than this do not belong to one outage: the client did not try in between.
-const GAP: Duration = Duration::from_secs(10);
+/// Failures further apart than this belong to separate outages, because the client made no attempt in between.
+const OUTAGE_GAP: Duration = Duration::from_secs(10);
 
-/// Tracks for how long the attempts of all callers have failed to reach an elected master.
+/// Tracks how long the attempts of all callers have failed to reach an elected master.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
     /// The start of the first failed attempt, and the end of the last one.
@@ -15,7 +15,7 @@ pub(crate) struct Outage {
 impl Outage {
     pub(crate) fn record_failure(&mut self, started: Instant, now: Instant) {
         // An attempt takes this long only if the process was paused, which says nothing about the masters.
-        let started = if now.duration_since(started) < GAP { started } else { now };
+        let started = if now.duration_since(started) < OUTAGE_GAP { started } else { now };
         self.failures = Some((self.since(now).unwrap_or(started), now));
     }
 
@@ -23,9 +23,9 @@ impl Outage {
         self.failures = None;
     }
 
-    /// Returns the start of the current outage; `None` if the last attempt succeeded or is too old to tell.
+    /// Returns the start of the current outage; `None` if the last attempt succeeded or is older than [`OUTAGE_GAP`].
     pub(crate) fn since(&self, now: Instant) -> Option<Instant> {
-        self.failures.filter(|(_, last)| now.duration_since(*last) < GAP).map(|(first, _)| first)
+        self.failures.filter(|(_, last)| now.duration_since(*last) < OUTAGE_GAP).map(|(first, _)| first)
     }
 }
 
@@ -33,22 +33,22 @@ impl Outage {
 mod tests {
     use tokio::time::Instant;
 
-    use super::{GAP, Outage};
+    use super::{OUTAGE_GAP, Outage};
 
     #[test]
     fn outage_lasts_from_the_first_failed_attempt_to_the_next_success() {
         let (mut outage, start) = (Outage::default(), Instant::now());
-        outage.record_failure(start, start + GAP / 2);
-        outage.record_failure(start + GAP / 2, start + GAP);
-        assert_eq!(outage.since(start + GAP), Some(start));
+        outage.record_failure(start, start + OUTAGE_GAP / 2);
+        outage.record_failure(start + OUTAGE_GAP / 2, start + OUTAGE_GAP);
+        assert_eq!(outage.since(start + OUTAGE_GAP), Some(start));
         outage.record_success();
-        assert_eq!(outage.since(start + GAP), None);
+        assert_eq!(outage.since(start + OUTAGE_GAP), None);
     }
 
     #[test]
     fn pause_of_the_process_is_no_outage() {
         let (mut outage, start) = (Outage::default(), Instant::now());
-        let resumed = start + 4 * GAP;
+        let resumed = start + 4 * OUTAGE_GAP;
         outage.record_failure(start, resumed);
         assert_eq!(outage.since(resumed), Some(resumed));
     }
@@ -57,7 +57,7 @@ mod tests {
     fn old_failure_is_no_outage() {
         let (mut outage, start) = (Outage::default(), Instant::now());
         outage.record_failure(start, start);
-        let later = start + GAP;
+        let later = start + OUTAGE_GAP;
         assert_eq!(outage.since(later), None);
         outage.record_failure(later, later);
         assert_eq!(outage.since(later), Some(later));

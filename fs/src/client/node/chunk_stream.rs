@@ -12,10 +12,10 @@ use super::node_pool::NodeConnections;
 use crate::client::coding::cell_id;
 use crate::client::transport;
 
-/// Requests for fewer bytes than this do not queue behind bulk transfers.
+/// Reads smaller than this use the small-request connection, so that they do not queue behind bulk transfers.
 const SMALL_READ_BYTES: usize = 512 << 10;
 
-/// A cell that a node is to send.
+/// Id and length of a requested cell.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ExpectedCell {
     id: CellId,
@@ -26,11 +26,11 @@ pub(crate) struct ExpectedCell {
 #[derive(Debug, Clone)]
 pub(crate) struct ReceivedCell {
     pub(crate) payload: Bytes,
-    /// The most that the payload, as a slice of what arrived, keeps in memory.
+    /// Upper bound on the size of the receive buffer that `payload` keeps alive.
     pub(crate) pinned_bytes: usize,
 }
 
-/// Why a node did not give all that it was asked for.
+/// Reason why a node did not return all requested cells.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum ChunkFailure {
     #[error("{0}")]
@@ -39,22 +39,22 @@ pub(crate) enum ChunkFailure {
     Transport(String),
     #[error(transparent)]
     Gone(#[from] Gone),
-    #[error("ended its answer before the last cell")]
+    #[error("the response ended before the last cell")]
     EndedEarly,
 }
 
 impl ChunkFailure {
-    /// Whether the node itself, rather than this chunk on it, is to be passed over.
-    pub(crate) fn is_of_node(&self) -> bool {
+    /// Returns whether the failure affects the whole node and not only this chunk.
+    pub(crate) fn is_node_failure(&self) -> bool {
         matches!(self, Self::Transport(_) | Self::Gone(_) | Self::Refused(Refusal::NotReady { .. }))
     }
 
-    /// Whether the masters have to be asked once more if the client may read the chunk.
-    pub(crate) fn wants_token(&self) -> bool {
+    /// Returns whether the client must get a new read token from the masters.
+    pub(crate) fn needs_token(&self) -> bool {
         matches!(self, Self::Refused(Refusal::TokenRefused { .. }))
     }
 
-    /// Whether the master may know of another place of the chunk by now.
+    /// Returns whether the chunk may have moved, so that a new lookup could find it.
     pub(crate) fn is_misplaced(&self) -> bool {
         matches!(
             self,
@@ -74,7 +74,7 @@ impl From<tonic::Status> for ChunkFailure {
     }
 }
 
-/// Cells of one chunk on their way from a node, each checked before it is given out.
+/// Stream of the cells of one chunk from a node. Each cell is verified before it is returned.
 #[derive(Debug)]
 pub(crate) struct ChunkStream {
     connections: Arc<NodeConnections>,
@@ -83,11 +83,11 @@ pub(crate) struct ChunkStream {
     arrived: VecDeque<Bytes>,
 }
 
-/// The next cell, or what is wrong with it.
+/// A verified cell, or a description of its damage.
 pub(crate) type NextCell = Result<ReceivedCell, String>;
 
 impl ExpectedCell {
-    /// The cell of `chunk` in a row of `row_length` user bytes.
+    /// Describes the cell of `chunk` in a row of `row_length` user bytes.
     pub(crate) fn new(layout: &Layout, segment: SegmentId, row: u64, row_length: usize, chunk: usize) -> Self {
         Self { id: cell_id(layout, segment, row, chunk), length: layout.cell_length(row_length, chunk) }
     }
@@ -100,14 +100,15 @@ impl ExpectedCell {
         let frame = Frame::parse(frame).map_err(|error| error.to_string())?;
         frame.check_id(&self.id).map_err(|error| error.to_string())?;
         if frame.payload_len() != self.length {
-            return Err(format!("has {} bytes, not {}", frame.payload_len(), self.length));
+            return Err(format!("the cell has {} bytes instead of {}", frame.payload_len(), self.length));
         }
         Ok(frame)
     }
 }
 
 impl ChunkStream {
-    /// Asks for `expected` (of one chunk, rows rising). `request` lacks only the ranges.
+    /// Requests the `expected` cells, which must belong to one chunk and be in row order. Fills in the ranges of
+    /// `request`.
     pub(crate) async fn open(
         connections: Arc<NodeConnections>,
         mut request: wire::GetChunkRequest,
@@ -120,14 +121,14 @@ impl ChunkStream {
         Ok(Self { connections, messages, expected: expected.into(), arrived: VecDeque::new() })
     }
 
-    /// The next cell in the order asked; `None` after the last.
+    /// Returns the next cell in request order, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<NextCell>, ChunkFailure> {
         let frame = self.next_frame().await?;
         let pinned_bytes = self.messages.pinned_bytes();
         Ok(frame.map(|frame| frame.map(|frame| ReceivedCell { payload: frame.payload(), pinned_bytes })))
     }
 
-    /// The same, as it was stored.
+    /// Like [`Self::next`], but returns the whole frame.
     pub(crate) async fn next_frame(&mut self) -> Result<Option<Result<Frame, String>>, ChunkFailure> {
         if self.expected.is_empty() {
             return Ok(None);
@@ -141,7 +142,7 @@ impl ChunkStream {
     }
 }
 
-/// Runs of rows within stripes.
+/// Merges consecutive rows of each stripe into ranges.
 fn ranges(cells: &[ExpectedCell]) -> Vec<wire::CellRange> {
     let mut ranges: Vec<wire::CellRange> = Vec::new();
     for cell in cells {

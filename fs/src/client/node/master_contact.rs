@@ -25,7 +25,7 @@ impl Contact {
 }
 
 impl MasterContact {
-    /// Records a new session. An `open_file_timeout` of zero means that it does not keep its open files.
+    /// Records a new session. An `open_file_timeout` of zero means that the masters do not protect its open files.
     pub(crate) fn start_session(&self, heartbeat_interval: Duration, open_file_timeout: Duration, now: Instant) {
         let contact = Contact { last_response: now, interrupted_until: None, heartbeat_interval, open_file_timeout };
         self.0.send_replace(Some(contact).filter(|_| !open_file_timeout.is_zero()));
@@ -42,7 +42,7 @@ impl MasterContact {
         });
     }
 
-    /// Returns how long the masters keep the open files of this client while it is silent, if they do.
+    /// Returns how long the masters protect this client's open files without heartbeats, or `None` if they do not.
     pub(crate) fn open_file_timeout(&self) -> Option<Duration> {
         self.0.borrow().map(|contact| contact.open_file_timeout)
     }
@@ -53,7 +53,7 @@ impl MasterContact {
         contact.is_some_and(|contact| contact.is_interrupted(now) || contact.interrupted_until > Some(start))
     }
 
-    /// Waits for the next response.
+    /// Waits for the next heartbeat response.
     pub(crate) async fn next_response(&self) {
         self.0.subscribe().changed().await.expect("the sender is borrowed");
     }

@@ -18,31 +18,31 @@ use super::master_contact::MasterContact;
 use super::recent_failures::RecentFailures;
 use crate::client::error::ClientError;
 
-/// How long a failed node is avoided where others will do.
+/// Time for which a failed node is avoided if other nodes are available.
 const AVOID_NODE: Duration = Duration::from_secs(10);
-/// A node that answers probes but neither finishes a request nor moves payload for this long counts as lost. Shorter
-/// than a mount's request deadline, so that a write can still go on.
-const HANGS_AFTER: Duration = Duration::from_secs(20);
-/// How long a node that was slow to answer a read is avoided by readers.
+/// A node that responds to probes but makes no progress for this long counts as failed. This is shorter than a mount's
+/// request deadline, so that the write has time to continue on another node.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which readers avoid a node after a slow response.
 const AVOID_SLOW_NODE: Duration = Duration::from_secs(5);
-/// How long a chunk that is missing, stale or corrupt is not asked for again.
+/// Time for which readers avoid a chunk that was missing, stale or corrupt.
 const AVOID_CHUNK: Duration = Duration::from_secs(30);
-/// Nodes whose connections are kept.
-const KEPT_NODES: NonZeroUsize = NonZeroUsize::new(1024).expect("not 0");
-/// Streams of cells to one node that are open at a time; further ones wait until one falls idle. Bounds what HTTP/2
-/// buffers for a node that has stopped: about 1 MiB a stream.
+/// Maximum number of nodes with cached connections.
+const CACHED_NODES_LIMIT: NonZeroUsize = NonZeroUsize::new(1024).expect("not 0");
+/// Maximum number of concurrent write streams to one node; further writers wait. This bounds the HTTP/2 buffers for a
+/// stopped node, at about 1 MiB per stream.
 const WRITE_STREAMS_PER_NODE: usize = 32;
-/// Bytes of sent cells that all streams together keep for resending.
+/// Memory for sent cells that are retained for resending, over all streams.
 const RESEND_BUDGET_BYTES: usize = 16 << 20;
-/// Nodes that are probed to find out whether the client is connected.
+/// Number of nodes that are probed to determine whether the client has network connectivity.
 const PROBED_NODES: usize = 8;
-/// Pause after a probe that failed.
+/// Delay after a failed probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
-/// By address.
+/// Node connections by address.
 type KnownNodes = Mutex<LruCache<String, Arc<NodeConnections>>>;
 
-/// Connections to the storage nodes, and which of them failed just now.
+/// Connections to the storage nodes, and their recent failures.
 #[derive(Debug)]
 pub(crate) struct NodePool {
     connector: Arc<dyn Connector>,
@@ -50,13 +50,13 @@ pub(crate) struct NodePool {
     latency: Arc<LatencyEstimate>,
     resend_budget: Arc<Semaphore>,
     pub(crate) master_contact: Arc<MasterContact>,
-    /// Nodes that are gone, or broke a connection.
+    /// Nodes that recently failed or dropped a connection.
     pub(crate) unreachable: RecentFailures<NodeId>,
-    /// Nodes that were slow to answer a reader.
+    /// Nodes that recently responded slowly to a read.
     pub(crate) slow: RecentFailures<NodeId>,
-    /// Nodes that refuse writes.
+    /// Nodes that recently refused a write.
     pub(crate) refusing_writes: RecentFailures<NodeId>,
-    /// Chunks (by index) that their node could not give.
+    /// Chunks, by segment and index, that recently failed to read.
     pub(crate) bad_chunks: RecentFailures<(SegmentId, usize)>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct NodeConnections {
     pub(crate) write_streams: Arc<Semaphore>,
     vigil: Vigil,
     pub(crate) latency: Arc<LatencyEstimate>,
-    /// This node and all others.
+    /// The pool's connections, used to probe other nodes.
     known: Weak<KnownNodes>,
 }
 
@@ -77,7 +77,7 @@ impl NodePool {
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
         Self {
             connector,
-            connections: Arc::new(Mutex::new(LruCache::new(KEPT_NODES))),
+            connections: Arc::new(Mutex::new(LruCache::new(CACHED_NODES_LIMIT))),
             latency: Arc::default(),
             resend_budget: Arc::new(Semaphore::new(RESEND_BUDGET_BYTES)),
             master_contact: Arc::default(),
@@ -88,7 +88,7 @@ impl NodePool {
         }
     }
 
-    /// The connections to `address`; nothing is connected before the first request.
+    /// Returns the connections to `address`. They are established at the first request.
     pub(crate) fn at(&self, address: &str) -> Result<Arc<NodeConnections>, ClientError> {
         let mut connections = self.connections.lock();
         if let Some(found) = connections.get(address) {
@@ -97,7 +97,7 @@ impl NodePool {
         let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::WATCHED);
         let (small, bulk_reads, bulk_writes) = (connect()?, connect()?, connect()?);
         let made = Arc::new(NodeConnections {
-            vigil: Vigil::over(small.clone(), HANGS_AFTER).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
+            vigil: Vigil::over(small.clone(), STALL_TIMEOUT).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
             small,
             bulk_reads,
             bulk_writes,
@@ -109,12 +109,12 @@ impl NodePool {
         Ok(made)
     }
 
-    /// Returns when any node last finished a request or moved payload.
+    /// Returns the last time that any node finished a request or transferred data.
     pub(crate) fn last_progress(&self) -> Option<Instant> {
         self.connections.lock().iter().map(|(_, node)| node.vigil.last_progress()).max()
     }
 
-    /// Reserves memory for keeping a sent cell. Returns `None` rather than waiting.
+    /// Reserves memory to retain a sent cell. Returns `None` instead of waiting.
     pub(crate) fn try_reserve_for_resending(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.resend_budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
@@ -138,7 +138,7 @@ impl NodePool {
         }
     }
 
-    /// Nodes that the masters are asked not to place new segments on.
+    /// Returns the nodes that the masters should not place new segments on.
     pub(crate) fn avoided_for_writing(&self) -> Vec<NodeId> {
         let now = Instant::now();
         let mut avoided = self.unreachable.all(now);
@@ -148,12 +148,12 @@ impl NodePool {
 }
 
 impl NodeConnections {
-    /// Waits for what the node does, however long it takes, unless the node is gone.
+    /// Awaits `work` without a timeout, and fails only if the failure detector declares the node dead.
     pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, Gone> {
         self.vigil.unless_gone(|| self.others(), work).await
     }
 
-    /// Small-request channels of the other nodes, most recently used first.
+    /// Returns the small-request channels of the other nodes, most recently used first.
     fn others(&self) -> Vec<DirectChannel> {
         let Some(known) = self.known.upgrade() else { return Vec::new() };
         let known = known.lock();

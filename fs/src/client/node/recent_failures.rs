@@ -6,10 +6,10 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What is remembered at most; the longest unnoticed is forgotten.
+/// Maximum number of remembered failures. The oldest is evicted first.
 const LIMIT: NonZeroUsize = NonZeroUsize::new(4096).expect("not 0");
 
-/// Things that failed just now and are passed over for a while where others will do.
+/// Set of nodes or chunks that failed recently. Entries expire after a fixed time.
 #[derive(Debug)]
 pub(crate) struct RecentFailures<K: Hash + Eq> {
     failed: Mutex<LruCache<K, Instant>>,
@@ -29,12 +29,12 @@ impl<K: Hash + Eq + Copy> RecentFailures<K> {
         self.failed.lock().peek(thing).is_some_and(|at| now.duration_since(*at) < self.lasts)
     }
 
-    /// It answered again.
+    /// Removes an entry after a successful request.
     pub(crate) fn remove(&self, thing: &K) {
         self.failed.lock().pop(thing);
     }
 
-    /// All that are to be avoided now.
+    /// Returns all entries that have not expired.
     pub(crate) fn all(&self, now: Instant) -> Vec<K> {
         let failed = self.failed.lock();
         failed.iter().filter(|(_, at)| now.duration_since(**at) < self.lasts).map(|(thing, _)| *thing).collect()

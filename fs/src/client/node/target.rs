@@ -10,19 +10,19 @@ use cairn_proto::{Refusal, wire};
 use super::node_pool::{NodeConnections, NodePool};
 use crate::client::error::ClientError;
 
-/// The node that one chunk of a new segment goes to.
+/// The node that stores one chunk of a new segment.
 #[derive(Debug, Clone)]
 pub(crate) struct WriteTarget {
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) incarnation: IncarnationId,
-    /// What every request for the chunk carries.
+    /// Identifies the chunk in every request to the node.
     pub(crate) chunk: wire::ChunkTarget,
     pub(crate) connections: Arc<NodeConnections>,
 }
 
 impl WriteTarget {
-    /// The target that a master names for `chunk`; `None` where it has no node for it.
+    /// Validates the target that a master chose for `chunk`. Returns `None` if the master found no node for it.
     pub(crate) fn from_wire(
         nodes: &NodePool,
         node: &wire::NodeInfo,
@@ -50,7 +50,7 @@ impl WriteTarget {
         }))
     }
 
-    /// This target as another node relays cells to it.
+    /// Returns the description that another node needs to relay cells to this target.
     pub(crate) fn as_relay(&self) -> wire::RelayTarget {
         wire::RelayTarget { node: self.node.to_wire(), target: Some(self.chunk.clone()) }
     }
@@ -60,29 +60,29 @@ impl WriteTarget {
     }
 }
 
-/// A target, and whether its cells are sent directly or relayed.
+/// A write target and the route of its cells.
 #[derive(Debug, Clone)]
 pub(crate) struct PlannedTarget {
     pub(crate) target: WriteTarget,
-    /// The chunk whose node relays them; `None`: they are sent directly.
+    /// Index of the chunk whose node relays the cells; `None` if the client sends them directly.
     pub(crate) via_chunk: Option<usize>,
 }
 
-/// Combines targets with the transfer plan of the masters. Only copies may be relayed, and only by nodes that are sent
-/// to.
+/// Combines the targets with the masters' transfer plan. Only copies may be relayed, and only by nodes that receive
+/// their cells directly.
 pub(crate) fn with_transfer_plan(
     layout: &Layout,
     targets: Vec<Option<WriteTarget>>,
     relayed: &[wire::RelayedChunk],
 ) -> Result<Vec<Option<PlannedTarget>>, &'static str> {
     if layout.data() > 1 && !relayed.is_empty() {
-        return Err("chunks to relay that are no copies");
+        return Err("the transfer plan relays chunks that are not copies");
     }
     let via: HashMap<usize, usize> =
         relayed.iter().map(|relayed| (relayed.chunk as usize, relayed.via_chunk as usize)).collect();
     let is_target = |chunk: &usize| targets.get(*chunk).is_some_and(Option::is_some);
     if !via.iter().all(|(chunk, entry)| is_target(chunk) && is_target(entry) && !via.contains_key(entry)) {
-        return Err("a chunk to relay by way of none");
+        return Err("the transfer plan relays a chunk through an invalid node");
     }
     let plan = |(chunk, target): (usize, Option<WriteTarget>)| {
         Some(PlannedTarget { target: target?, via_chunk: via.get(&chunk).copied() })
@@ -90,7 +90,7 @@ pub(crate) fn with_transfer_plan(
     Ok(targets.into_iter().enumerate().map(plan).collect())
 }
 
-/// Why a target was lost.
+/// Reason why a write target failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum TargetFailure {
     #[error("{0}")]
@@ -99,15 +99,15 @@ pub(crate) enum TargetFailure {
     Transport(String),
     #[error(transparent)]
     Gone(#[from] Gone),
-    #[error("answered {0}")]
-    WrongAnswer(String),
-    #[error("its cells went by way of {0}, which was lost")]
+    #[error("invalid response: {0}")]
+    InvalidResponse(String),
+    #[error("its relay node {0} failed")]
     RelayLost(String),
-    #[error("no node was free for this chunk")]
+    #[error("no node was available for this chunk")]
     NotPlaced,
-    #[error("restarted, which drops unsealed cells")]
+    #[error("the node restarted and dropped its unsealed cells")]
     Restarted,
-    #[error("the masters report it dead")]
+    #[error("the masters report the node as dead")]
     Dead,
 }
 
@@ -116,11 +116,13 @@ impl TargetFailure {
         matches!(self, Self::Refused(Refusal::NodeRefusesWrites { .. }))
     }
 
-    /// Whether the node, rather than this write on it, is to be passed over.
-    pub(crate) fn is_of_node(&self) -> bool {
+    /// Returns whether the failure affects the whole node and not only this write.
+    pub(crate) fn is_node_failure(&self) -> bool {
         match self {
             Self::Transport(_) | Self::Gone(_) | Self::Dead | Self::Refused(Refusal::NotReady { .. }) => true,
-            Self::Refused(_) | Self::RelayLost(_) | Self::WrongAnswer(_) | Self::NotPlaced | Self::Restarted => false,
+            Self::Refused(_) | Self::RelayLost(_) | Self::InvalidResponse(_) | Self::NotPlaced | Self::Restarted => {
+                false
+            }
         }
     }
 }

@@ -17,13 +17,14 @@ use crate::cache::{Admission, CellKey};
 use crate::client::error::ClientError;
 use crate::client::shared::{CellSlot, Client, Connection};
 
-/// Reads one blob for one handle, concurrently if wanted. Finds missing cells by decoding.
+/// Random-access reader of one blob, with read-ahead. Reads may run concurrently, and unavailable cells are decoded
+/// from other chunks.
 #[derive(Debug)]
 pub struct BlobReader {
     connection: Arc<Connection>,
     view: Arc<BlobView>,
     ahead: Mutex<ReadAhead>,
-    /// Cells read ahead, by row and chunk, until the reader has passed them.
+    /// Read-ahead cells by row and chunk, retained until the reader has passed them.
     held: Mutex<BTreeMap<(u64, usize), HeldCell>>,
 }
 
@@ -33,14 +34,14 @@ struct HeldCell {
     memory: Option<OwnedSemaphorePermit>,
 }
 
-/// Where the payload of a cell comes from.
+/// A cell's payload, or the slot that will receive it.
 #[derive(Debug, Clone)]
 enum CellSource {
-    Here(Bytes),
+    Available(Bytes),
     Slot(Arc<CellSlot>),
 }
 
-/// Why cells are fetched.
+/// Whether a fetch serves a waiting read or read-ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Waiting { sequential: bool, deadline: Instant },
@@ -48,7 +49,8 @@ enum Purpose {
 }
 
 impl Client {
-    /// Reads a blob. Read-ahead state is the reader's own, so take one for each open handle.
+    /// Creates a reader for a blob returned by [`Client::look_up`]. Each reader has its own read-ahead state, so use
+    /// one per open handle.
     pub fn reader(&self, blob: Arc<FoundBlob>) -> BlobReader {
         BlobReader::new(Arc::clone(&self.connection), blob)
     }
@@ -60,12 +62,12 @@ impl BlobReader {
         Self { connection, view: Arc::new(BlobView::new(found)), ahead, held: Mutex::default() }
     }
 
-    /// Length of the blob.
+    /// Returns the size of the blob in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.view.current().blob().size_bytes
     }
 
-    /// The bytes of `[offset, offset + length)`, cut off at the end of the blob.
+    /// Reads `length` bytes at `offset`. The result is shorter only if the blob ends first.
     pub async fn read(&self, offset: u64, length: usize) -> Result<Bytes, ClientError> {
         let found = self.view.current();
         let size = found.blob().size_bytes;
@@ -85,23 +87,23 @@ impl BlobReader {
         if let Some(ahead) = plan.ahead {
             self.fetch_ahead(&found, &layout, ahead);
         }
-        // Runs in this task: only this reader waits for it, so no other task needs to be woken.
+        // Fetching in this task avoids waking another one.
         run(fetch).await;
         let read = self.gather(&found, &layout, &pieces, sources, deadline).await;
         self.connection.spend(bytes).await;
         read
     }
 
-    /// The whole blob row by row, with the blob's digest checked after the last.
+    /// Reads the whole blob row by row, and verifies its digest after the last row.
     pub fn verified_rows(&self) -> VerifiedRows<'_> {
         VerifiedRows { reader: self, next_row: 0, digest: Digest::ZERO }
     }
 
-    /// Starts fetching a range, as far as the memory for it goes.
+    /// Starts fetching `range` in the background, or postpones it if the read-ahead budget is exhausted.
     fn fetch_ahead(&self, found: &FoundBlob, layout: &Layout, range: Range<u64>) {
         let bytes = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let Some(mut memory) = self.connection.read_ahead_budget.try_take(bytes) else {
-            return self.ahead.lock().put_off(range.start);
+            return self.ahead.lock().postpone(range.start);
         };
         let cells: Vec<_> = layout.pieces(found.blob().size_bytes, range).map(|piece| cell_of(&piece)).collect();
         let (sources, fetch) = self.claim(found, layout, cells.iter().copied(), Purpose::Ahead);
@@ -113,7 +115,8 @@ impl BlobReader {
         }
     }
 
-    /// Finds each cell: held, cached, being fetched for somebody, or to be fetched, with the duty to do so.
+    /// Returns the source of each cell, and a fetch that the caller must run for the cells that are not held, cached or
+    /// in flight.
     fn claim(
         &self,
         found: &FoundBlob,
@@ -143,12 +146,12 @@ impl BlobReader {
         let (row, chunk) = cell;
         let place = found.place(layout, row);
         if let Some(contents) = &found.segments()[place.segment].contents {
-            return CellSource::Here(kept_cell(contents, layout, place.row, chunk));
+            return CellSource::Available(inline_cell(contents, layout, place.row, chunk));
         }
         let chunk = u8::try_from(chunk).expect("a layout has at most 255 chunks");
         let key = CellKey { segment: found.segments()[place.segment].id, row: place.row, chunk };
         if let Some(payload) = self.connection.cache.get(&key) {
-            return CellSource::Here(payload);
+            return CellSource::Available(payload);
         }
         let (slot, filler) = self.connection.slots.join(key);
         wanted.entry(row).or_default().extend(filler);
@@ -158,7 +161,8 @@ impl BlobReader {
         CellSource::Slot(slot)
     }
 
-    /// Waits for the cells and puts the answer together. A cell that somebody else failed to fetch is fetched again.
+    /// Waits for the cells and concatenates the requested pieces. Fetches a cell again if another task failed to fetch
+    /// it.
     async fn gather(
         &self,
         found: &FoundBlob,
@@ -168,7 +172,7 @@ impl BlobReader {
         deadline: Instant,
     ) -> Result<Bytes, ClientError> {
         let mut payloads = Vec::with_capacity(pieces.len());
-        // The last first: cells come in order, so that one wait is mostly enough.
+        // Cells arrive in order, so waiting for the last one first usually needs only one wakeup.
         for (piece, source) in pieces.iter().zip(sources).rev() {
             let payload = match source.payload().await {
                 Some(Ok(payload)) => payload,
@@ -203,11 +207,11 @@ impl BlobReader {
             run(fetch).await;
             for source in sources {
                 match source.payload().await {
-                    // Whoever fetched it may have had less time.
+                    // The other task may have had an earlier deadline.
                     Some(Err(_)) if !is_own && Instant::now() < deadline => {}
                     Some(outcome) => return outcome,
                     None if Instant::now() >= deadline => {
-                        let why = "fetching a cell broke off again and again".to_owned();
+                        let why = "the fetch of a cell was cancelled repeatedly until the deadline".to_owned();
                         return Err(ClientError::protocol("this client", why));
                     }
                     None => {}
@@ -216,8 +220,8 @@ impl BlobReader {
         }
     }
 
-    /// Keeps cells for reads that come out of order, as far as the memory for it goes, and in any case the last one: the next
-    /// read may go on in it.
+    /// Retains cells for out-of-order reads, within the read-ahead budget. The last cell is always retained, because
+    /// the next read may continue in it.
     fn hold(&self, layout: &Layout, cells: impl Iterator<Item = ((u64, usize), CellSource)>) {
         let (mut held, mut cells) = (self.held.lock(), cells.peekable());
         while let Some((cell, source)) = cells.next() {
@@ -249,7 +253,7 @@ impl BlobReader {
 impl CellSource {
     async fn payload(&self) -> Option<Result<Bytes, ClientError>> {
         match self {
-            Self::Here(payload) => Some(Ok(payload.clone())),
+            Self::Available(payload) => Some(Ok(payload.clone())),
             Self::Slot(slot) => slot.wait().await,
         }
     }
@@ -265,8 +269,8 @@ async fn run(fetch: Option<CellFetch>) {
     }
 }
 
-/// A data cell of a segment that the masters keep; the row is one that the segment has.
-fn kept_cell(contents: &KeptContents, layout: &Layout, row: u64, chunk: usize) -> Bytes {
+/// Returns a data cell of an inline segment. `row` must be within the segment.
+fn inline_cell(contents: &KeptContents, layout: &Layout, row: u64, chunk: usize) -> Bytes {
     let length = contents.bytes().len();
     let row_start = usize::try_from(row).unwrap_or(length).saturating_mul(layout.row_size_bytes());
     let start = row_start.saturating_add(chunk * layout.cell_size_bytes()).min(length);
@@ -286,7 +290,8 @@ pub struct VerifiedRows<'a> {
 }
 
 impl VerifiedRows<'_> {
-    /// The next row; `None` after the last, once the digest was found right.
+    /// Returns the next row, or `None` after the last. Fails with [`ClientError::Corrupt`] if the blob's digest does
+    /// not match.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let found = self.reader.view.current();
         let blob = found.blob();
@@ -302,7 +307,7 @@ impl VerifiedRows<'_> {
             return Ok(None);
         }
         let recorded = Digest::from_bytes(blob.digest);
-        let why = format!("its rows have digest {}, and {recorded} is recorded", self.digest);
+        let why = format!("its data has digest {}, but the metadata has {recorded}", self.digest);
         Err(ClientError::Corrupt { blob: blob.id, why })
     }
 }

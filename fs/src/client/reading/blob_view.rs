@@ -6,7 +6,7 @@ use super::found_blob::FoundBlob;
 use crate::client::error::ClientError;
 use crate::client::shared::Connection;
 
-/// A blob as one reader knows it: its bytes never change, the places of its chunks do.
+/// A reader's metadata for one blob. The contents are immutable, but chunk locations and tokens can be refreshed.
 #[derive(Debug)]
 pub(crate) struct BlobView {
     current: ArcSwap<FoundBlob>,
@@ -22,12 +22,12 @@ impl BlobView {
         self.current.load_full()
     }
 
-    /// Asks the master where the chunks are now, and for new tokens, unless somebody did so since `seen`. Without an answer,
-    /// or with one that does not fit, what is known stays: a deleted blob is read by who has it open as long as its chunks
-    /// are there.
+    /// Fetches current chunk locations and tokens from the master, unless another task has done so since `seen`. If the
+    /// lookup fails or is inconsistent, the old metadata is kept, so that an open blob stays readable after its
+    /// deletion.
     ///
     /// # Errors
-    /// When the client may not read the blob any more.
+    /// Fails if the client is no longer allowed to read the blob.
     pub(crate) async fn refresh(
         &self,
         connection: &Arc<Connection>,
@@ -38,7 +38,7 @@ impl BlobView {
         if !Arc::ptr_eq(&current, seen) {
             return Ok(current);
         }
-        match connection.look_up_again(&current).await {
+        match connection.refresh_blob(&current).await {
             Ok(found) if found.blob().extents == current.blob().extents && found.layout() == current.layout() => {
                 let found = Arc::new(found);
                 self.current.store(Arc::clone(&found));
@@ -46,11 +46,11 @@ impl BlobView {
             }
             Err(denied @ (ClientError::AccessDenied { .. } | ClientError::NotAuthenticated { .. })) => Err(denied),
             Ok(_) => {
-                tracing::warn!(blob = %current.blob().id, "the masters describe an immutable blob in another way now");
+                tracing::warn!(blob = %current.blob().id, "the masters returned different extents for an immutable blob; keeping the old ones");
                 Ok(current)
             }
             Err(error) => {
-                tracing::debug!(blob = %current.blob().id, %error, "kept the places of chunks as they were known");
+                tracing::debug!(blob = %current.blob().id, %error, "cannot refresh chunk locations; keeping the old ones");
                 Ok(current)
             }
         }

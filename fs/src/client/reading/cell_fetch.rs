@@ -22,14 +22,14 @@ use crate::client::error::ClientError;
 use crate::client::node::{ChunkFailure, ExpectedCell};
 use crate::client::shared::{Connection, SlotFiller};
 
-/// What is to be fetched: for rows of the blob, the cells with a duty to fill their slots.
+/// Slots that a fetch must fill, by blob row.
 pub(crate) type Wanted = BTreeMap<u64, Vec<SlotFiller>>;
 
-/// A request and what happens to it next.
+/// Future that resolves to a request and its next event.
 type Pending = BoxFuture<'static, (CellRequest, Option<CellEvent>)>;
 
-/// Fetches data cells of one blob: from their nodes where these give them, else decoded from others of their rows.
-/// All in the one task that runs it, so that a cell which arrives wakes no other.
+/// Fetches data cells of one blob from their nodes, and decodes unavailable cells from the rest of their rows. All
+/// requests run in one task, so an arriving cell wakes no other task.
 pub(crate) struct CellFetch {
     connection: Arc<Connection>,
     view: Arc<BlobView>,
@@ -37,20 +37,20 @@ pub(crate) struct CellFetch {
     layout: Layout,
     coder: Coder,
     rows: BTreeMap<u64, RowFetch>,
-    /// Rows to be looked at.
+    /// Rows whose state has changed since the last step.
     due: BTreeSet<u64>,
-    /// Rows with too few reachable cells at present.
+    /// Rows that currently have too few reachable cells, with the number of cells found.
     stuck: BTreeMap<u64, usize>,
-    /// Of a read that somebody waits for; reading ahead does not try twice.
+    /// Deadline of the waiting read; `None` for read-ahead, which is not retried.
     deadline: Option<Instant>,
     admission: Admission,
     requests: FuturesUnordered<Pending>,
     refreshed: bool,
-    /// The masters are asked where the chunks are now.
-    is_looked_up: bool,
-    /// Chunks that were asked for once more with a new token.
+    /// Whether a background lookup of the chunk locations has been started.
+    is_refreshing: bool,
+    /// Chunks that were already retried with a new token.
     renewed: BTreeSet<(usize, usize)>,
-    /// The client may not read the blob any more.
+    /// Set if the client has lost the right to read the blob.
     denied: Option<ClientError>,
     failures: BTreeMap<(usize, usize), String>,
 }
@@ -59,12 +59,12 @@ struct RowFetch {
     place: RowPlace,
     gather: RowGather,
     fillers: Vec<SlotFiller>,
-    /// What each cell that came from a node keeps in memory.
+    /// Size of the buffer that each received cell keeps alive.
     pinned_bytes: BTreeMap<usize, usize>,
 }
 
 impl CellFetch {
-    /// Prepares to fetch; [`CellFetch::run`] does.
+    /// Creates a fetch. No request is sent before [`CellFetch::run`].
     pub(crate) fn new(
         connection: Arc<Connection>,
         view: Arc<BlobView>,
@@ -92,14 +92,14 @@ impl CellFetch {
             admission,
             requests,
             refreshed: false,
-            is_looked_up: false,
+            is_refreshing: false,
             renewed: BTreeSet::new(),
             denied: None,
             failures,
         }
     }
 
-    /// Fetches until every slot is filled or told a failure. Given up in between, it leaves the rest of them empty.
+    /// Runs until every slot is filled or has failed. If cancelled, the remaining slots stay empty.
     pub(crate) async fn run(mut self) {
         let mut backoff = Backoff::new();
         loop {
@@ -115,10 +115,10 @@ impl CellFetch {
                 if !backoff.wait(deadline).await {
                     return self.give_up();
                 }
-                self.start_over();
+                self.retry_all();
                 continue;
             }
-            // A row that waits has a request under way.
+            // Every waiting row has a request in flight.
             let Some((request, event)) = self.next_event().await else { return self.give_up() };
             if let Some(event) = event {
                 self.requests.push(pending(request));
@@ -143,18 +143,18 @@ impl CellFetch {
         }
     }
 
-    /// Looks at every row that is due: finishes it, asks for more cells, or notes that it is stuck.
+    /// Advances each changed row: finishes it, requests more cells, or marks it as stuck.
     fn step(&mut self) {
-        let mut asks: BTreeMap<(usize, usize), Vec<u64>> = BTreeMap::new();
+        let mut requests: BTreeMap<(usize, usize), Vec<u64>> = BTreeMap::new();
         for number in std::mem::take(&mut self.due) {
             let Some(row) = self.rows.get_mut(&number) else { continue };
             let segment = row.place.segment;
             let (found, connection) = (&self.found, &self.connection);
             match row.gather.step(|chunk| health(connection, found, segment, chunk)) {
                 GatherStep::Finish => self.finish(number),
-                GatherStep::Ask(chunks) => {
+                GatherStep::Request(chunks) => {
                     for chunk in chunks {
-                        asks.entry((segment, chunk)).or_default().push(number);
+                        requests.entry((segment, chunk)).or_default().push(number);
                     }
                 }
                 GatherStep::Wait => {}
@@ -163,8 +163,8 @@ impl CellFetch {
                 }
             }
         }
-        for ((segment, chunk), rows) in asks {
-            self.ask(segment, chunk, rows);
+        for ((segment, chunk), rows) in requests {
+            self.send_idempotent(segment, chunk, rows);
         }
     }
 
@@ -175,7 +175,7 @@ impl CellFetch {
         for filler in row.fillers {
             let key = filler.key();
             let chunk = usize::from(key.chunk);
-            // A filler without a cell tells the waiting, by being dropped, to fetch again.
+            // Dropping an unfilled slot makes its waiters fetch the cell again.
             let Some(payload) = cells.get(&chunk) else { continue };
             let pinned_bytes = row.pinned_bytes.get(&chunk).copied().unwrap_or(payload.len());
             self.connection.cache.insert(key, payload, pinned_bytes, self.admission);
@@ -183,14 +183,14 @@ impl CellFetch {
         }
     }
 
-    /// Asks the keeper of a chunk for its cells of some rows.
-    fn ask(&mut self, segment: usize, chunk: usize, rows: Vec<u64>) {
+    /// Requests the cells of `rows` from the node that stores `chunk`.
+    fn send_idempotent(&mut self, segment: usize, chunk: usize, rows: Vec<u64>) {
         let record = &self.found.segments()[segment];
-        let connections = self.found.keeper(segment, chunk).map(|node| self.connection.nodes.at(&node.address));
+        let connections = self.found.chunk_node(segment, chunk).map(|node| self.connection.nodes.at(&node.address));
         let connections = match connections {
             Some(Ok(connections)) => connections,
             Some(Err(error)) => return self.fail(segment, chunk, &rows, error.to_string()),
-            None => return self.fail(segment, chunk, &rows, "is not registered".to_owned()),
+            None => return self.fail(segment, chunk, &rows, "the node is not registered".to_owned()),
         };
         let expected = rows.iter().map(|number| {
             let place = &self.rows[number].place;
@@ -212,7 +212,7 @@ impl CellFetch {
     }
 
     async fn handle(&mut self, event: CellEvent) {
-        // Rows that were decoded meanwhile are gone; cells that come late for them are dropped.
+        // Late cells for rows that have already been decoded are dropped.
         match event {
             CellEvent::Arrived { row, chunk, cell } => {
                 if let Some(fetch) = self.rows.get_mut(&row) {
@@ -224,8 +224,8 @@ impl CellFetch {
             }
             CellEvent::Damaged { row, chunk, why } => {
                 if let Some((segment, cell)) = self.identify(row, chunk) {
-                    let node = self.found.keeper_name(segment, chunk);
-                    tracing::warn!(node, cell, why, "a cell is damaged; decoding around it");
+                    let node = self.found.chunk_node_name(segment, chunk);
+                    tracing::warn!(node, cell, why, "damaged cell; decoding it from other chunks");
                     self.fail(segment, chunk, &[row], format!("damaged: {why}"));
                 }
             }
@@ -236,10 +236,10 @@ impl CellFetch {
 
     fn late(&mut self, rows: &[u64], chunk: usize) {
         let Some(segment) = rows.iter().find_map(|row| Some(self.rows.get(row)?.place.segment)) else { return };
-        if let Some(node) = self.found.keeper(segment, chunk) {
+        if let Some(node) = self.found.chunk_node(segment, chunk) {
             self.connection.nodes.slow.add(node.id, Instant::now());
         }
-        self.failures.entry((segment, chunk)).or_insert_with(|| "is slow to answer".to_owned());
+        self.failures.entry((segment, chunk)).or_insert_with(|| "slow response".to_owned());
         for row in rows {
             if let Some(fetch) = self.rows.get_mut(row) {
                 fetch.gather.late(chunk);
@@ -252,23 +252,23 @@ impl CellFetch {
         rows.retain(|row| self.rows.contains_key(row));
         let Some(first) = rows.first().copied() else { return };
         let segment = self.rows[&first].place.segment;
-        if failure.wants_token() && self.renewed.insert((segment, chunk)) {
+        if failure.needs_token() && self.renewed.insert((segment, chunk)) {
             self.refresh().await;
             return rows.iter().for_each(|row| self.retry(*row, chunk));
         }
-        let node = self.found.keeper_name(segment, chunk);
+        let node = self.found.chunk_node_name(segment, chunk);
         let id = self.found.segments()[segment].id;
-        tracing::warn!(node, segment = %id, chunk, %failure, "a node did not give its cells");
+        tracing::warn!(node, segment = %id, chunk, %failure, "cannot read cells from a node");
         if let ChunkFailure::Refused(Refusal::CellCorrupt { .. }) = &failure {
-            // It names the cell that was due; those behind it may be sound.
+            // The error refers only to the next cell; the later ones may be intact.
             let rest = rows.split_off(1);
             for row in rest {
                 self.retry(row, chunk);
             }
         }
         self.fail(segment, chunk, &rows, failure.to_string());
-        if failure.is_of_node() {
-            if let Some(node) = self.found.keeper(segment, chunk) {
+        if failure.is_node_failure() {
+            if let Some(node) = self.found.chunk_node(segment, chunk) {
                 self.connection.nodes.unreachable.add(node.id, Instant::now());
             }
         } else if failure.is_misplaced() {
@@ -276,17 +276,17 @@ impl CellFetch {
         }
     }
 
-    /// The chunk is not where it should be. It may have been re-pointed, which the masters know. Meanwhile the cells are
-    /// decoded from others: the masters may be away.
+    /// Handles a chunk that its node does not have, by looking up its new location in the background. Meanwhile its
+    /// cells are decoded from other chunks, because the masters may be unreachable.
     fn misplaced(&mut self, id: SegmentId, chunk: usize) {
         self.connection.nodes.bad_chunks.add((id, chunk), Instant::now());
-        if std::mem::replace(&mut self.is_looked_up, true) {
+        if std::mem::replace(&mut self.is_refreshing, true) {
             return;
         }
         let (connection, view, before) =
             (Arc::clone(&self.connection), Arc::clone(&self.view), Arc::clone(&self.found));
         tokio::spawn(async move {
-            // Who may not read the blob any more hears it from its nodes.
+            // If access was revoked, the nodes will report that to the reader.
             let Ok(now) = view.refresh(&connection, &before).await else { return };
             for (old, new) in before.segments().iter().zip(now.segments()) {
                 let chunks = old.chunks.iter().zip(&new.chunks).enumerate();
@@ -297,7 +297,7 @@ impl CellFetch {
         });
     }
 
-    /// Looks the blob up again, once.
+    /// Looks the blob up again, at most once per round.
     async fn refresh(&mut self) {
         if !std::mem::replace(&mut self.refreshed, true) {
             match self.view.refresh(&self.connection, &self.found).await {
@@ -324,10 +324,10 @@ impl CellFetch {
         }
     }
 
-    /// Retries every chunk of the remaining rows, at its current place. The reason of a failure is kept until the chunk
-    /// gives a cell, since the deadline may come first.
-    fn start_over(&mut self) {
-        (self.refreshed, self.is_looked_up) = (false, false);
+    /// Retries every chunk of the remaining rows at its current location. Earlier errors are kept until the chunk
+    /// returns a cell, so that they can be reported at the deadline.
+    fn retry_all(&mut self) {
+        (self.refreshed, self.is_refreshing) = (false, false);
         self.renewed.clear();
         self.found = self.view.current();
         self.stuck.clear();
@@ -339,7 +339,7 @@ impl CellFetch {
 
     fn give_up(mut self) {
         for (number, row) in std::mem::take(&mut self.rows) {
-            let found = self.stuck.get(&number).copied().unwrap_or_else(|| row.gather.here());
+            let found = self.stuck.get(&number).copied().unwrap_or_else(|| row.gather.available());
             let error = self.denied.clone().unwrap_or_else(|| self.too_few(&row.place, found));
             row.fillers.into_iter().for_each(|filler| filler.fail(error.clone()));
         }
@@ -347,8 +347,8 @@ impl CellFetch {
 
     fn too_few(&self, place: &RowPlace, found: usize) -> ClientError {
         let describe = |chunk: usize| {
-            let name = self.found.keeper_name(place.segment, chunk);
-            let gone = self.found.keeper(place.segment, chunk).is_none().then(|| "not placed".to_owned());
+            let name = self.found.chunk_node_name(place.segment, chunk);
+            let gone = self.found.chunk_node(place.segment, chunk).is_none().then(|| "not placed".to_owned());
             let why = self.failures.get(&(place.segment, chunk)).cloned().or(gone)?;
             Some(format!("chunk {chunk} on {name} ({why})"))
         };
@@ -389,14 +389,14 @@ fn pending(mut request: CellRequest) -> Pending {
 }
 
 fn health(connection: &Connection, found: &FoundBlob, segment: usize, chunk: usize) -> ChunkHealth {
-    let Some(node) = found.keeper(segment, chunk) else { return ChunkHealth::Gone };
+    let Some(node) = found.chunk_node(segment, chunk) else { return ChunkHealth::Gone };
     let (nodes, now) = (&connection.nodes, Instant::now());
     let id = found.segments()[segment].id;
     if nodes.unreachable.contains(&node.id, now)
         || nodes.slow.contains(&node.id, now)
         || nodes.bad_chunks.contains(&(id, chunk), now)
     {
-        return ChunkHealth::Doubtful;
+        return ChunkHealth::RecentlyFailed;
     }
     ChunkHealth::Good { distance: locality::distance(&connection.options.locality, &node.locality) }
 }

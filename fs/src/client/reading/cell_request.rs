@@ -1,4 +1,4 @@
-//! Fetches cells of one chunk from its node and reports them as they come.
+//! Fetches cells of one chunk from its node and reports each as it arrives.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::client::node::{
     ChunkFailure, ChunkStream, ExpectedCell, LatencyEstimate, NextCell, NodeConnections, ReceivedCell,
 };
 
-/// What happened to cells that were asked for.
+/// Progress or failure of a cell request.
 #[derive(Debug)]
 pub(crate) enum CellEvent {
     Arrived {
@@ -25,12 +25,12 @@ pub(crate) enum CellEvent {
         chunk: usize,
         why: String,
     },
-    /// The cells asked for of a chunk are slow to come.
+    /// The remaining cells are overdue.
     Late {
         rows: Vec<u64>,
         chunk: usize,
     },
-    /// The rest of what was asked for does not come.
+    /// The request failed, and the remaining cells will not arrive.
     Broken {
         rows: Vec<u64>,
         chunk: usize,
@@ -42,21 +42,22 @@ pub(crate) enum CellEvent {
 pub(crate) struct CellRequest {
     chunk: usize,
     latency: Arc<LatencyEstimate>,
-    /// Rows of the blob whose cells are due, in the order asked for.
+    /// Blob rows whose cells have not arrived, in request order.
     left: VecDeque<u64>,
     state: RequestState,
-    /// Whether it was told that the cell due next is late.
-    told_late: bool,
+    /// Whether the next cell has already been reported as late.
+    reported_late: bool,
 }
 
 enum RequestState {
-    /// The node has not begun to answer. The request is made at the first wait.
+    /// The response has not started. The request is sent at the first poll.
     Opening(BoxFuture<'static, Result<ChunkStream, ChunkFailure>>),
     Open(ChunkStream),
 }
 
 impl CellRequest {
-    /// `request` lacks only the ranges. `rows` are those of the blob, in the order of `expected`.
+    /// Creates a request. `rows` are the blob rows of the `expected` cells. The ranges of `request` are filled in
+    /// later.
     pub(crate) fn new(
         connections: Arc<NodeConnections>,
         request: wire::GetChunkRequest,
@@ -67,26 +68,26 @@ impl CellRequest {
         let latency = Arc::clone(&connections.latency);
         let usual = Arc::clone(&latency);
         let opening = async move {
-            let asked = Instant::now();
+            let requested = Instant::now();
             let stream = ChunkStream::open(connections, request, expected).await?;
-            usual.record(asked.elapsed());
+            usual.record(requested.elapsed());
             Ok(stream)
         };
-        Self { chunk, latency, left: rows.into(), state: RequestState::Opening(opening.boxed()), told_late: false }
+        Self { chunk, latency, left: rows.into(), state: RequestState::Opening(opening.boxed()), reported_late: false }
     }
 
-    /// What happens next; `None` once every row had an event that ends its wait. May be given up and called again.
+    /// Returns the next event, or `None` once every row has arrived or failed. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<CellEvent> {
         if self.left.is_empty() {
             return None;
         }
         let chunk = self.chunk;
-        let in_time = if self.told_late {
+        let in_time = if self.reported_late {
             Some(self.state.next_cell().await)
         } else {
             timeout(self.latency.hedge_delay(), self.state.next_cell()).await.ok()
         };
-        self.told_late = in_time.is_none();
+        self.reported_late = in_time.is_none();
         let Some(cell) = in_time else {
             return Some(CellEvent::Late { rows: self.left.iter().copied().collect(), chunk });
         };
@@ -104,7 +105,7 @@ impl CellRequest {
 }
 
 impl RequestState {
-    /// The cell that is due. Given up in between, it goes on where it was.
+    /// Returns the next cell. Cancel safe.
     async fn next_cell(&mut self) -> Result<NextCell, ChunkFailure> {
         loop {
             match self {

@@ -2,26 +2,27 @@ use cairn_proto::records::Chunk;
 use cairn_proto::wire::NodeState;
 use serde::Serialize;
 
-/// The condition of a chunk, as shown to administrators.
+/// Availability of a chunk, as shown to administrators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChunkState {
-    /// Its node serves it.
+    /// The chunk's node is serving.
     Ok,
     /// The blob is too small to have cells in this chunk.
     Empty,
-    /// Its node has missed heartbeats.
+    /// The chunk's node has missed heartbeats.
     Suspect,
-    /// Its node does not answer.
+    /// The chunk's node is dead.
     Down,
-    /// Its node is gone, or came back without its data.
+    /// The chunk's node was removed or has lost its data.
     Lost,
-    /// It was never stored; repair will rebuild it.
+    /// The chunk was never stored; repair will rebuild it.
     Missing,
 }
 
 impl ChunkState {
-    /// Of a chunk whose node, if it has one, is in that state with the data of that time, or is gone.
+    /// Derives the state of a chunk from the state of its node. `node` is `None` if the node was removed or has a new
+    /// incarnation.
     pub(crate) fn of(chunk: &Chunk, node: Option<NodeState>) -> Self {
         match (chunk.place, node) {
             _ if chunk.cells == 0 => Self::Empty,
@@ -35,7 +36,7 @@ impl ChunkState {
         }
     }
 
-    /// Whether its bytes can be read now.
+    /// Returns whether the chunk is currently readable.
     #[must_use]
     pub fn can_be_read(self) -> bool {
         match self {
@@ -44,7 +45,7 @@ impl ChunkState {
         }
     }
 
-    /// The name shown to people.
+    /// Returns the lowercase display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

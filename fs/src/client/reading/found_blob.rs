@@ -14,7 +14,8 @@ use crate::client::error::ClientError;
 
 const PEER: &str = "master";
 
-/// A blob with all that reading it takes, checked. Its segments count as open while it lives.
+/// The result of a lookup: a blob's validated metadata, including its chunk locations. Its segments are protected from
+/// garbage collection until this value is dropped.
 #[derive(Debug)]
 pub struct FoundBlob {
     stamped: StampedEntry,
@@ -22,21 +23,21 @@ pub struct FoundBlob {
     layout: Option<Layout>,
     segments: Vec<Segment>,
     nodes: HashMap<NodeId, Node>,
-    /// What opens the chunks of each segment at their nodes, where these ask for it.
+    /// Read token for each segment, required by the nodes of a secured cluster.
     tokens: HashMap<SegmentId, Bytes>,
     /// For each extent, its first row in the blob and its segment's index.
     starts: Vec<(u64, usize)>,
     _open: OpenSegmentsGuard,
 }
 
-/// Where a row of a blob lies.
+/// Location of a blob row within a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RowPlace {
     /// Index of the segment.
     pub(crate) segment: usize,
-    /// Row in the segment.
+    /// Row index within the segment.
     pub(crate) row: u64,
-    /// User bytes of that row in the segment, of which the blob's last row may use a part.
+    /// User bytes of the row in the segment. The blob's last row may use only a part of them.
     pub(crate) length: usize,
 }
 
@@ -54,7 +55,7 @@ impl Drop for OpenSegmentsGuard {
 }
 
 impl FoundBlob {
-    /// What the key pointed at when it was looked up.
+    /// Returns the key's entry at the time of the lookup.
     pub fn entry(&self) -> &KeyEntry {
         &self.stamped.entry
     }
@@ -64,27 +65,27 @@ impl FoundBlob {
         self.stamped
     }
 
-    /// The blob.
+    /// Returns the blob's metadata record.
     pub fn blob(&self) -> &Blob {
         &self.blob
     }
 
-    /// Of all its extents; `None` for an empty blob.
+    /// Returns the layout of the blob's segments, or `None` for an empty blob.
     pub fn layout(&self) -> Option<&Layout> {
         self.layout.as_ref()
     }
 
-    /// Segments in the order of their first use.
+    /// Returns the blob's segments in order of first use.
     pub fn segments(&self) -> &[Segment] {
         &self.segments
     }
 
-    /// A node that keeps chunks of it, if it is still registered.
+    /// Returns a node that stores chunks of the blob, or `None` if it is no longer registered.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.get(&id)
     }
 
-    /// What became of a chunk of it, as far as the masters knew when it was looked up.
+    /// Returns the state of one of the blob's chunks at the time of the lookup.
     pub fn chunk_state(&self, chunk: &Chunk) -> ChunkState {
         let node = chunk.place.and_then(|place| {
             let node = self.node(place.node)?;
@@ -93,7 +94,7 @@ impl FoundBlob {
         ChunkState::of(chunk, node)
     }
 
-    /// Whether enough chunks can be read now, as far as the masters knew when it was looked up.
+    /// Returns whether every segment had enough readable chunks at the time of the lookup.
     pub fn is_readable(&self) -> bool {
         self.segments.iter().all(|segment| {
             let readable = segment.chunks.iter().filter(|chunk| self.chunk_state(chunk).can_be_read());
@@ -101,24 +102,24 @@ impl FoundBlob {
         })
     }
 
-    /// `known` is the entry of a blob that is looked up again by its id.
+    /// Validates a lookup response. `known` supplies the entry if the blob was looked up by id.
     pub(crate) fn from_wire(
-        answer: wire::LookUpResponse,
+        response: wire::LookUpResponse,
         known: Option<StampedEntry>,
         registry: &Arc<OpenSegments>,
     ) -> Result<Self, ClientError> {
         let broken = |error: cairn_proto::Refusal| ClientError::protocol(PEER, error);
-        let stamped = answer.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
-        let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "a key looked up without its entry"))?;
-        let blob = answer.blob.ok_or_else(|| ClientError::protocol(PEER, "an answer without the blob"))?;
+        let stamped = response.entry.map(StampedEntry::try_from).transpose().map_err(broken)?.or(known);
+        let stamped = stamped.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no entry"))?;
+        let blob = response.blob.ok_or_else(|| ClientError::protocol(PEER, "the lookup response has no blob"))?;
         let blob = Blob::try_from(blob).map_err(broken)?;
-        let nodes = answer.nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
+        let nodes = response.nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
         let records =
-            answer.segments.into_iter().map(Segment::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
-        let tokens = records.iter().map(|segment| segment.id).zip(answer.tokens).collect();
+            response.segments.into_iter().map(Segment::try_from).collect::<Result<Vec<_>, _>>().map_err(broken)?;
+        let tokens = records.iter().map(|segment| segment.id).zip(response.tokens).collect();
         let (layout, segments, starts) = map(&blob, records)?;
         if stamped.entry.blob != blob.id || stamped.entry.size_bytes != blob.size_bytes {
-            return Err(ClientError::protocol(PEER, "an entry that is not of the blob it came with"));
+            return Err(ClientError::protocol(PEER, "the entry in the lookup response belongs to another blob"));
         }
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         registry.add(&ids);
@@ -127,12 +128,12 @@ impl FoundBlob {
         Ok(Self { stamped, blob, layout, segments, nodes, tokens, starts, _open: open })
     }
 
-    /// What to show a node that is asked for a chunk of a segment.
+    /// Returns the token that authorizes reads of a segment's chunks.
     pub(crate) fn token(&self, segment: SegmentId) -> Bytes {
         self.tokens.get(&segment).cloned().unwrap_or_default()
     }
 
-    /// Where row `row` of the blob lies. The row is one of the blob's.
+    /// Returns the location of `row`, which must be within the blob.
     pub(crate) fn place(&self, layout: &Layout, row: u64) -> RowPlace {
         let extent = self.starts.partition_point(|(first, _)| *first <= row) - 1;
         let (first, segment) = self.starts[extent];
@@ -140,15 +141,15 @@ impl FoundBlob {
         RowPlace { segment, row, length: layout.row_length(self.segments[segment].length_bytes, row) }
     }
 
-    /// The node that keeps a chunk, if one does.
-    pub(crate) fn keeper(&self, segment: usize, chunk: usize) -> Option<&Node> {
+    /// Returns the node that stores a chunk, if there is one.
+    pub(crate) fn chunk_node(&self, segment: usize, chunk: usize) -> Option<&Node> {
         let place = self.segments[segment].chunks[chunk].place?;
         self.node(place.node)
     }
 
-    /// The name of the node that keeps a chunk, for messages.
-    pub(crate) fn keeper_name(&self, segment: usize, chunk: usize) -> String {
-        match (self.segments[segment].chunks[chunk].place, self.keeper(segment, chunk)) {
+    /// Returns the name of the node that stores a chunk, for error messages.
+    pub(crate) fn chunk_node_name(&self, segment: usize, chunk: usize) -> String {
+        match (self.segments[segment].chunks[chunk].place, self.chunk_node(segment, chunk)) {
             (_, Some(node)) => node.name.clone(),
             (Some(place), None) => format!("unregistered node {}", place.node),
             (None, _) => "no node".to_owned(),
@@ -158,7 +159,7 @@ impl FoundBlob {
 
 type Map = (Option<Layout>, Vec<Segment>, Vec<(u64, usize)>);
 
-/// Checks that the extents are whole rows of the segments that came along, of one layout, and sum up to the blob.
+/// Checks that the extents cover whole rows of the given segments, share one layout, and add up to the blob's size.
 fn map(blob: &Blob, records: Vec<Segment>) -> Result<Map, ClientError> {
     let mut records: HashMap<SegmentId, Segment> = records.into_iter().map(|segment| (segment.id, segment)).collect();
     let (mut layout, mut segments, mut starts) = (None, Vec::<Segment>::new(), Vec::new());
@@ -174,30 +175,30 @@ fn map(blob: &Blob, records: Vec<Segment>) -> Result<Map, ClientError> {
         let segment = &segments[index];
         let own = wire_layout::from_wire(PEER, Some(&segment.layout))?;
         if *layout.get_or_insert(own) != own {
-            return Err(broken("another layout than the first"));
+            return Err(broken("its layout differs from that of the first extent"));
         }
         if segment.length_bytes > own.largest_length_bytes() || segment.chunks.len() != own.chunks() {
-            return Err(broken("a segment that does not fit its layout"));
+            return Err(broken("its segment does not match the layout"));
         }
         let row_size = own.row_size_bytes() as u64;
         let start = extent.first_row.checked_mul(row_size).ok_or_else(|| broken("rows out of range"))?;
         let end = start.checked_add(extent.length_bytes).ok_or_else(|| broken("bytes out of range"))?;
         let is_last = number + 1 == blob.extents.len();
         if end > segment.length_bytes || own.row_count(extent.length_bytes) != extent.rows {
-            return Err(broken("rows and bytes that its segment does not have"));
+            return Err(broken("it exceeds its segment"));
         }
         if !is_last && !extent.length_bytes.is_multiple_of(row_size) {
-            return Err(broken("a short row in mid-blob"));
+            return Err(broken("it ends within a row but is not the last extent"));
         }
         starts.push((rows, index));
         rows += extent.rows;
         length += extent.length_bytes;
         if length > own.largest_length_bytes() {
-            return Err(broken("longer than the layout allows"));
+            return Err(broken("the blob is longer than the layout allows"));
         }
     }
     if length != blob.size_bytes {
-        let why = format!("blob {} of {} bytes with extents of {length}", blob.id, blob.size_bytes);
+        let why = format!("blob {} has size {}, but its extents add up to {length}", blob.id, blob.size_bytes);
         return Err(ClientError::protocol(PEER, why));
     }
     Ok((layout, segments, starts))

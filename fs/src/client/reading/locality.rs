@@ -1,6 +1,6 @@
 use cairn_proto::wire::Label;
 
-/// How far apart two places are: the labels of ours, widest first, that the other does not share. A client without
+/// Returns the number of our labels, widest first, from the first one that differs from `theirs`. A client without
 /// labels is equally far from every node.
 pub(crate) fn distance(ours: &[Label], theirs: &[Label]) -> usize {
     let shared = ours.iter().zip(theirs).take_while(|(our, their)| our == their).count();
@@ -23,11 +23,11 @@ mod tests {
 
     #[test]
     fn distance_counts_labels_from_the_first_difference() {
-        let here = labels(["eu", "a", "r1"]);
-        assert_eq!(distance(&here, &here), 0);
-        assert_eq!(distance(&here, &labels(["eu", "a", "r2"])), 1);
-        assert_eq!(distance(&here, &labels(["us", "a", "r1"])), 3);
-        assert_eq!(distance(&[], &here), 0);
-        assert_eq!(distance(&here, &[]), 3);
+        let available = labels(["eu", "a", "r1"]);
+        assert_eq!(distance(&available, &available), 0);
+        assert_eq!(distance(&available, &labels(["eu", "a", "r2"])), 1);
+        assert_eq!(distance(&available, &labels(["us", "a", "r1"])), 3);
+        assert_eq!(distance(&[], &available), 0);
+        assert_eq!(distance(&available, &[]), 3);
     }
 }

@@ -1,32 +1,31 @@
 use std::ops::Range;
 
-/// What is read ahead at the second sequential read, and from where the window doubles.
+/// Initial size of the read-ahead window, which doubles with each sequential read.
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
-/// The most that is read ahead of a reader.
+/// Maximum size of the read-ahead window.
 pub(crate) const LARGEST_WINDOW_BYTES: u64 = 8 << 20;
 /// Concurrent reads of a sequential reader may arrive out of order; up to this distance they still count as sequential.
-const DISORDER_BYTES: u64 = 1 << 20;
+const REORDER_TOLERANCE_BYTES: u64 = 1 << 20;
 
-/// What to fetch and what to keep after a read.
+/// Read-ahead decision for one read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReadPlan {
-    /// The read goes on where the ones before were.
+    /// Whether the read continues the previous reads.
     pub(crate) sequential: bool,
-    /// What to fetch ahead now.
+    /// Range to prefetch now.
     pub(crate) ahead: Option<Range<u64>>,
-    /// What was fetched ahead in front of this offset is no longer needed.
+    /// Prefetched data before this offset can be released.
     pub(crate) keep_from: u64,
 }
 
-/// Decides how far to read ahead of one reader: a window that doubles while reads are sequential, and closes when
-/// they are not.
+/// Read-ahead policy of one reader: a window that doubles while reads are sequential, and resets on a random read.
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     size_bytes: u64,
     expected: u64,
     window: u64,
     fetched_to: u64,
-    /// What is left to be read, if nothing is read twice.
+    /// Bytes left to read, assuming that no byte is read twice.
     unread_bytes: u64,
 }
 
@@ -35,7 +34,7 @@ impl ReadAhead {
         Self { size_bytes, expected: 0, window: 0, fetched_to: 0, unread_bytes: size_bytes }
     }
 
-    /// Notes a read and decides what to fetch ahead.
+    /// Records a read and returns the read-ahead plan.
     pub(crate) fn on_read(&mut self, read: &Range<u64>) -> ReadPlan {
         if !self.is_sequential(read) {
             (self.expected, self.fetched_to, self.window) = (read.end, read.end, 0);
@@ -47,20 +46,21 @@ impl ReadAhead {
         self.fetched_to = self.fetched_to.max(self.expected);
         let target = self.expected.saturating_add(self.window).min(self.size_bytes);
         let due = target.saturating_sub(self.fetched_to);
-        // In portions of half a window, so that a node is asked for many cells at once.
+        // Prefetch at least half a window at a time, so that each request covers many cells.
         let ahead =
             (due > 0 && (due >= self.window / 2 || target == self.size_bytes)).then_some(self.fetched_to..target);
         if ahead.is_some() {
             self.fetched_to = target;
         }
         self.unread_bytes = self.unread_bytes.saturating_sub(read.end - read.start);
-        // Who has read it all may keep the file open for long.
-        let keep_from = if self.unread_bytes == 0 { u64::MAX } else { self.expected.saturating_sub(DISORDER_BYTES) };
+        // Release everything once the file has been read, since it may stay open for a long time.
+        let keep_from =
+            if self.unread_bytes == 0 { u64::MAX } else { self.expected.saturating_sub(REORDER_TOLERANCE_BYTES) };
         ReadPlan { sequential: true, ahead, keep_from }
     }
 
-    /// The read-ahead from `start` on was skipped for lack of memory.
-    pub(crate) fn put_off(&mut self, start: u64) {
+    /// Records that the read-ahead from `start` was skipped for lack of memory.
+    pub(crate) fn postpone(&mut self, start: u64) {
         self.fetched_to = self.fetched_to.min(start);
     }
 
@@ -68,7 +68,7 @@ impl ReadAhead {
         if self.window == 0 {
             return read.start == self.expected;
         }
-        read.start <= self.expected + DISORDER_BYTES && read.start + DISORDER_BYTES >= self.expected
+        read.start <= self.expected + REORDER_TOLERANCE_BYTES && read.start + REORDER_TOLERANCE_BYTES >= self.expected
     }
 }
 
@@ -76,7 +76,7 @@ impl ReadAhead {
 mod tests {
     use proptest::prelude::{prop_assert, proptest};
 
-    use super::{DISORDER_BYTES, FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES, ReadAhead};
+    use super::{FIRST_WINDOW_BYTES, LARGEST_WINDOW_BYTES, REORDER_TOLERANCE_BYTES, ReadAhead};
 
     const SIZE: u64 = 1 << 30;
     const READ: u64 = 128 << 10;
@@ -85,7 +85,7 @@ mod tests {
     fn read_ahead_keeps_nothing_once_the_whole_file_is_read() {
         let mut ahead = ReadAhead::new(4 * READ);
         let keeps = |ahead: &mut ReadAhead, number: u64| ahead.on_read(&(number * READ..(number + 1) * READ)).keep_from;
-        assert_eq!([0, 1, 3].map(|number| keeps(&mut ahead, number)), [0; 3], "one read is still to come");
+        assert_eq!([0, 1, 3].map(|number| keeps(&mut ahead, number)), [0; 3], "one read is still outstanding");
         assert_eq!(keeps(&mut ahead, 2), u64::MAX);
     }
 
@@ -128,7 +128,7 @@ mod tests {
     fn postponed_read_ahead_is_planned_again() {
         let mut ahead = ReadAhead::new(SIZE);
         let first = ahead.on_read(&(0..READ)).ahead.unwrap();
-        ahead.put_off(first.start);
+        ahead.postpone(first.start);
         assert_eq!(ahead.on_read(&(READ..2 * READ)).ahead.unwrap().start, 2 * READ);
     }
 
@@ -142,7 +142,7 @@ mod tests {
                 let read = position..(position + length).min(size);
                 position = read.end;
                 let plan = ahead.on_read(&read);
-                prop_assert!(plan.sequential && plan.keep_from + DISORDER_BYTES <= position.max(DISORDER_BYTES));
+                prop_assert!(plan.sequential && plan.keep_from + REORDER_TOLERANCE_BYTES <= position.max(REORDER_TOLERANCE_BYTES));
                 if let Some(range) = plan.ahead {
                     prop_assert!(range.start >= position && range.start >= fetched_to && range.end <= size);
                     prop_assert!(range.end - position <= LARGEST_WINDOW_BYTES);

@@ -8,13 +8,13 @@ use tokio::sync::watch;
 use crate::cache::CellKey;
 use crate::client::error::ClientError;
 
-/// The cells that are being fetched, or that a reader holds, so that no cell is fetched twice at a time.
+/// Cells that are in flight or held by a reader. Concurrent reads of a cell share one fetch through this table.
 #[derive(Debug, Default)]
 pub(crate) struct SlotTable {
     slots: Mutex<HashMap<CellKey, Weak<CellSlot>>>,
 }
 
-/// A cell that is here or on its way.
+/// Shared result of the fetch of one cell.
 #[derive(Debug)]
 pub(crate) struct CellSlot {
     key: CellKey,
@@ -24,12 +24,12 @@ pub(crate) struct CellSlot {
 
 #[derive(Debug, Clone)]
 enum SlotState {
-    OnItsWay,
-    Here(Bytes),
+    InFlight,
+    Available(Bytes),
     Failed(ClientError),
 }
 
-/// The duty to fill a slot, held by the task that fetches the cell. Dropping it tells all waiters that none will come.
+/// Write end of a slot, held by the task that fetches the cell. Dropping it unfilled wakes all waiters.
 #[derive(Debug)]
 pub(crate) struct SlotFiller {
     key: CellKey,
@@ -37,14 +37,15 @@ pub(crate) struct SlotFiller {
 }
 
 impl SlotTable {
-    /// The slot of a cell, and the duty to fill it unless another task has that already.
+    /// Returns the slot of a cell. Also returns a filler if no other task is fetching the cell, in which case the
+    /// caller must.
     pub(crate) fn join(self: &Arc<Self>, key: CellKey) -> (Arc<CellSlot>, Option<SlotFiller>) {
         let mut slots = self.slots.lock();
         let found = slots.get(&key).and_then(Weak::upgrade);
         if let Some(slot) = found.as_ref().filter(|slot| !slot.is_broken()) {
             return (Arc::clone(slot), None);
         }
-        let (filler, state) = watch::channel(SlotState::OnItsWay);
+        let (filler, state) = watch::channel(SlotState::InFlight);
         let slot = Arc::new(CellSlot { key, state, table: Arc::clone(self) });
         slots.insert(key, Arc::downgrade(&slot));
         // `found` may be the last owner of its slot, whose drop takes the lock too.
@@ -54,22 +55,22 @@ impl SlotTable {
 }
 
 impl CellSlot {
-    /// The payload, once it is here. `None`: whoever fetched it broke off.
+    /// Waits for the payload. Returns `None` if the fetch was cancelled.
     pub(crate) async fn wait(&self) -> Option<Result<Bytes, ClientError>> {
         let mut state = self.state.clone();
-        let state = state.wait_for(|state| !matches!(state, SlotState::OnItsWay)).await.ok()?.clone();
+        let state = state.wait_for(|state| !matches!(state, SlotState::InFlight)).await.ok()?.clone();
         match state {
-            SlotState::OnItsWay => None,
-            SlotState::Here(payload) => Some(Ok(payload)),
+            SlotState::InFlight => None,
+            SlotState::Available(payload) => Some(Ok(payload)),
             SlotState::Failed(error) => Some(Err(error)),
         }
     }
 
-    /// Whether it will never be filled.
+    /// Returns whether the fetch has failed or was cancelled.
     pub(crate) fn is_broken(&self) -> bool {
         match &*self.state.borrow() {
-            SlotState::OnItsWay => self.state.has_changed().is_err(),
-            SlotState::Here(_) => false,
+            SlotState::InFlight => self.state.has_changed().is_err(),
+            SlotState::Available(_) => false,
             SlotState::Failed(_) => true,
         }
     }
@@ -90,7 +91,7 @@ impl SlotFiller {
     }
 
     pub(crate) fn fill(self, payload: Bytes) {
-        self.state.send_replace(SlotState::Here(payload));
+        self.state.send_replace(SlotState::Available(payload));
     }
 
     pub(crate) fn fail(self, error: ClientError) {

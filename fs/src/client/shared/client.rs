@@ -9,44 +9,47 @@ use super::connection::Connection;
 use crate::client::error::ClientError;
 use crate::client::options::ClientOptions;
 
-/// A connection to a cluster, cheap to clone. All clones share one session, one set of node
-/// connections, one write budget and one cell cache.
+/// Handle to a cluster. Cloning is cheap: all clones share one session, the node connections, the memory budgets and
+/// the cell cache.
+///
+/// See the [crate documentation](crate) for an example.
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) connection: Arc<Connection>,
 }
 
 impl Client {
-    /// Asks nobody yet. For what any master answers, as [`Self::masters`] and [`Self::leader`] do, also where none is
-    /// elected.
+    /// Creates a client without contacting the cluster. Unlike [`Self::connect`], this works while no master is
+    /// elected, which is enough for [`Self::masters`] and [`Self::leader`].
     pub async fn open(options: ClientOptions) -> Result<Self, ClientError> {
         Ok(Self { connection: Connection::open(options).await? })
     }
 
-    /// Finds the elected master. No session is opened before one is needed.
+    /// Creates a client and waits until the elected master responds. A session is opened later, on first use.
     pub async fn connect(options: ClientOptions) -> Result<Self, ClientError> {
         let client = Self::open(options).await?;
         let connection = &client.connection;
-        // Any key will do: what counts is that an elected master answers.
+        // The listing only checks that an elected master responds.
         let probe = wire::ListRequest { limit: 1, ..wire::ListRequest::default() };
-        match connection.ask("connect to the cluster", MetadataClient::LIST, probe).await {
-            Ok(answer) => connection.open_segments.observe_index(answer.applied_index),
-            // It knows the client's access key, which may list some keys alone.
+        match connection.send_idempotent("connect to the cluster", MetadataClient::LIST, probe).await {
+            Ok(response) => connection.open_segments.observe_index(response.applied_index),
+            // The access key is valid, but may list only some prefixes.
             Err(ClientError::AccessDenied { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(client)
     }
 
-    /// Makes open files survive a pause or disconnection of this client for the masters' `open_file_timeout`, instead of
-    /// their `session_timeout`. If the process dies, its uncommitted chunks stay as long. A mount does this by itself.
+    /// Makes open files survive a pause or disconnection of this client for the masters' `open_file_timeout`, instead
+    /// of their `session_timeout`. If the process dies, its uncommitted chunks stay for the same time. A mount enables
+    /// this automatically.
     ///
-    /// Applies to sessions opened later, so call it before the first read or write.
+    /// Applies only to sessions opened later, so call it before the first read or write.
     pub fn keep_open_files(&self) {
         self.connection.sessions.keep_open_files();
     }
 
-    /// Returns the number of the latest session, and of each later one.
+    /// Returns a receiver for the id of the current session and of each later one.
     pub(crate) fn session_ids(&self) -> watch::Receiver<Option<SessionId>> {
         self.connection.sessions.ids()
     }
@@ -56,7 +59,7 @@ impl Client {
         self.connection.sessions.close_by_id(session, self.connection.deadline()).await
     }
 
-    /// Ends the session. Segments still being written are aborted.
+    /// Closes the session, which all clones share, and aborts its uncommitted writes.
     pub async fn close(self) {
         self.connection.sessions.close().await;
     }

@@ -14,18 +14,18 @@ use super::key_cache::KeyCache;
 use super::memory_budget::MemoryBudget;
 use super::own_changes::OwnChanges;
 use crate::cache::CellCache;
-use crate::client::client_session::{OpenSegments, SessionKeeper};
+use crate::client::client_session::{OpenSegments, SessionManager};
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind, MasterClient, UnansweredLimits};
 use crate::client::node::NodePool;
 use crate::client::options::ClientOptions;
 
-/// Values in flight to the masters: enough to keep a connection busy. Further ones wait in the memory of their callers.
-const VALUES_UNDER_WAY_BYTES: usize = 4 << 20;
-/// Rows being read back to restore chunks of open segments in the background.
+/// Memory limit for key-value writes in flight. It is enough to keep a connection busy; further callers wait.
+const VALUES_IN_FLIGHT_BYTES: usize = 4 << 20;
+/// Memory limit for rows that are read back to restore chunks of open segments in the background.
 const RESTORE_BYTES: usize = 8 << 20;
-/// Layouts whose coding tables are kept.
-const KEPT_CODERS: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
+/// Maximum number of layouts with cached coding tables.
+const CACHED_CODERS_LIMIT: NonZeroUsize = NonZeroUsize::new(16).expect("not 0");
 
 /// State that all clones of a client share.
 #[derive(Debug)]
@@ -35,16 +35,16 @@ pub(crate) struct Connection {
     pub(crate) open_segments: Arc<OpenSegments>,
     pub(crate) own_changes: OwnChanges,
     pub(crate) key_cache: KeyCache,
-    pub(crate) sessions: SessionKeeper,
+    pub(crate) sessions: SessionManager,
     pub(crate) nodes: Arc<NodePool>,
     pub(crate) write_budget: MemoryBudget,
-    /// Of rows that are read back in the background.
+    /// Budget for rows that are read back in the background.
     pub(crate) restore_budget: MemoryBudget,
-    /// Of reads that somebody waits for.
+    /// Budget for reads that a caller waits for.
     pub(crate) read_budget: MemoryBudget,
-    /// Of cells read ahead.
+    /// Budget for read-ahead.
     pub(crate) read_ahead_budget: MemoryBudget,
-    /// Of values on their way to the key-value service.
+    /// Budget for key-value writes in flight.
     pub(crate) values_budget: MemoryBudget,
     pub(crate) cache: CellCache,
     pub(crate) slots: Arc<SlotTable>,
@@ -62,7 +62,7 @@ impl Connection {
         let open_segments = Arc::new(OpenSegments::default());
         let nodes = Arc::new(NodePool::new(connector(Peer::Node)));
         let (contact, purpose) = (Arc::clone(&nodes.master_contact), options.purpose.clone());
-        let sessions = SessionKeeper::new(Arc::clone(&masters), Arc::clone(&open_segments), contact, purpose);
+        let sessions = SessionManager::new(Arc::clone(&masters), Arc::clone(&open_segments), contact, purpose);
         Ok(Arc::new(Self {
             masters,
             open_segments,
@@ -74,10 +74,10 @@ impl Connection {
             restore_budget: MemoryBudget::new(RESTORE_BYTES),
             read_budget: MemoryBudget::new(options.read_memory_bytes / 2),
             read_ahead_budget: MemoryBudget::new(options.read_memory_bytes / 2),
-            values_budget: MemoryBudget::new(VALUES_UNDER_WAY_BYTES),
+            values_budget: MemoryBudget::new(VALUES_IN_FLIGHT_BYTES),
             cache: CellCache::new(options.cache_bytes),
             slots: Arc::default(),
-            coders: Mutex::new(LruCache::new(KEPT_CODERS)),
+            coders: Mutex::new(LruCache::new(CACHED_CODERS_LIMIT)),
             options,
         }))
     }
@@ -86,7 +86,7 @@ impl Connection {
         Instant::now() + self.options.deadline
     }
 
-    /// So much of a file was just read or written: returns when it may go on.
+    /// Charges `bytes` to the bandwidth limit, and waits if the limit is exceeded.
     pub(crate) async fn spend(&self, bytes: usize) {
         if let Some(limit) = &self.options.bandwidth {
             limit.spend(bytes as u64).await;
@@ -98,15 +98,20 @@ impl Connection {
     }
 
     /// Sends an idempotent request.
-    pub(crate) async fn ask<Q, A>(&self, what: &'static str, method: Method<Q, A>, request: Q) -> Result<A, ClientError>
+    pub(crate) async fn send_idempotent<Q, A>(
+        &self,
+        what: &'static str,
+        method: Method<Q, A>,
+        request: Q,
+    ) -> Result<A, ClientError>
     where
         Q: WireMessage,
         A: WireMessage,
     {
-        self.ask_as(CallKind::Idempotent, what, method, request).await
+        self.send_as(CallKind::Idempotent, what, method, request).await
     }
 
-    /// Sends a read-only request that may give up early.
+    /// Sends a read-only request with a short timeout.
     pub(crate) async fn overview<Q, A>(
         &self,
         what: &'static str,
@@ -117,10 +122,10 @@ impl Connection {
         Q: WireMessage,
         A: WireMessage,
     {
-        self.ask_as(CallKind::Overview, what, method, request).await
+        self.send_as(CallKind::Overview, what, method, request).await
     }
 
-    pub(crate) async fn ask_as<Q, A>(
+    pub(crate) async fn send_as<Q, A>(
         &self,
         kind: CallKind,
         what: &'static str,
@@ -135,7 +140,8 @@ impl Connection {
         self.masters.call(call, method, request).await.map_err(|error| error.into_client_error(what))
     }
 
-    /// Sends a mutation in the client session; in a new one if that expired before the first attempt arrived.
+    /// Sends a mutation in the current session. Retries in a new session if that one expired before any attempt was
+    /// applied.
     pub(crate) async fn mutate<Q, A>(
         &self,
         what: &'static str,
@@ -156,7 +162,7 @@ impl Connection {
                 {
                     session.mark_expired();
                 }
-                answer => return answer.map_err(|error| error.into_client_error(what)),
+                response => return response.map_err(|error| error.into_client_error(what)),
             }
         }
     }

@@ -6,17 +6,16 @@ use cairn_proto::records::{Key, KeyChange, StampedEntry};
 use lru::LruCache;
 use parking_lot::Mutex;
 
-/// Memory for what is known: some thirty thousand names.
+/// Memory limit of the cache, enough for about 30,000 keys.
 const KNOWN_LIMIT_BYTES: usize = 8 << 20;
-/// What a key takes beside its text.
+/// Memory used by an entry in addition to the key's text.
 const ENTRY_BYTES: usize = 256;
-/// Keys of which only the last change is remembered, so that older answers are not cached.
+/// Maximum number of uncached keys whose last change is remembered, so that older responses are not cached.
 const CHANGED_LIMIT: usize = 1024;
 
-/// Entries of keys that this client changed or looked up. They are valid while a watch reports every change: an entry
-/// is served until the watch reports another.
+/// Cache of the entries that this client has changed or looked up. It is valid only while a watch reports every change.
 ///
-/// Answers and changes carry their log index, so their order of arrival does not matter.
+/// Responses and changes carry their log index, so their order of arrival does not matter.
 #[derive(Debug)]
 pub(crate) struct KeyCache {
     state: Mutex<CacheState>,
@@ -24,14 +23,14 @@ pub(crate) struct KeyCache {
 
 #[derive(Debug)]
 struct CacheState {
-    /// A watch of all keys is running and reports every change.
-    is_told: bool,
+    /// Whether a watch of all keys is connected.
+    is_watched: bool,
     known: LruCache<Key, CachedKey>,
     known_bytes: usize,
     changed: LruCache<Key, LastChange>,
-    /// Answers up to this index are not cached: later changes may have been evicted.
-    forgotten_index: u64,
-    /// The highest index of anything that was said.
+    /// Responses up to this log index are not cached, because later changes may have been evicted.
+    evicted_index: u64,
+    /// Highest log index of any response or change.
     highest_index: u64,
 }
 
@@ -45,7 +44,7 @@ struct CachedKey {
 #[derive(Debug, Clone, Copy)]
 struct LastChange {
     index: u64,
-    /// What it points at since, if that was told.
+    /// The key's blob after the change, if known.
     blob: Option<BlobId>,
 }
 
@@ -53,50 +52,50 @@ impl KeyCache {
     pub(crate) fn new() -> Self {
         Self {
             state: Mutex::new(CacheState {
-                is_told: false,
+                is_watched: false,
                 known: LruCache::unbounded(),
                 known_bytes: 0,
                 changed: LruCache::unbounded(),
-                forgotten_index: 0,
+                evicted_index: 0,
                 highest_index: 0,
             }),
         }
     }
 
-    /// The cached entry of `key`, if the watch is running.
+    /// Returns the cached entry of `key`, if the watch is connected.
     pub(crate) fn get(&self, key: &Key) -> Option<StampedEntry> {
         let state = self.state.lock();
-        if state.is_told { state.known.peek(key).map(|known| known.stamped) } else { None }
+        if state.is_watched { state.known.peek(key).map(|known| known.stamped) } else { None }
     }
 
-    /// A master answered that `key` has the entry `stamped`, as of `index`.
+    /// Caches the entry of `key` from a response at log index `index`.
     pub(crate) fn insert(&self, key: &Key, index: u64, stamped: StampedEntry) {
         let mut state = self.state.lock();
-        if state.may_take(key, index, stamped.entry.blob) {
+        if state.may_cache(key, index, stamped.entry.blob) {
             state.keep(key, CachedKey { index, stamped });
         }
     }
 
-    /// A listing as of `index` had these entries. They are cached while there is room: a long one would drive out what is in
-    /// use.
+    /// Caches the entries of a listing at `index` while there is free space. A long listing must not evict entries that
+    /// are in use.
     pub(crate) fn insert_listed(&self, index: u64, listed: &[(Key, StampedEntry)]) {
         let mut state = self.state.lock();
         for (key, stamped) in listed {
             if state.known_bytes + size(key) > KNOWN_LIMIT_BYTES {
                 return;
             }
-            if state.may_take(key, index, stamped.entry.blob) {
+            if state.may_cache(key, index, stamped.entry.blob) {
                 state.keep(key, CachedKey { index, stamped: *stamped });
             }
         }
     }
 
-    /// A command at `index` changed what `key` points at.
+    /// Records that the command at `index` changed `key`.
     pub(crate) fn mark_changed(&self, key: &Key, index: u64) {
         self.state.lock().change(key, LastChange { index, blob: None });
     }
 
-    /// The cached entry of `key` may be wrong.
+    /// Drops the cached entry of `key`, which may be stale.
     pub(crate) fn invalidate(&self, key: &Key) {
         let mut state = self.state.lock();
         if let Some(index) = state.known.peek(key).map(|known| known.index) {
@@ -104,38 +103,38 @@ impl KeyCache {
         }
     }
 
-    /// A watch of all keys begins: every change behind `index` will be told.
+    /// Enables the cache for a new watch that reports every change after `index`.
     pub(crate) fn resume(&self, index: u64) {
         let mut state = self.state.lock();
         state.forget();
-        state.forgotten_index = state.forgotten_index.max(index);
-        state.is_told = true;
+        state.evicted_index = state.evicted_index.max(index);
+        state.is_watched = true;
     }
 
-    /// The watch reported these changes, and no others since its last report.
+    /// Applies the next changes that the watch has reported.
     pub(crate) fn apply(&self, changes: &[KeyChange]) {
         let mut state = self.state.lock();
         for change in changes {
             state.apply(change);
         }
-        state.is_told = true;
+        state.is_watched = true;
     }
 
-    /// The watch is cut off or closed.
+    /// Clears and disables the cache after the watch was disconnected or closed.
     pub(crate) fn suspend(&self) {
         let mut state = self.state.lock();
         state.forget();
-        state.is_told = false;
+        state.is_watched = false;
     }
 }
 
 impl CacheState {
-    fn may_take(&self, key: &Key, index: u64, blob: BlobId) -> bool {
+    fn may_cache(&self, key: &Key, index: u64, blob: BlobId) -> bool {
         let is_newer = self.known.peek(key).is_none_or(|known| known.index < index);
-        // A change that was told before the answer to it is what the answer says.
+        // If the watch reported the change before the response arrived, both must name the same blob.
         let fits =
             |changed: &LastChange| changed.index < index || (changed.index == index && changed.blob == Some(blob));
-        self.is_told && index > self.forgotten_index && is_newer && self.changed.peek(key).is_none_or(fits)
+        self.is_watched && index > self.evicted_index && is_newer && self.changed.peek(key).is_none_or(fits)
     }
 
     fn keep(&mut self, key: &Key, known: CachedKey) {
@@ -148,7 +147,7 @@ impl CacheState {
             && let Some((oldest, known)) = self.known.pop_lru()
         {
             self.known_bytes -= size(&oldest);
-            self.forgotten_index = self.forgotten_index.max(known.index);
+            self.evicted_index = self.evicted_index.max(known.index);
         }
     }
 
@@ -166,14 +165,14 @@ impl CacheState {
         if self.changed.len() > CHANGED_LIMIT
             && let Some((_, oldest)) = self.changed.pop_lru()
         {
-            self.forgotten_index = self.forgotten_index.max(oldest.index);
+            self.evicted_index = self.evicted_index.max(oldest.index);
         }
     }
 
     fn apply(&mut self, change: &KeyChange) {
         let entry = change.event.entry().copied();
-        let answered = self.known.peek_mut(&change.key).filter(|known| known.index == change.index);
-        match (answered, entry) {
+        let responded = self.known.peek_mut(&change.key).filter(|known| known.index == change.index);
+        match (responded, entry) {
             (Some(known), Some(entry)) if known.stamped.entry.blob == entry.blob => known.stamped.entry = entry,
             _ => self.change(&change.key, LastChange { index: change.index, blob: entry.map(|entry| entry.blob) }),
         }
@@ -184,7 +183,7 @@ impl CacheState {
         self.known.clear();
         self.known_bytes = 0;
         self.changed.clear();
-        self.forgotten_index = self.forgotten_index.max(self.highest_index);
+        self.evicted_index = self.evicted_index.max(self.highest_index);
     }
 }
 

@@ -15,13 +15,13 @@ impl MemoryBudget {
         Self { free: Arc::new(Semaphore::new(limit as usize)), limit }
     }
 
-    /// Waits for `bytes`, or for all there are if that is less.
+    /// Waits for `bytes` of the budget. A request above the limit acquires the whole budget.
     pub(crate) async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
         let taken = Arc::clone(&self.free).acquire_many_owned(self.clamp(bytes)).await;
         taken.expect("the budget is never closed")
     }
 
-    /// Takes `bytes` if they are free now.
+    /// Acquires `bytes` if they are available immediately.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_many_owned(self.clamp(bytes)).ok()
     }

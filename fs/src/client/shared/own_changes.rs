@@ -2,7 +2,7 @@ use std::collections::{HashSet, VecDeque};
 
 use parking_lot::Mutex;
 
-/// Remembered changes: enough for those that a watch has not reported yet.
+/// Maximum number of remembered changes; enough to cover those that a watch has not reported yet.
 const OWN_CHANGES_LIMIT: usize = 4096;
 
 /// Log indexes of the latest key changes made by this client, so that its own watch can recognise them.
@@ -18,7 +18,7 @@ struct Latest {
 }
 
 impl OwnChanges {
-    /// The masters answered that a change was made by the command at `index`.
+    /// Records that this client sent the command at `index`.
     pub(crate) fn add(&self, index: u64) {
         let mut latest = self.latest.lock();
         if !latest.known.insert(index) {
@@ -32,7 +32,7 @@ impl OwnChanges {
         }
     }
 
-    /// Whether the command at `index` is known to be this client's.
+    /// Returns whether this client is known to have sent the command at `index`.
     pub(crate) fn contains(&self, index: u64) -> bool {
         self.latest.lock().known.contains(&index)
     }

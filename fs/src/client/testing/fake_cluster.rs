@@ -16,12 +16,12 @@ pub(crate) struct FakeCluster {
 }
 
 impl FakeCluster {
-    /// With as many nodes as the layout has chunks; chunk i goes to node i.
+    /// Starts one node per chunk of the layout; chunk i is placed on node i.
     pub(crate) async fn start(layout: Layout) -> Self {
         Self::start_with_spares(layout, 0).await
     }
 
-    /// With further nodes, which take the place of others only.
+    /// Like [`Self::start`], with spare nodes that are used only as replacements.
     pub(crate) async fn start_with_spares(layout: Layout, spares: usize) -> Self {
         let (mut nodes, peers) = (Vec::new(), Peers::default());
         for number in 1..=layout.chunks() + spares {
@@ -49,7 +49,7 @@ pub(crate) fn key(text: &str) -> Key {
     Key::try_from(text).unwrap()
 }
 
-/// Bytes in which every cell differs.
+/// Returns test data in which every cell is different.
 pub(crate) fn bytes(length: usize) -> Vec<u8> {
     (0..length).map(|at| u8::try_from((at * 31 + at / 4096 * 7) % 251).unwrap()).collect()
 }
@@ -74,12 +74,12 @@ pub(crate) async fn read_all(reader: &BlobReader) -> Result<Vec<u8>, ClientError
     Ok(content)
 }
 
-/// Chunks that are at no node.
+/// Returns the indexes of the chunks that have no node.
 pub(crate) fn holes(segment: &Segment) -> Vec<usize> {
     (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].is_hole()).collect()
 }
 
-/// Writes a key, whose nodes `lost` die in the middle, and finds what was committed.
+/// Writes a key, kills the `lost` nodes halfway, and returns the committed blob.
 pub(crate) async fn put_with_losses(
     cluster: &FakeCluster,
     client: &Client,

@@ -15,16 +15,16 @@ use tonic::{Request, Response, Status};
 
 use crate::client::coding::wire_layout;
 
-/// What goes wrong at a master.
+/// Fault injected into a fake master.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum MasterFault {
-    /// Another one is elected; empty when none is.
+    /// Redirects to the given master, or to none if the address is empty.
     NotElected(String),
-    /// The next mutations are carried out, and their answers lost.
+    /// Applies this many mutations but drops their responses.
     LosesReplies(usize),
-    /// Aborts get lost on their way.
+    /// Drops abort requests.
     LosesAborts,
-    /// Requests are taken and never answered.
+    /// Accepts requests and never responds.
     Stopped,
 }
 
@@ -42,47 +42,47 @@ pub(crate) struct FakeMasterState {
     pub(crate) replies: HashMap<(u64, u64), wire::CommitBlobResponse>,
     pub(crate) requests_received: usize,
     pub(crate) openings_received: usize,
-    /// Nodes that the last opening did not want.
+    /// Nodes that the last `OpenTransaction` request excluded.
     pub(crate) avoided: Vec<Bytes>,
-    /// What the next openings are refused with, one after the other.
+    /// Refusals for the next `OpenTransaction` requests, in order.
     pub(crate) refused_openings: VecDeque<Refusal>,
     pub(crate) commits_received: usize,
     pub(crate) aborted: Vec<wire::TransactionId>,
     pub(crate) heartbeats: Vec<wire::HeartbeatRequest>,
-    /// Whether heartbeats report degraded segments and lost nodes are reused, which masters of earlier versions do not do.
+    /// Whether heartbeats report degraded segments and failed nodes are reused. Masters of formats 1 and 2 do neither.
     pub(crate) reports_degraded: bool,
     pub(crate) dead_boots: Vec<Bytes>,
     pub(crate) write_once: bool,
-    /// What it tells readers to show to nodes.
+    /// Read token returned by lookups.
     pub(crate) token: Bytes,
-    /// Why nobody may read.
+    /// If set, every lookup fails with this refusal.
     pub(crate) denied: Option<Refusal>,
-    /// What the next watchers are told, one after the other.
-    pub(crate) watches: VecDeque<ToldWatcher>,
+    /// Scripts for the next watch streams, in order.
+    pub(crate) watches: VecDeque<WatchScript>,
     pub(crate) watched: Vec<wire::WatchRequest>,
     pub(crate) fault: Option<MasterFault>,
 }
 
-/// What one watcher is told.
+/// Scripted messages of one watch stream.
 #[derive(Debug, Default)]
-pub(crate) struct ToldWatcher {
+pub(crate) struct WatchScript {
     pub(crate) messages: Vec<wire::WatchResponse>,
-    pub(crate) end: ToldEnd,
+    pub(crate) end: StreamEnd,
 }
 
-/// How the stream of a watcher goes on when all is told.
+/// Behaviour of a watch stream after its last message.
 #[derive(Debug, Default)]
-pub(crate) enum ToldEnd {
-    /// It falls silent.
+pub(crate) enum StreamEnd {
+    /// The stream stays open and sends nothing.
     #[default]
     Silence,
-    /// It breaks off.
+    /// The stream ends without an error.
     Break,
-    /// It ends with a reason.
+    /// The stream ends with a refusal.
     Refusal(Refusal),
 }
 
-/// A master that keeps its records in memory. Several may share one state, like masters of one cluster.
+/// Fake master that stores its metadata in memory.
 #[derive(Debug)]
 pub(crate) struct FakeMaster {
     pub(crate) address: String,
@@ -149,14 +149,14 @@ impl Service {
         }
     }
 
-    /// After a mutation was carried out.
-    fn answer<T>(&self, answer: T) -> Result<Response<T>, Status> {
+    /// Returns the response to an applied mutation, or drops it if that fault is injected.
+    fn response<T>(&self, response: T) -> Result<Response<T>, Status> {
         match &mut self.state.lock().fault {
             Some(MasterFault::LosesReplies(left)) if *left > 0 => {
                 *left -= 1;
                 Err(Status::unavailable("connection broke"))
             }
-            _ => Ok(Response::new(answer)),
+            _ => Ok(Response::new(response)),
         }
     }
 
@@ -329,7 +329,10 @@ impl Metadata for Service {
         let request = request.into_inner();
         let open = request.open.unwrap();
         self.check_session(open.transaction.unwrap().session)?;
-        assert!(request.kept_nodes.iter().all(|kept| open.nodes.contains(kept)), "what is kept was opened");
+        assert!(
+            request.kept_nodes.iter().all(|kept| open.nodes.contains(kept)),
+            "kept nodes must be nodes of the transaction"
+        );
         let was_started_again = |node: &wire::NodeInfo| {
             let is_known = !request.boots.is_empty() && !request.boots.contains(&node.boot);
             is_known && !request.kept_nodes.contains(&node.id)
@@ -373,14 +376,14 @@ impl Metadata for Service {
         let request = request.into_inner();
         let id = request.request.unwrap();
         self.check_session(id.client)?;
-        let answer = {
+        let response = {
             let mut state = self.state.lock();
             let known = state.replies.get(&(id.client, id.sequence)).cloned();
-            let answer = known.unwrap_or_else(|| state.commit(&request));
-            state.replies.insert((id.client, id.sequence), answer.clone());
-            answer
+            let response = known.unwrap_or_else(|| state.commit(&request));
+            state.replies.insert((id.client, id.sequence), response.clone());
+            response
         };
-        self.answer(answer)
+        self.response(response)
     }
 
     async fn look_up(&self, request: Request<wire::LookUpRequest>) -> Result<Response<wire::LookUpResponse>, Status> {
@@ -421,12 +424,12 @@ impl Metadata for Service {
         self.admit().await?;
         let mut state = self.state.lock();
         state.watched.push(request.into_inner());
-        let told = state.watches.pop_front().unwrap_or_default();
-        let messages = stream::iter(told.messages.into_iter().map(Ok));
-        let rest = match told.end {
-            ToldEnd::Silence => stream::pending().boxed(),
-            ToldEnd::Break => stream::empty().boxed(),
-            ToldEnd::Refusal(refusal) => stream::iter([Err(Status::from(refusal))]).boxed(),
+        let script = state.watches.pop_front().unwrap_or_default();
+        let messages = stream::iter(script.messages.into_iter().map(Ok));
+        let rest = match script.end {
+            StreamEnd::Silence => stream::pending().boxed(),
+            StreamEnd::Break => stream::empty().boxed(),
+            StreamEnd::Refusal(refusal) => stream::iter([Err(Status::from(refusal))]).boxed(),
         };
         Ok(Response::new(messages.chain(rest).boxed()))
     }

@@ -21,40 +21,40 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-/// Streams that one connection may have.
+/// Maximum number of concurrent streams per connection.
 const STREAMS: u32 = 1024;
 
-/// What goes wrong at a node.
+/// Fault injected into a fake node.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum NodeFault {
-    /// Every request fails as if nobody were there.
+    /// Every request fails as if the node were down.
     Dead,
-    /// Nothing that comes is read, probes included.
+    /// The node reads nothing from its connections, including probes.
     Stopped,
-    /// Seals take so long; all else, probes included, is answered at once.
+    /// Seals take this long; all other requests, including probes, are served immediately.
     SealsAfter(Duration),
     /// Writes are refused.
     RefusesWrites(Refusal),
-    /// Cells are kept, and not passed on.
-    PassesNothingOn,
+    /// Cells are stored but not relayed.
+    DropsRelayedCells,
 }
 
-/// What every node of a cluster keeps.
-pub(crate) type Peers = Arc<Mutex<HashMap<Bytes, Arc<Mutex<Stored>>>>>;
+/// State of every node in the cluster, by node id.
+pub(crate) type Peers = Arc<Mutex<HashMap<Bytes, Arc<Mutex<FakeNodeState>>>>>;
 
 /// Cells by stripe and row in the stripe.
 type Cells = BTreeMap<(u32, u32), Bytes>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct FakeNodeState {
     pub(crate) chunks: HashMap<(SegmentId, u32), Cells>,
     pub(crate) sealed: HashMap<(SegmentId, u32), Chunk>,
     pub(crate) fault: Option<NodeFault>,
-    /// What readers of sealed chunks must show.
+    /// Token required to read sealed chunks.
     pub(crate) token: Bytes,
     /// Names of the requests received.
     pub(crate) requests: Vec<&'static str>,
-    /// Connections that wait for a stopped node to go on.
+    /// Wakers of the connections that wait for a stopped node to resume.
     pub(crate) halted: Vec<Waker>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Stored {
 #[derive(Debug)]
 pub(crate) struct FakeNode {
     pub(crate) info: wire::NodeInfo,
-    pub(crate) stored: Arc<Mutex<Stored>>,
+    pub(crate) stored: Arc<Mutex<FakeNodeState>>,
     _server: AbortOnDropHandle<()>,
 }
 
@@ -70,16 +70,16 @@ pub(crate) struct FakeNode {
 struct Service {
     place: ChunkPlace,
     peers: Peers,
-    stored: Arc<Mutex<Stored>>,
+    stored: Arc<Mutex<FakeNodeState>>,
 }
 
 impl FakeNode {
-    /// One that passes cells on to its peers.
+    /// Starts a node that can relay cells to `peers`.
     pub(crate) async fn start(name: String, peers: &Peers) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let place = ChunkPlace { node: NodeId::generate(), incarnation: IncarnationId::generate() };
-        let stored = Arc::<Mutex<Stored>>::default();
+        let stored = Arc::<Mutex<FakeNodeState>>::default();
         let info = wire::NodeInfo {
             id: place.node.to_wire(),
             incarnation: place.incarnation.to_wire(),
@@ -105,7 +105,7 @@ impl FakeNode {
         self.set_fault(Some(fault));
     }
 
-    /// With none it goes on, if it was stopped.
+    /// Injects a fault, or clears it with `None`, which also resumes a stopped node.
     pub(crate) fn set_fault(&self, fault: Option<NodeFault>) {
         let mut stored = self.stored.lock();
         stored.fault = fault;
@@ -117,7 +117,7 @@ impl FakeNode {
     }
 
     /// Flips one bit of a stored cell, or removes it.
-    pub(crate) fn spoil(&self, segment: SegmentId, chunk: usize, row: (u32, u32), remove: bool) {
+    pub(crate) fn corrupt_cell(&self, segment: SegmentId, chunk: usize, row: (u32, u32), remove: bool) {
         let mut stored = self.stored.lock();
         let cells = stored.chunks.get_mut(&(segment, u32::try_from(chunk).unwrap())).unwrap();
         if remove {
@@ -133,21 +133,23 @@ impl FakeNode {
 impl Service {
     async fn admit(&self, name: &'static str, write: bool) -> Result<(), Status> {
         self.stored.lock().requests.push(name);
-        self.meet_fault(write).await
+        self.apply_fault(write).await
     }
 
-    async fn meet_fault(&self, write: bool) -> Result<(), Status> {
+    async fn apply_fault(&self, write: bool) -> Result<(), Status> {
         let fault = self.stored.lock().fault.clone();
         match fault {
             Some(NodeFault::Dead) => Err(Status::unavailable("dead")),
             Some(NodeFault::Stopped) => std::future::pending().await,
             Some(NodeFault::RefusesWrites(refusal)) if write => Err(refusal.into()),
-            Some(NodeFault::RefusesWrites(_) | NodeFault::PassesNothingOn | NodeFault::SealsAfter(_)) | None => Ok(()),
+            Some(NodeFault::RefusesWrites(_) | NodeFault::DropsRelayedCells | NodeFault::SealsAfter(_)) | None => {
+                Ok(())
+            }
         }
     }
 
-    fn pass_on(&self, relays: &[wire::RelayTarget], cells: &[Bytes]) {
-        if self.stored.lock().fault == Some(NodeFault::PassesNothingOn) {
+    fn relay(&self, relays: &[wire::RelayTarget], cells: &[Bytes]) {
+        if self.stored.lock().fault == Some(NodeFault::DropsRelayedCells) {
             return;
         }
         for relay in relays {
@@ -157,12 +159,12 @@ impl Service {
                 let id = CellId { chunk: u8::try_from(target.chunk_index).unwrap(), ..frame.id() };
                 Frame::from_payload(&id, &frame.payload()).into_bytes()
             };
-            // A copy that does not take them is none.
+            // A relay failure is ignored here, and detected when the copy is sealed.
             let _ = Self::store(&peers[&relay.node], target, cells.iter().map(copy).collect());
         }
     }
 
-    fn store(stored: &Mutex<Stored>, target: &wire::ChunkTarget, cells: Vec<Bytes>) -> Result<u64, Status> {
+    fn store(stored: &Mutex<FakeNodeState>, target: &wire::ChunkTarget, cells: Vec<Bytes>) -> Result<u64, Status> {
         let key = (SegmentId::from_wire(&target.segment).unwrap(), target.chunk_index);
         let mut stored = stored.lock();
         if stored.sealed.contains_key(&key) {
@@ -238,11 +240,11 @@ impl Chunks for Service {
         let (mut target, mut relays) = (None, Vec::new());
         let mut stored_cells = 0;
         while let Some(message) = messages.message().await? {
-            // A fault breaks streams that are open, too.
-            self.meet_fault(true).await?;
+            // A fault also breaks streams that are already open.
+            self.apply_fault(true).await?;
             target = target.or(message.target);
             relays.extend(message.relays);
-            self.pass_on(&relays, &message.cells);
+            self.relay(&relays, &message.cells);
             stored_cells += Self::store(&self.stored, target.as_ref().unwrap(), message.cells)?;
         }
         Ok(Response::new(wire::PutChunkResponse { stored_cells, attempt: target.map_or(0, |target| target.attempt) }))
@@ -259,7 +261,7 @@ impl Chunks for Service {
         }
         let request = request.into_inner();
         let target = request.target.unwrap();
-        self.pass_on(&request.relays, &request.cells);
+        self.relay(&request.relays, &request.cells);
         Self::store(&self.stored, &target, request.cells)?;
         let chunk = self.seal(&target, &request.expected.unwrap())?;
         Ok(Response::new(wire::SealBlobResponse { chunk: Some(wire::Chunk::from(&chunk)), token: Bytes::new() }))
@@ -275,10 +277,10 @@ impl Chunks for Service {
     }
 }
 
-/// A connection to a node, of which nothing is read while that is stopped.
+/// Server-side connection that stops reading while its node is stopped.
 struct HaltingStream {
     stream: TcpStream,
-    stored: Arc<Mutex<Stored>>,
+    stored: Arc<Mutex<FakeNodeState>>,
 }
 
 impl AsyncRead for HaltingStream {

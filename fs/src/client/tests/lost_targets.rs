@@ -1,4 +1,4 @@
-//! Nodes lost in mid-write: what becomes a hole, what is put on another node, and what fails.
+//! Node failures during a write: missing chunks, replacement nodes and failed writes.
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -10,7 +10,7 @@ use cairn_proto::ids::{BootId, NodeId};
 use cairn_proto::records::Chunk;
 use proptest::prelude::{ProptestConfig, prop_assert_eq, proptest};
 
-use super::{AMPLE, come_about, small_layout};
+use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::client::testing::{FakeCluster, NodeFault, bytes, find, holes, key, put, put_with_losses, read_all};
 use crate::client::{ClientError, Precondition, SegmentWriter};
 
@@ -45,7 +45,7 @@ async fn layout_with_one_code_chunk_replaces_every_lost_node() {
     write_rows(&mut segment, &content).await;
     for (lost, spare) in [(0, 3), (2, 4)] {
         cluster.nodes[lost].fail(NodeFault::Dead);
-        let deadline = Instant::now() + AMPLE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while cluster.nodes[spare].requests().is_empty() {
             assert!(Instant::now() < deadline, "node {lost} is not replaced");
             write_rows(&mut segment, &content).await;
@@ -54,7 +54,7 @@ async fn layout_with_one_code_chunk_replaces_every_lost_node() {
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
-/// The nodes that answer have sealed their chunks by then, so they are read as sealed ones.
+/// The healthy nodes have already sealed their chunks, so the rows are read back from sealed chunks.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_lost_at_the_seal_is_replaced_from_chunks_that_are_sealed() {
     let layout = small_layout();
@@ -91,15 +91,15 @@ async fn lost_replacement_is_replaced() {
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), content);
 }
 
-/// A node that refuses what belongs to its last boot takes what is sent under the next one. Its cells are gone.
-fn start_again(cluster: &FakeCluster, node: usize) {
+/// Simulates a restart: the node drops its cells and accepts writes again under a new boot id.
+fn restart_node(cluster: &FakeCluster, node: usize) {
     cluster.nodes[node].stored.lock().chunks.clear();
     cluster.nodes[node].set_fault(None);
     cluster.master.state.lock().nodes[node].boot = BootId::generate().to_wire();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_are_started_again_one_after_the_other_take_the_place_of_the_next() {
+async fn restarted_nodes_replace_nodes_that_fail_later() {
     let layout = small_layout();
     let cluster = FakeCluster::start(layout).await;
     let client = cluster.client().await;
@@ -108,18 +108,18 @@ async fn nodes_that_are_started_again_one_after_the_other_take_the_place_of_the_
     for lost in [0, 1, 2] {
         cluster.nodes[lost].fail(NodeFault::RefusesWrites(Refusal::WrongBoot { current: "another".to_owned() }));
         write_rows(&mut segment, &content).await;
-        // Its loss is known once a row was read back, and made good with the next one written.
+        // The read detects the failure, and the next write replaces the node.
         segment.read_row(0, layout.row_size_bytes()).await.unwrap();
-        start_again(&cluster, lost);
+        restart_node(&cluster, lost);
         write_rows(&mut segment, &content).await;
     }
     let sealed = segment.seal().await.unwrap();
     let nodes: HashSet<NodeId> = sealed.chunks.iter().filter_map(|chunk| Some(chunk.place?.node)).collect();
-    assert_eq!(nodes.len(), 5, "one hole, and each other chunk on a node of its own");
+    assert_eq!(nodes.len(), 5, "one chunk is missing, and the others are on distinct nodes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_silent_while_others_answer_is_replaced() {
+async fn unresponsive_node_is_replaced() {
     let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
     let cluster = FakeCluster::start_with_spares(layout, 1).await;
     let client = cluster.client().await;
@@ -129,7 +129,7 @@ async fn a_node_that_is_silent_while_others_answer_is_replaced() {
     cluster.nodes[0].fail(NodeFault::Stopped);
     let start = Instant::now();
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
-    assert!(start.elapsed() < AMPLE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,13 +141,13 @@ async fn write_fails_with_the_reason_when_no_node_is_left() {
     }
     let error = put(&client, "key", &bytes(100_000)).await.unwrap_err();
     assert!(matches!(error, ClientError::TargetsLost { .. }), "{error}");
-    for part in ["node-3", "node-4", "no other node took their place: no others are registered"] {
+    for part in ["node-3", "node-4", "no replacement node is available: no others are registered"] {
         assert!(error.to_string().contains(part), "{part} is not in: {error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn masters_are_told_of_the_replacement_by_heartbeats_and_the_abort() {
+async fn heartbeats_report_the_replacement_node() {
     let cluster = FakeCluster::start_with_spares(small_layout(), 1).await;
     let client = cluster.client().await;
     let mut segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
@@ -155,7 +155,7 @@ async fn masters_are_told_of_the_replacement_by_heartbeats_and_the_abort() {
         cluster.nodes[dead].fail(NodeFault::Dead);
     }
     write_rows(&mut segment, &bytes(200_000)).await;
-    // The loss of both is known once a row was read back.
+    // The read detects both failures.
     segment.read_row(0, 100).await.unwrap();
     write_rows(&mut segment, &bytes(200_000)).await;
     let spare = cluster.nodes[6].info.id.clone();
@@ -164,14 +164,14 @@ async fn masters_are_told_of_the_replacement_by_heartbeats_and_the_abort() {
         let last = heartbeats.last().map_or(&[][..], |heartbeat| &heartbeat.transactions);
         last.iter().any(|open| open.nodes.len() == 7 && open.nodes.contains(&spare))
     };
-    come_about("a heartbeat that names the replacement", is_named).await;
+    wait_until("a heartbeat that names the replacement", is_named).await;
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
-    /// The nodes compare what they hold with the writer's accounts at the seal, so a row counted twice or taken out
-    /// wrongly fails there. More rows are written than are remembered.
+    /// At the seal, nodes compare their cells with the writer's totals, so a row that is counted twice or subtracted
+    /// wrongly fails there. The test writes more rows than the writer remembers.
     #[test]
     fn rows_written_again_in_any_order_are_sealed_and_read_back(
         writes in proptest::collection::vec((0..70_u64, 1..=16_384_usize, 0..=255_u8), 1..40),
@@ -183,8 +183,8 @@ proptest! {
     }
 }
 
-/// Writes 70 full rows, then the given ones with nodes lost half way; the rows as they should be, and as they read back
-/// before the seal.
+/// Writes 70 full rows, then applies `writes`, killing the `lost` nodes halfway. Returns the expected rows and the rows
+/// read back before the seal.
 async fn rewrite(writes: Vec<(u64, usize, u8)>, lost: &[usize]) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let layout = small_layout();
     let cluster = FakeCluster::start_with_spares(layout, 1).await;

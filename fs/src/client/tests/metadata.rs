@@ -5,7 +5,7 @@ use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Attributes, Extent, Segment};
 
-use super::{come_about, small_layout};
+use super::{small_layout, wait_until};
 use crate::client::testing::{FakeCluster, FakeMaster, MasterFault, bytes, key, put};
 use crate::client::{BlobCommit, Client, ClientError, ClientOptions, Precondition};
 
@@ -51,9 +51,9 @@ async fn lost_reply_is_retried_at_the_same_master() {
     let client = Client::connect(ClientOptions { masters, ..cluster.options() }).await.unwrap();
     let sealed = sealed(&client).await;
     cluster.master.fail(MasterFault::LosesReplies(1));
-    let asked_before = stopped.state.lock().requests_received;
+    let requests_before = stopped.state.lock().requests_received;
     client.commit(commit_of(sealed)).await.unwrap();
-    assert_eq!(stopped.state.lock().requests_received, asked_before, "the other master does not answer");
+    assert_eq!(stopped.state.lock().requests_received, requests_before, "the stopped master must not be tried");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +65,7 @@ async fn commit_without_reply_has_unknown_outcome() {
     cluster.master.fail(MasterFault::LosesReplies(usize::MAX));
     let error = client.commit(commit_of(sealed)).await.unwrap_err();
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error}");
-    come_about("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
+    wait_until("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,9 +76,9 @@ async fn a_cancelled_commit_is_settled_by_an_abort() {
     cluster.master.fail(MasterFault::LosesReplies(usize::MAX));
     tokio::select! {
         result = client.commit(commit_of(sealed)) => panic!("no reply arrives: {result:?}"),
-        () = come_about("the commit is sent", || cluster.master.state.lock().commits_received > 0) => {}
+        () = wait_until("the commit is sent", || cluster.master.state.lock().commits_received > 0) => {}
     }
-    come_about("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
+    wait_until("an abort settles the outcome", || cluster.master.state.lock().aborted.len() == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,7 +93,7 @@ async fn the_elected_master_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_master_is_passed_over() {
+async fn stopped_master_is_skipped() {
     let cluster = FakeCluster::start(small_layout()).await;
     let stopped = FakeMaster::start(small_layout(), Vec::new()).await;
     stopped.fail(MasterFault::Stopped);
@@ -104,7 +104,7 @@ async fn a_stopped_master_is_passed_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_any_master_the_cluster_is_unreachable() {
-    // Bound and not listening: nothing else gets this port, and nothing answers.
+    // The port is bound but not listening, so connections are refused and no other test can take it.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -114,7 +114,7 @@ async fn without_any_master_the_cluster_is_unreachable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_no_master_answers_ends_before_its_deadline() {
+async fn request_fails_early_if_no_master_responds() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let mut options = ClientOptions::new(vec![socket.local_addr().unwrap().to_string()], "test");
@@ -127,7 +127,7 @@ async fn a_request_that_no_master_answers_ends_before_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_that_no_master_answers_ends_before_other_requests() {
+async fn listing_has_a_shorter_timeout_if_no_master_responds() {
     let cluster = FakeCluster::start(small_layout()).await;
     let limit = Duration::from_millis(500);
     let options = ClientOptions {
@@ -145,7 +145,7 @@ async fn a_listing_that_no_master_answers_ends_before_other_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn masters_that_answer_are_given_the_whole_deadline_to_elect_one() {
+async fn request_waits_for_an_election_until_its_deadline() {
     let cluster = FakeCluster::start(small_layout()).await;
     cluster.master.fail(MasterFault::NotElected(String::new()));
     let deadline = Duration::from_secs(2);
@@ -199,9 +199,9 @@ async fn an_open_transaction_is_reported_and_a_committed_one_is_not() {
     let client = cluster.client().await;
     let sealed = sealed(&client).await;
     let reported = || cluster.master.state.lock().heartbeats.last().map(|beat| beat.transactions.len());
-    come_about("an open transaction is told", || reported() == Some(1)).await;
+    wait_until("a heartbeat with the open transaction", || reported() == Some(1)).await;
     client.commit(commit_of(sealed)).await.unwrap();
-    come_about("its end is told", || reported() == Some(0)).await;
+    wait_until("a heartbeat without the transaction", || reported() == Some(0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -214,8 +214,8 @@ async fn a_client_follows_the_settings_of_the_cluster() {
         (state.write_once, state.layout) = (true, Layout::DEFAULT);
         state.heartbeats.clear();
     }
-    // A heartbeat is sent when the answer to the one before was read.
-    come_about("two heartbeats", || cluster.master.state.lock().heartbeats.len() > 1).await;
+    // The second heartbeat is sent only after the response to the first was processed.
+    wait_until("two heartbeats", || cluster.master.state.lock().heartbeats.len() > 1).await;
     assert!(client.is_write_once().await.unwrap());
     assert_eq!(client.default_layout().await.unwrap(), Layout::DEFAULT);
 }
@@ -244,7 +244,7 @@ async fn keys_are_listed_page_by_page() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layout_of_the_caller_is_used() {
+async fn explicit_layout_overrides_the_default() {
     let cluster = FakeCluster::start(small_layout()).await;
     let client = cluster.client().await;
     let layout = Layout::new(5, 1, 8192, 1 << 20).unwrap();

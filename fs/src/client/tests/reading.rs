@@ -7,7 +7,7 @@ use cairn_proto::ids::SegmentId;
 use futures_util::FutureExt;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert_eq, proptest};
 
-use super::{AMPLE, come_about, small_layout};
+use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::client::testing::{FakeCluster, MasterFault, NodeFault, bytes, find, put, read_all};
 use crate::client::{ClientError, ClientOptions, FoundBlob};
 
@@ -20,7 +20,7 @@ async fn cluster_with_blob(layout: Layout, length: usize) -> (FakeCluster, crate
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_blob_is_read_from_its_data_chunks_alone() {
+async fn healthy_blob_is_read_only_from_data_chunks() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 300_000).await;
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), bytes(300_000));
     for node in &cluster.nodes[4..] {
@@ -54,7 +54,11 @@ async fn read_fails_and_names_the_nodes_when_three_are_dead() {
         assert!(error.to_string().contains(name), "{error}");
     }
     cluster.nodes[0].set_fault(None);
-    assert_eq!(reader.read(0, 1000).await.unwrap(), bytes(300_000)[..1000], "the failure is not kept");
+    assert_eq!(
+        reader.read(0, 1000).await.unwrap(),
+        bytes(300_000)[..1000],
+        "a failed read must not affect later reads"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +67,7 @@ async fn a_stopped_node_delays_a_reader_once() {
     cluster.nodes[1].fail(NodeFault::Stopped);
     let start = Instant::now();
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), bytes(4 << 20));
-    assert!(start.elapsed() < AMPLE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +78,7 @@ async fn a_chunk_that_moved_is_looked_up_again() {
         let mut stored = cluster.nodes[0].stored.lock();
         (stored.chunks.remove(&(segment, 0)).unwrap(), stored.sealed.remove(&(segment, 0)).unwrap())
     };
-    // It now lies beside chunk 1, and the master says so.
+    // Move the chunk to the node of chunk 1, and update the metadata.
     {
         let mut stored = cluster.nodes[1].stored.lock();
         stored.chunks.insert((segment, 0), taken.0);
@@ -83,13 +87,13 @@ async fn a_chunk_that_moved_is_looked_up_again() {
         let chunks = &mut master.segments.get_mut(&segment).unwrap().chunks;
         (chunks[0].node, chunks[0].incarnation) = (chunks[1].node.clone(), chunks[1].incarnation.clone());
     }
-    // There are too few others to decode it from.
+    // Without the code chunks, the moved chunk cannot be decoded.
     cluster.nodes[4..].iter().for_each(|node| node.fail(NodeFault::Dead));
     assert_eq!(read_all(&client.reader(found)).await.unwrap(), bytes(100_000));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chunk_that_moved_is_done_without_while_no_master_answers() {
+async fn moved_chunk_is_decoded_while_no_master_responds() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let moved = (found.segments()[0].id, 0);
     cluster.nodes[0].stored.lock().chunks.remove(&moved).unwrap();
@@ -99,7 +103,7 @@ async fn a_chunk_that_moved_is_done_without_while_no_master_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_at_the_end_of_a_file_keeps_none_of_the_memory_for_reading_ahead() {
+async fn read_ahead_memory_is_released_at_end_of_file() {
     let (_cluster, client, found) = cluster_with_blob(small_layout(), 4 << 20).await;
     let reader = client.reader(found);
     assert_eq!(read_all(&reader).await.unwrap(), bytes(4 << 20));
@@ -108,14 +112,14 @@ async fn a_reader_at_the_end_of_a_file_keeps_none_of_the_memory_for_reading_ahea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_blob_gets_new_tokens_until_its_reader_may_not_read_any_more() {
+async fn reader_renews_tokens_until_access_is_revoked() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let renew = |token: &'static [u8]| {
         let token = bytes::Bytes::from_static(token);
         cluster.nodes.iter().for_each(|node| node.stored.lock().token = token.clone());
         token
     };
-    // What a reader has in memory it does not ask for again.
+    // Use a second reader, because the first does not request cells that it has in memory.
     let (reader, other) = (client.reader(Arc::clone(&found)), client.reader(found));
     cluster.master.state.lock().token = renew(b"second");
     assert_eq!(read_all(&reader).await.unwrap(), bytes(100_000));
@@ -128,7 +132,7 @@ async fn an_open_blob_gets_new_tokens_until_its_reader_may_not_read_any_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chunk_that_wants_a_new_token_is_checked_and_not_called_damaged() {
+async fn chunk_check_renews_an_expired_token() {
     let (cluster, client, found) = cluster_with_blob(small_layout(), 100_000).await;
     let token = bytes::Bytes::from_static(b"second");
     cluster.nodes.iter().for_each(|node| node.stored.lock().token = token.clone());
@@ -154,8 +158,8 @@ async fn concurrent_readers_fetch_a_cell_once() {
         assert_eq!(content.unwrap(), bytes(4096));
     }
     let fetches = || cluster.nodes[0].requests().iter().filter(|name| **name == "get").count();
-    // On a busy machine the others may be quicker to help than this node to hear of it.
-    come_about("a fetch", || fetches() > 0).await;
+    // On a busy machine, hedged reads may finish before this node receives its request.
+    wait_until("a fetch", || fetches() > 0).await;
     assert_eq!(fetches(), 1);
 }
 
@@ -199,19 +203,19 @@ async fn open_segments_are_in_heartbeats_until_closed() {
     heartbeat(&cluster, |open| open.contains(&segment)).await;
 }
 
-/// Waits for a heartbeat, from now on, that reports open segments of which `accepted` holds.
+/// Waits for a new heartbeat whose open segments satisfy `accepted`.
 async fn heartbeat(cluster: &FakeCluster, accepted: impl Fn(&[SegmentId]) -> bool) {
     cluster.master.state.lock().heartbeats.clear();
-    let is_told = || {
+    let is_reported = || {
         let last = cluster.master.state.lock().heartbeats.last().cloned();
         let segments = last.map(|last| last.open_segments.iter().map(|id| SegmentId::from_wire(id).unwrap()).collect());
         segments.is_some_and(|segments: Vec<SegmentId>| accepted(&segments))
     };
-    come_about("a heartbeat with these segments", is_told).await;
+    wait_until("a heartbeat with these segments", is_reported).await;
 }
 
-/// For each row, up to two of its chunks with whether the cell is removed rather than damaged.
-fn spoiled() -> impl Strategy<Value = Vec<Vec<(usize, bool)>>> {
+/// Generates up to two faulty chunks per row, each with a flag that selects removal instead of corruption.
+fn faults() -> impl Strategy<Value = Vec<Vec<(usize, bool)>>> {
     proptest::collection::vec(proptest::collection::vec((0..6_usize, any::<bool>()), 0..=2), 20)
 }
 
@@ -220,13 +224,13 @@ proptest! {
 
     #[test]
     fn any_two_cells_of_each_row_may_be_missing_or_corrupt(
-        spoiled in spoiled(),
+        faults in faults(),
         length in 1..=20 * 16_384_usize,
         reads in proptest::collection::vec((0..20 * 16_384_u64, 0..50_000_usize), 1..10),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let content = bytes(length);
-        for (offset, wanted, read) in runtime.block_on(read_spoiled(length, spoiled, reads)) {
+        for (offset, wanted, read) in runtime.block_on(read_with_faults(length, faults, reads)) {
             let start = usize::try_from(offset).unwrap().min(length);
             let expected = &content[start..(start + wanted).min(length)];
             prop_assert_eq!(read, expected);
@@ -234,15 +238,15 @@ proptest! {
     }
 }
 
-async fn read_spoiled(
+async fn read_with_faults(
     length: usize,
-    spoiled: Vec<Vec<(usize, bool)>>,
+    faults: Vec<Vec<(usize, bool)>>,
     reads: Vec<(u64, usize)>,
 ) -> Vec<(u64, usize, Vec<u8>)> {
     let layout = small_layout();
     let (cluster, client, found) = cluster_with_blob(layout, length).await;
     let segment = &found.segments()[0];
-    for (row, cells) in (0..layout.row_count(length as u64)).zip(spoiled) {
+    for (row, cells) in (0..layout.row_count(length as u64)).zip(faults) {
         let distinct: BTreeSet<usize> = cells.iter().map(|(chunk, _)| *chunk).collect();
         for chunk in distinct {
             if layout.cell_length(layout.row_length(length as u64, row), chunk) == 0 {
@@ -251,7 +255,7 @@ async fn read_spoiled(
             let remove = cells.iter().any(|(other, remove)| *other == chunk && *remove);
             let position = layout.position(row);
             let node = cluster.node(segment.chunks[chunk].place.unwrap().node);
-            node.spoil(segment.id, chunk, (position.stripe, position.row), remove);
+            node.corrupt_cell(segment.id, chunk, (position.stripe, position.row), remove);
         }
     }
     let reader = client.reader(Arc::clone(&found));

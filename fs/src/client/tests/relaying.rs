@@ -1,4 +1,4 @@
-//! Copies that reach their nodes by way of another node.
+//! Copies that are relayed to their nodes by another node.
 
 use bytes::Bytes;
 use cairn_codec::Layout;
@@ -7,19 +7,19 @@ use cairn_proto::wire;
 use crate::client::testing::{FakeCluster, NodeFault, bytes, find, holes, key, put, put_with_losses, read_all};
 use crate::client::{ClientError, Precondition};
 
-/// 1+3 with small cells.
+/// Returns a 1+3 layout with small cells.
 fn copies() -> Layout {
     Layout::new(1, 3, 4096, 3 * 4096).unwrap()
 }
 
-/// Chunks 2 and 3 lie in one remote datacenter; it is entered at the node of chunk 2.
+/// Starts a cluster in which the node of chunk 2 relays chunk 3, as if both were in one remote datacenter.
 async fn start(spares: usize) -> FakeCluster {
     let cluster = FakeCluster::start_with_spares(copies(), spares).await;
     cluster.master.state.lock().relayed = vec![wire::RelayedChunk { chunk: 3, via_chunk: 2 }];
     cluster
 }
 
-/// What each node has of a blob is all of it.
+/// Checks that the blob can be read from each node alone.
 async fn assert_every_copy_reads(cluster: &FakeCluster, name: &str, content: &[u8]) {
     let client = cluster.client().await;
     let found = find(&client, name).await;
@@ -69,7 +69,7 @@ async fn rows_written_again_reach_the_relayed_copy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn s54_copy_that_received_nothing_becomes_a_hole() {
     let cluster = start(0).await;
-    cluster.nodes[2].fail(NodeFault::PassesNothingOn);
+    cluster.nodes[2].fail(NodeFault::DropsRelayedCells);
     let client = cluster.client().await;
     for (name, length) in [("small", 5000), ("large", 1_000_000)] {
         put(&client, name, &bytes(length)).await.unwrap();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cairn_proto::ids::BootId;
 use cairn_proto::wire::NodeRole;
 
-use super::{come_about, small_layout};
+use super::{small_layout, wait_until};
 use crate::client::testing::{FakeCluster, NodeFault, bytes, holes, key};
 use crate::client::{Precondition, SegmentWriter};
 
@@ -27,7 +27,7 @@ fn content(version: usize) -> Bytes {
 async fn flush(cluster: &FakeCluster, rows: u64) {
     let stored =
         |node: usize| cluster.nodes[node].stored.lock().chunks.values().map(|cells| cells.len() as u64).sum::<u64>();
-    come_about("all cells are stored", || (0..6).all(|node| rows == stored(node))).await;
+    wait_until("all cells are stored", || (0..6).all(|node| rows == stored(node))).await;
 }
 
 fn restart(cluster: &FakeCluster, node: usize) {
@@ -48,7 +48,7 @@ async fn an_idle_segment_survives_any_number_of_restarts() {
         let (cluster, mut segment) = start(0, rows).await;
         for node in (0..6).cycle().take(18) {
             restart(&cluster, node);
-            come_about("the chunk is restored", || holds_chunk(&cluster, node)).await;
+            wait_until("the chunk is restored", || holds_chunk(&cluster, node)).await;
         }
         segment.write_row(rows, content(0)).await.unwrap();
         assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
@@ -61,7 +61,7 @@ async fn rows_that_change_during_a_rebuild_reach_the_new_node() {
     const ROWS: u64 = 100;
     let (cluster, mut segment) = start(0, ROWS).await;
     restart(&cluster, 2);
-    let (mut end, deadline) = (ROWS, tokio::time::Instant::now() + super::AMPLE);
+    let (mut end, deadline) = (ROWS, tokio::time::Instant::now() + super::TEST_TIMEOUT);
     for version in 1.. {
         segment.write_row(version as u64 * 37 % ROWS, content(version % 1000)).await.unwrap();
         if version % 8 == 0 {
@@ -80,13 +80,13 @@ async fn rows_that_change_during_a_rebuild_reach_the_new_node() {
 async fn a_node_that_failed_without_a_restart_gets_its_chunk_again() {
     let (cluster, mut segment) = start(0, 20).await;
     cluster.master.state.lock().reports_degraded = false;
-    come_about("the chunk is reported", || holds_chunk(&cluster, 1)).await;
+    wait_until("the chunk is reported", || holds_chunk(&cluster, 1)).await;
     cluster.nodes[1].fail(NodeFault::Dead);
     segment.write_row(3, content(1)).await.unwrap();
-    come_about("the loss is reported", || !holds_chunk(&cluster, 1)).await;
+    wait_until("the loss is reported", || !holds_chunk(&cluster, 1)).await;
     cluster.nodes[1].set_fault(None);
     cluster.master.state.lock().reports_degraded = true;
-    come_about("the chunk is restored", || holds_chunk(&cluster, 1)).await;
+    wait_until("the chunk is restored", || holds_chunk(&cluster, 1)).await;
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
@@ -95,7 +95,7 @@ async fn the_chunk_of_a_dead_node_moves_to_a_free_one() {
     let (cluster, segment) = start(1, 20).await;
     cluster.nodes[0].fail(NodeFault::Dead);
     cluster.master.state.lock().dead_boots = vec![cluster.nodes[0].info.boot.clone()];
-    come_about("the chunk is restored", || holds_chunk(&cluster, 6)).await;
+    wait_until("the chunk is restored", || holds_chunk(&cluster, 6)).await;
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }
 
@@ -107,6 +107,6 @@ async fn dead_nodes_keep_their_chunks_while_no_node_is_free() {
         state.dead_boots = cluster.nodes[..3].iter().map(|node| node.info.boot.clone()).collect();
         state.heartbeats.clear();
     }
-    come_about("several heartbeats", || cluster.master.state.lock().heartbeats.len() > 5).await;
+    wait_until("several heartbeats", || cluster.master.state.lock().heartbeats.len() > 5).await;
     assert_eq!(holes(&segment.seal().await.unwrap()), [0; 0]);
 }

@@ -6,7 +6,7 @@ use cairn_proto::wire::ChangeKind;
 use cairn_proto::{Refusal, wire};
 
 use super::small_layout;
-use crate::client::testing::{FakeCluster, FakeMaster, MasterFault, ToldEnd, ToldWatcher, bytes, key, put};
+use crate::client::testing::{FakeCluster, FakeMaster, MasterFault, StreamEnd, WatchScript, bytes, key, put};
 use crate::client::{Client, ClientError, ClientOptions, Precondition, WatchEvent};
 
 fn change(index: u64, name: &str, kind: ChangeKind) -> wire::KeyChange {
@@ -30,25 +30,29 @@ fn created(index: u64, name: &str) -> wire::WatchResponse {
     message(index, vec![change(index, name, ChangeKind::Created)])
 }
 
-fn tell(master: &FakeMaster, messages: Vec<wire::WatchResponse>, end: ToldEnd) {
-    master.state.lock().watches.push_back(ToldWatcher { messages, end });
+fn script_watch(master: &FakeMaster, messages: Vec<wire::WatchResponse>, end: StreamEnd) {
+    master.state.lock().watches.push_back(WatchScript { messages, end });
 }
 
-/// Indexes and keys of changes, and the index they are complete up to.
-fn told(event: WatchEvent) -> (Vec<(u64, String)>, u64) {
-    let WatchEvent::Changes { changes, applied_index } = event else { panic!("{event:?} tells no changes") };
+/// Returns the index and key of each change in an event, and the event's applied index.
+fn changes_in(event: WatchEvent) -> (Vec<(u64, String)>, u64) {
+    let WatchEvent::Changes { changes, applied_index } = event else { panic!("expected changes, got {event:?}") };
     (changes.into_iter().map(|change| (change.index, change.key.to_string())).collect(), applied_index)
 }
 
-fn asked_from(master: &FakeMaster) -> Vec<Option<u64>> {
+fn requested_positions(master: &FakeMaster) -> Vec<Option<u64>> {
     master.state.lock().watched.iter().map(|request| request.after_index).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_begins_and_tells_what_follows() {
+async fn watch_reports_its_start_and_later_changes() {
     let cluster = FakeCluster::start(small_layout()).await;
     let changes = vec![change(12, "a", ChangeKind::Removed), change(12, "b", ChangeKind::Created)];
-    tell(&cluster.master, vec![message(11, vec![]), message(12, changes), message(15, vec![])], ToldEnd::Silence);
+    script_watch(
+        &cluster.master,
+        vec![message(11, vec![]), message(12, changes), message(15, vec![])],
+        StreamEnd::Silence,
+    );
     cluster.master.state.lock().index = 15;
     let client = cluster.client().await;
     let mut watch = client.watch("?");
@@ -56,65 +60,69 @@ async fn a_watch_begins_and_tells_what_follows() {
     let WatchEvent::Changes { changes, applied_index: 12 } = watch.next().await.unwrap() else { panic!("no change") };
     assert_eq!((changes[0].key.as_str(), changes[0].event), ("a", KeyEvent::Removed));
     assert_eq!(changes[1].event.entry().unwrap().serial, 12);
-    assert_eq!(told(watch.next().await.unwrap()), (vec![], 15));
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![], 15));
     assert_eq!(cluster.master.state.lock().watched[0].pattern, "?");
     assert_eq!(client.entry(&key("key")).await, Ok(None), "the fake refuses an index that it has not reached");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_that_come_with_the_beginning_are_told_after_it() {
+async fn changes_in_the_first_message_follow_the_start_event() {
     let cluster = FakeCluster::start(small_layout()).await;
-    tell(&cluster.master, vec![created(12, "a")], ToldEnd::Silence);
+    script_watch(&cluster.master, vec![created(12, "a")], StreamEnd::Silence);
     let mut watch = cluster.client().await.watch("");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn broken_watch_resumes_at_another_master() {
     let cluster = FakeCluster::start(small_layout()).await;
     let next = FakeMaster::start(small_layout(), Vec::new()).await;
-    tell(&cluster.master, vec![message(11, vec![]), created(12, "a")], ToldEnd::Break);
+    script_watch(&cluster.master, vec![message(11, vec![]), created(12, "a")], StreamEnd::Break);
     let elected = next.address.clone();
-    tell(&cluster.master, vec![created(13, "b")], ToldEnd::Refusal(Refusal::NotElected { elected: elected.clone() }));
-    tell(&next, vec![created(14, "c")], ToldEnd::Silence);
+    script_watch(
+        &cluster.master,
+        vec![created(13, "b")],
+        StreamEnd::Refusal(Refusal::NotElected { elected: elected.clone() }),
+    );
+    script_watch(&next, vec![created(14, "c")], StreamEnd::Silence);
     let masters = vec![cluster.master.address.clone(), elected.clone()];
     let client = Client::connect(ClientOptions { masters, ..cluster.options() }).await.unwrap();
     let mut watch = client.watch("");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(13, "b".to_owned())], 13));
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(13, "b".to_owned())], 13));
     cluster.master.fail(MasterFault::NotElected(elected));
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(14, "c".to_owned())], 14));
-    assert_eq!(asked_from(&cluster.master), [None, Some(12)]);
-    assert_eq!(asked_from(&next), [Some(13)]);
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(14, "c".to_owned())], 14));
+    assert_eq!(requested_positions(&cluster.master), [None, Some(12)]);
+    assert_eq!(requested_positions(&next), [Some(13)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_history_is_reported_and_the_watch_restarts() {
     let cluster = FakeCluster::start(small_layout()).await;
     let lost = Refusal::HistoryLost { lost: "20".to_owned() };
-    tell(&cluster.master, vec![message(11, vec![])], ToldEnd::Refusal(lost));
-    tell(&cluster.master, vec![message(25, vec![]), created(26, "a")], ToldEnd::Silence);
+    script_watch(&cluster.master, vec![message(11, vec![])], StreamEnd::Refusal(lost));
+    script_watch(&cluster.master, vec![message(25, vec![]), created(26, "a")], StreamEnd::Silence);
     let mut watch = cluster.client().await.watch("");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 25 }));
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(26, "a".to_owned())], 26));
-    assert_eq!(asked_from(&cluster.master), [None, None]);
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(26, "a".to_owned())], 26));
+    assert_eq!(requested_positions(&cluster.master), [None, None]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_master_is_detected_and_no_change_is_missed() {
     let cluster = FakeCluster::start(small_layout()).await;
-    tell(&cluster.master, vec![message(11, vec![])], ToldEnd::Silence);
-    tell(&cluster.master, vec![created(12, "a")], ToldEnd::Silence);
+    script_watch(&cluster.master, vec![message(11, vec![])], StreamEnd::Silence);
+    script_watch(&cluster.master, vec![created(12, "a")], StreamEnd::Silence);
     let mut watch = cluster.client().await.watch("");
     let start = Instant::now();
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
     assert_eq!(watch.next().await, Ok(WatchEvent::CutOff));
-    assert!(start.elapsed() >= Duration::from_secs(3), "a silence of {:?} is none", start.elapsed());
-    assert_eq!(told(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
-    assert_eq!(asked_from(&cluster.master), [None, Some(11)]);
+    assert!(start.elapsed() >= Duration::from_secs(3), "disconnection reported after only {:?}", start.elapsed());
+    assert_eq!(changes_in(watch.next().await.unwrap()), (vec![(12, "a".to_owned())], 12));
+    assert_eq!(requested_positions(&cluster.master), [None, Some(11)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,7 +136,7 @@ async fn invalid_watch_messages_are_refused() {
         message(10, vec![]),
     ] {
         let cluster = FakeCluster::start(small_layout()).await;
-        tell(&cluster.master, vec![self::message(11, vec![]), message], ToldEnd::Silence);
+        script_watch(&cluster.master, vec![self::message(11, vec![]), message], StreamEnd::Silence);
         let mut watch = cluster.client().await.watch("");
         assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 11 }));
         let error = watch.next().await.unwrap_err();
@@ -139,7 +147,7 @@ async fn invalid_watch_messages_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_is_refused_fails_with_the_reason() {
     let cluster = FakeCluster::start(small_layout()).await;
-    tell(&cluster.master, vec![], ToldEnd::Refusal(Refusal::TooManyWatchers { limit: "3".to_owned() }));
+    script_watch(&cluster.master, vec![], StreamEnd::Refusal(Refusal::TooManyWatchers { limit: "3".to_owned() }));
     let error = cluster.client().await.watch("").next().await.unwrap_err();
     assert!(matches!(&error, ClientError::Refused { why, .. } if why.contains('3')), "{error}");
 }
@@ -162,7 +170,7 @@ async fn own_changes_are_recognised_in_the_watch() {
 async fn known_entries_are_served_while_all_keys_are_watched() {
     let cluster = FakeCluster::start(small_layout()).await;
     let begun = cluster.master.state.lock().index;
-    tell(&cluster.master, vec![message(begun, vec![])], ToldEnd::Silence);
+    script_watch(&cluster.master, vec![message(begun, vec![])], StreamEnd::Silence);
     let client = cluster.client().await;
     put(&client, "before", &bytes(100)).await.unwrap();
     let mut watch = client.watch("");
@@ -187,7 +195,7 @@ async fn known_entries_are_served_while_all_keys_are_watched() {
 async fn every_page_of_a_listing_is_cached() {
     let cluster = FakeCluster::start(small_layout()).await;
     let begun = cluster.master.state.lock().index;
-    tell(&cluster.master, vec![message(begun, vec![])], ToldEnd::Silence);
+    script_watch(&cluster.master, vec![message(begun, vec![])], StreamEnd::Silence);
     let (client, writer) = (cluster.client().await, cluster.client().await);
     let mut watch = client.watch("");
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: begun }));

@@ -7,7 +7,7 @@ use cairn_proto::Refusal;
 use cairn_proto::records::KEPT_CONTENTS_LIMIT_BYTES;
 use futures_util::future::try_join_all;
 
-use super::{AMPLE, come_about, small_layout};
+use super::{TEST_TIMEOUT, small_layout, wait_until};
 use crate::client::testing::{FakeCluster, FakeNode, MasterFault, NodeFault, bytes, find, holes, key, put, read_all};
 use crate::client::{Client, ClientError, ClientOptions, Precondition};
 
@@ -48,16 +48,16 @@ async fn a_small_blob_takes_one_request_at_each_node_it_touches() {
     assert_eq!(requests, [one.clone(), none.clone(), none.clone(), none, one.clone(), one]);
 }
 
-/// A client of which the masters keep small segments.
-async fn keeping(cluster: &FakeCluster) -> Client {
+/// Connects a client that stores small segments inline.
+async fn inlining_client(cluster: &FakeCluster) -> Client {
     let options = ClientOptions { kept_contents_bytes: KEPT_CONTENTS_LIMIT_BYTES, ..cluster.options() };
     Client::connect(options).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blob_of_a_page_is_kept_by_the_masters() {
+async fn blob_up_to_4_kib_is_stored_inline() {
     let cluster = FakeCluster::start(small_layout()).await;
-    let client = keeping(&cluster).await;
+    let client = inlining_client(&cluster).await;
     let lengths = [1, 100, 4095, 4096];
     for length in lengths {
         put(&client, &format!("{length} bytes"), &bytes(length)).await.unwrap();
@@ -76,10 +76,10 @@ async fn a_blob_of_a_page_is_kept_by_the_masters() {
 async fn grown_or_followed_short_row_is_sent_to_nodes() {
     let layout = small_layout();
     let cluster = FakeCluster::start(layout).await;
-    let client = keeping(&cluster).await;
+    let client = inlining_client(&cluster).await;
     let content = bytes(2 * layout.row_size_bytes());
     let (first, second) = content.split_at(layout.row_size_bytes());
-    // Each case: the rows written, in order, and what is read back of row 0 in between.
+    // Each case lists the rows to write, in order, and the expected segment length.
     for (written, expected) in [
         (vec![(0, &first[..100]), (0, &first[..300]), (0, &first[..5000])], 5000),
         (vec![(0, &first[..100]), (1, &second[..50]), (0, first)], first.len() + 50),
@@ -118,7 +118,10 @@ async fn quick_succession_of_files_uses_prepared_writes() {
     assert_eq!(segments.len(), FILES);
     assert!(cluster.master.state.lock().openings_received < FILES);
     let taken = client.begin(&key("file 0"), Precondition::Absent, None).await;
-    assert!(matches!(taken, Err(ClientError::KeyExists { .. })), "a name is held by the masters alone");
+    assert!(
+        matches!(taken, Err(ClientError::KeyExists { .. })),
+        "an exclusive write must not use a prepared transaction"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +146,7 @@ async fn a_stopped_node_becomes_a_hole_in_time() {
         cluster.nodes[0].fail(NodeFault::Stopped);
         let start = Instant::now();
         put(&client, "key", &bytes(length)).await.unwrap();
-        assert!(start.elapsed() < AMPLE, "{length} bytes took {:?}", start.elapsed());
+        assert!(start.elapsed() < TEST_TIMEOUT, "{length} bytes took {:?}", start.elapsed());
         let found = find(&client, "key").await;
         assert!(found.segments()[0].chunks[0].is_hole());
         assert!(cluster.master.state.lock().avoided.is_empty());
@@ -151,12 +154,12 @@ async fn a_stopped_node_becomes_a_hole_in_time() {
         assert_eq!(
             cluster.master.state.lock().avoided,
             [cluster.nodes[0].info.id.clone()],
-            "the next write does without"
+            "the next write must avoid the stopped node"
         );
     }
 }
 
-/// The layout can do without one of the nodes, not without two.
+/// The layout tolerates one missing chunk, so the write would fail if slow nodes counted as failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_seals_lose_neither_file_nor_chunk() {
     let cluster = FakeCluster::start(small_layout()).await;
@@ -226,12 +229,12 @@ async fn a_dropped_writer_aborts_its_transaction() {
     let segment = client.begin(&key("key"), Precondition::None, None).await.unwrap();
     let transaction = segment.transaction();
     drop(segment);
-    come_about("the end of the transaction", || cluster.master.state.lock().aborted.contains(&transaction.into()))
+    wait_until("the end of the transaction", || cluster.master.state.lock().aborted.contains(&transaction.into()))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_abort_without_an_answer_is_sent_again_after_a_heartbeat() {
+async fn lost_abort_is_retried_after_a_heartbeat() {
     let cluster = FakeCluster::start(small_layout()).await;
     let options = ClientOptions { unanswered_limit: Duration::ZERO, ..cluster.options() };
     let client = Client::connect(options).await.unwrap();
@@ -240,7 +243,7 @@ async fn an_abort_without_an_answer_is_sent_again_after_a_heartbeat() {
     cluster.master.fail(MasterFault::LosesAborts);
     segment.abort().await;
     cluster.master.state.lock().fault = None;
-    come_about("the end of the transaction", || cluster.master.state.lock().aborted.contains(&transaction.into()))
+    wait_until("the end of the transaction", || cluster.master.state.lock().aborted.contains(&transaction.into()))
         .await;
 }
 

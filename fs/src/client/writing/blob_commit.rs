@@ -1,4 +1,4 @@
-//! The end of a write at the masters: commit or abort.
+//! Commits or aborts a write at the masters.
 
 use std::time::Duration;
 
@@ -17,47 +17,47 @@ use crate::client::keys::NameChange;
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::shared::{Client, Connection};
 
-/// How long the masters are asked to forget a transaction at first; they are asked again after a later heartbeat.
+/// Timeout of the first attempt to abort a transaction. A failed abort is retried after the next heartbeat.
 const ABORT_DEADLINE: Duration = Duration::from_secs(3);
 
-/// How a commit changes the file that mounts show under its key.
+/// Relation between a commit and the file that mounts show under its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FileChange {
-    /// Number of the file if the key is not there yet: one of [`crate::client::SegmentWriter::new_file`]; 0: any that
-    /// is free.
+    /// File number to use if the key is new, from [`crate::client::SegmentWriter::new_file`]. With 0, the masters
+    /// assign one.
     pub number: u64,
-    /// The blob begins with all bytes of the one that the precondition names.
+    /// Whether the new blob starts with all bytes of the blob in the precondition.
     pub appends: bool,
-    /// The blob that the extents of earlier commits are taken from, unless that is the one under the key.
+    /// The blob whose extents are reused, if it is not the key's current blob.
     pub source: Option<BlobId>,
 }
 
-/// All that makes a blob visible under a key.
+/// Arguments of [`Client::commit`], which makes a blob visible under a key.
 #[derive(Debug, Clone)]
 pub struct BlobCommit {
-    /// The key to point at the blob.
+    /// The key that will point to the blob.
     pub key: Key,
-    /// What the key must be now.
+    /// Condition on the key's current state; the commit fails if it does not hold.
     pub precondition: Precondition,
-    /// [`BlobId::generate`]; a new one for every commit with new bytes.
+    /// Id of the new blob. Use a fresh [`BlobId::generate`] for every commit with new contents.
     pub blob: BlobId,
-    /// Where the bytes are, in order; none for an empty blob. All extents share one layout, and
-    /// every row but the blob's last is full.
+    /// The blob's extents in order; empty for an empty blob. All extents share one layout, and every row except the
+    /// blob's last is full.
     pub extents: Vec<Extent>,
-    /// The segment that this commit is the first to use; `None` when all extents were committed before.
+    /// The newly sealed segment; `None` if all extents belong to committed segments.
     pub sealed: Option<Segment>,
-    /// Length: the sum over the extents.
+    /// Size of the blob, which must equal the total length of the extents.
     pub size_bytes: u64,
     /// Sum of [`cairn_codec::row_digest`] over the blob's rows.
     pub digest: Digest,
-    /// Of the file.
+    /// The file's mode, owner and modification time.
     pub attributes: Attributes,
-    /// Signal that killed the writer before it closed the file; 0 when none did.
+    /// Signal that killed the writer before it closed the file, or 0.
     pub writer_killed_by_signal: u32,
 }
 
 impl BlobCommit {
-    /// The request that is to follow once `sealed` has its places, for nodes to keep.
+    /// Encodes the commit request with `sealed` as its segment. Nodes store the result for orphan recovery.
     pub(super) fn encode_with(&self, sealed: Segment) -> Bytes {
         let commit = Self { sealed: Some(sealed), ..self.clone() };
         commit_request(&commit, FileChange::default()).encode_to_vec().into()
@@ -65,18 +65,18 @@ impl BlobCommit {
 }
 
 impl Client {
-    /// Makes a blob visible. Whatever the result, the transaction of `commit.sealed` is over.
+    /// Makes a blob visible under its key. The transaction of `commit.sealed` ends, whether or not the commit succeeds.
     pub async fn commit(&self, commit: BlobCommit) -> Result<KeyEntry, ClientError> {
         self.commit_file(commit, FileChange::default()).await
     }
 
-    /// As [`Client::commit`], for a file that mounts show: says how its new bytes follow on the old ones.
+    /// Like [`Client::commit`], but also states how the blob relates to the file's previous contents.
     pub async fn commit_file(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
         Ok(self.commit_after(&[], commit, file).await?.0)
     }
 
-    /// As [`Client::commit_file`], and changes names before, all by one command. Answers what became of each change. If the
-    /// commit fails, none is made.
+    /// Like [`Client::commit_file`], but first applies `changes` in the same command, and returns the result of each.
+    /// If the commit fails, no change is applied.
     pub async fn commit_after(
         &self,
         changes: &[NameChange],
@@ -86,7 +86,7 @@ impl Client {
         self.connection.commit(changes, commit, file).await
     }
 
-    /// Gives up a segment that was sealed and is not going to be committed.
+    /// Aborts a sealed segment that will not be committed, so that its chunks are deleted.
     pub async fn discard(&self, sealed: &Segment) {
         self.connection.discard(sealed.transaction).await;
     }
@@ -101,10 +101,10 @@ impl Connection {
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
         let before = changes.iter().map(NameChange::to_wire).collect();
         let request = wire::CommitBlobRequest { before, ..commit_request(&commit, file) };
-        let answer = self.send_commit(&commit, request).await;
-        let answer = self.invalidate_on_error(&[&commit.key], answer)?;
-        let results = self.changed_names(changes, answer.before, answer.applied_index);
-        Ok((self.changed_to(&commit.key, answer.applied_index, answer.entry)?, results))
+        let response = self.send_commit(&commit, request).await;
+        let response = self.invalidate_on_error(&[&commit.key], response)?;
+        let results = self.changed_names(changes, response.before, response.applied_index);
+        Ok((self.changed_to(&commit.key, response.applied_index, response.entry)?, results))
     }
 
     async fn send_commit(
@@ -114,11 +114,11 @@ impl Connection {
     ) -> Result<wire::CommitBlobResponse, ClientError> {
         let sealed = commit.sealed.as_ref().map(|segment| segment.transaction);
         let Some(transaction) = sealed else {
-            let answer = self.mutate("commit the blob", MetadataClient::COMMIT_BLOB, |id| wire::CommitBlobRequest {
+            let response = self.mutate("commit the blob", MetadataClient::COMMIT_BLOB, |id| wire::CommitBlobRequest {
                 request: Some(id),
                 ..request.clone()
             });
-            return answer.await;
+            return response.await;
         };
         let session = self.sessions.of(transaction).await?;
         let mut unsettled = AbortIfUnsettled { session: &session, transaction: Some(transaction) };
@@ -134,9 +134,9 @@ impl Connection {
                 self.abort_transaction(&session, transaction).await;
                 Err(error)
             }
-            Ok(answer) => {
+            Ok(response) => {
                 session.remove(transaction);
-                Ok(answer)
+                Ok(response)
             }
         }
     }
@@ -146,24 +146,24 @@ impl Connection {
         session: &ClientSession,
         request: wire::CommitBlobRequest,
     ) -> Result<wire::CommitBlobResponse, ClientError> {
-        const WHAT: &str = "commit the blob";
-        let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Mutation };
-        let slot = session.requests().take_before(call.deadline, WHAT).await?;
+        const OPERATION: &str = "commit the blob";
+        let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Mutation };
+        let slot = session.requests().take_before(call.deadline, OPERATION).await?;
         let request = wire::CommitBlobRequest { request: Some(slot.id()), ..request };
-        let answer = self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await;
-        if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &answer {
+        let response = self.masters.call(call, MetadataClient::COMMIT_BLOB, request).await;
+        if let Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) = &response {
             session.mark_expired();
         }
-        answer.map_err(|error| error.into_client_error(WHAT))
+        response.map_err(|error| error.into_client_error(OPERATION))
     }
 
-    /// Gives a transaction up. One of a session that has expired is over.
+    /// Aborts a transaction. No request is needed if its session has expired.
     pub(crate) async fn abort_transaction(&self, session: &ClientSession, id: TransactionId) {
         let Some(open) = session.remove(id).filter(|_| !session.is_expired()) else { return };
         session.aborts().send(&self.masters, open.abort_request(), Instant::now() + ABORT_DEADLINE).await;
     }
 
-    /// Ends the transaction of a sealed segment that nobody commits.
+    /// Aborts the transaction of a sealed segment that will not be committed.
     async fn discard(&self, transaction: TransactionId) {
         if let Ok(session) = self.sessions.of(transaction).await {
             self.abort_transaction(&session, transaction).await;
@@ -181,7 +181,7 @@ struct AbortIfUnsettled<'a> {
 impl Drop for AbortIfUnsettled<'_> {
     fn drop(&mut self) {
         if let Some(open) = self.transaction.and_then(|transaction| self.session.remove(transaction)) {
-            self.session.aborts().keep(open.abort_request());
+            self.session.aborts().enqueue(open.abort_request());
         }
     }
 }

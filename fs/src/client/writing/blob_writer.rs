@@ -8,8 +8,8 @@ use super::segment_writer::SegmentWriter;
 use crate::client::error::ClientError;
 use crate::client::shared::Client;
 
-/// Writes a blob from front to back. Nothing is opened before the first byte; an empty blob touches no node.
-/// Dropped without a commit it leaves nothing behind.
+/// Sequential writer of one blob. The transaction opens at the first byte, so an empty blob uses no node. Dropping the
+/// writer without a commit aborts the write.
 #[derive(Debug)]
 pub struct BlobWriter {
     client: Client,
@@ -24,7 +24,7 @@ pub struct BlobWriter {
 }
 
 impl Client {
-    /// Writes a blob from front to back.
+    /// Creates a sequential writer for `key`. With `layout` set to `None`, it uses [`Client::default_layout`].
     pub fn writer(&self, key: Key, precondition: Precondition, layout: Option<Layout>) -> BlobWriter {
         BlobWriter::new(self.clone(), key, precondition, layout)
     }
@@ -36,10 +36,10 @@ impl BlobWriter {
         Self { client, key, precondition, layout, segment: None, row, rows: 0, size_bytes: 0, digest }
     }
 
-    /// Appends bytes.
+    /// Appends bytes to the blob. After an error, the caller must abort the write.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), ClientError> {
         while !bytes.is_empty() {
-            let row_size = self.begun().await?.layout().row_size_bytes();
+            let row_size = self.open_segment().await?.layout().row_size_bytes();
             let (taken, rest) = bytes.split_at(bytes.len().min(row_size - self.row.len()));
             self.row.extend_from_slice(taken);
             self.size_bytes += taken.len() as u64;
@@ -51,12 +51,12 @@ impl BlobWriter {
         Ok(())
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes
     }
 
-    /// Seals and makes the blob visible.
+    /// Makes the data durable and the blob visible under its key.
     pub async fn commit(mut self, attributes: Attributes) -> Result<KeyEntry, ClientError> {
         if !self.row.is_empty() {
             self.send_row().await?;
@@ -85,7 +85,7 @@ impl BlobWriter {
         self.client.commit(commit).await
     }
 
-    /// As [`Self::commit`], with `precondition` in place of the writer's.
+    /// Like [`Self::commit`], with `precondition` instead of the writer's own.
     pub(crate) async fn commit_if(
         self,
         precondition: Precondition,
@@ -94,14 +94,14 @@ impl BlobWriter {
         Self { precondition, ..self }.commit(attributes).await
     }
 
-    /// Gives up what was written.
+    /// Aborts the write and deletes its chunks.
     pub async fn abort(self) {
         if let Some(segment) = self.segment {
             segment.abort().await;
         }
     }
 
-    async fn begun(&mut self) -> Result<&mut SegmentWriter, ClientError> {
+    async fn open_segment(&mut self) -> Result<&mut SegmentWriter, ClientError> {
         let segment = match self.segment.take() {
             Some(segment) => segment,
             None => self.client.begin(&self.key, self.precondition, self.layout).await?,
@@ -113,7 +113,7 @@ impl BlobWriter {
         let row: Bytes = self.row.split().freeze();
         self.digest.add(&row_digest(self.rows, &row));
         let number = self.rows;
-        self.begun().await?.write_row(number, row).await?;
+        self.open_segment().await?.write_row(number, row).await?;
         self.rows += 1;
         Ok(())
     }

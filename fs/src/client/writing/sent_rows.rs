@@ -2,12 +2,12 @@ use std::collections::BTreeMap;
 
 use cairn_codec::Layout;
 
-/// Which rows of a segment were written, and how long. Full rows are kept as runs, so a file written from front to
-/// back takes one entry.
+/// Set of the written rows of a segment, with their lengths. Full rows are stored as runs, so a sequentially written
+/// file needs one entry.
 #[derive(Debug)]
 pub(crate) struct SentRows {
     layout: Layout,
-    /// Runs of full rows: first row and the row behind the last.
+    /// Runs of full rows, as a map from the first row to the end (exclusive).
     full: BTreeMap<u64, u64>,
     short: BTreeMap<u64, usize>,
 }
@@ -21,7 +21,7 @@ impl SentRows {
         self.full.is_empty() && self.short.is_empty()
     }
 
-    /// User bytes of a row as it was written last; `None` if it never was.
+    /// Returns the current length of a row, or `None` if it was never written.
     pub(crate) fn length(&self, row: u64) -> Option<usize> {
         if let Some(length) = self.short.get(&row) {
             return Some(*length);
@@ -38,7 +38,7 @@ impl SentRows {
         Some((row, self.length(row)?))
     }
 
-    /// A row was written with `length` bytes, never fewer than before.
+    /// Records that `row` was written with `length` bytes, which must not be less than before.
     pub(crate) fn insert(&mut self, row: u64, length: usize) {
         if length < self.layout.row_size_bytes() {
             self.short.insert(row, length);
@@ -57,7 +57,7 @@ impl SentRows {
         }
     }
 
-    /// User bytes of the segment. An error if a row in front of the last one is missing or short.
+    /// Returns the segment's length. Fails if any row before the last is missing or short.
     pub(crate) fn segment_length(&self) -> Result<u64, UnevenRows> {
         let full_rows = match self.full.iter().next() {
             None => 0,
@@ -73,9 +73,9 @@ impl SentRows {
     }
 }
 
-/// The rows of a segment are not full ones from row 0 on with at most a short one behind.
+/// Error for a segment in which a row before the last is missing or short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a segment is sealed with a row missing or short in front of its last one")]
+#[error("cannot seal the segment: a row before the last one is missing or short")]
 pub(crate) struct UnevenRows;
 
 #[cfg(test)]

@@ -11,49 +11,47 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
-use super::outgoing::{OutgoingMessage, OutgoingStream, QueuedCell};
-use super::resending::{ATTEMPTS_PER_SENDER, UnacknowledgedCells};
+use super::outgoing_stream::{OutgoingMessage, OutgoingStream, QueuedCell};
+use super::unacknowledged_cells::{ATTEMPTS_PER_SENDER, UnacknowledgedCells};
 use crate::client::backoff::Backoff;
 use crate::client::node::{NodePool, TargetFailure, WriteTarget};
 use crate::client::transport;
 
-/// Bytes of cells in one message of a stream.
+/// Maximum bytes of cells in one stream message.
 const MESSAGE_BYTES: usize = 512 << 10;
-/// Cells are held back up to here, so that a small blob travels in one request with its seal.
+/// Cells are buffered up to this size, so that a small blob is sent in one request together with its seal.
 const HELD_BYTES: usize = 512 << 10;
 /// Cells are sent after this delay even without a seal, to release the write budget.
 const LINGER: Duration = Duration::from_millis(50);
-/// A stream with nothing to send for this long is ended, so that idle files hold none.
+/// A stream is closed after this much idle time, so that idle files hold no streams.
 const IDLE: Duration = Duration::from_millis(100);
-/// How long a seal is repeated whose connection broke: the node may have done it.
-const SEAL_AGAIN: Duration = Duration::from_secs(3);
-/// Bytes of cells above which a seal travels with the bulk transfers.
+/// Time for which a seal is retried after a connection error. The node may already have applied it.
+const SEAL_RETRY_PERIOD: Duration = Duration::from_secs(3);
+/// A seal request with more cell bytes than this uses the bulk connection.
 const SMALL_SEAL_BYTES: usize = 64 << 10;
 
-const _: () = assert!(HELD_BYTES <= 1 << 20, "what is held back fits in one seal request");
+const _: () = assert!(HELD_BYTES <= 1 << 20, "the buffered cells must fit in one seal request");
 
-/// What the writer tells the task of one target.
+/// Command from the writer to the sender task of one target.
 #[derive(Debug)]
 pub(crate) enum SenderCommand {
     Cell(QueuedCell),
-    /// Answered when all cells before it are stored.
+    /// Completes when the node has stored all earlier cells.
     Flush(oneshot::Sender<()>),
-    /// Answered with the token that opens the chunk, when that is durable and exactly as named here.
+    /// Completes with the chunk's read token once the chunk is durable and matches `expected`.
     Seal {
         expected: Chunk,
-        /// What is about to be committed, encoded; the node keeps it.
+        /// The encoded commit request, which the node stores with the chunk.
         commit: Bytes,
         done: oneshot::Sender<Bytes>,
     },
 }
 
-/// Sends the cells of one chunk to its node: held back while few, then in streams, at the end with the seal.
+/// Sends the cells of one chunk to its node. It buffers a few cells, streams larger amounts, and sends the rest with
+/// the seal.
 ///
-/// States: *holding* (no stream, cells pending), *streaming* (stream open), *quiet* (neither). Streams follow one
-/// another only after the node acknowledged the one before, so that a row written again arrives after its first
-/// version.
-///
-/// The node may take its time over each step; what ends the wait is that it is gone.
+/// A new stream starts only after the node has acknowledged the previous one, so a rewritten row always arrives after
+/// its earlier version. Requests have no timeout; they fail when the failure detector declares the node dead.
 pub(crate) struct TargetSender {
     target: WriteTarget,
     relays: Vec<wire::RelayTarget>,
@@ -63,12 +61,12 @@ pub(crate) struct TargetSender {
     pending_bytes: usize,
     stream: Option<OpenStream>,
     unacknowledged: UnacknowledgedCells,
-    quiet_since: Instant,
+    idle_since: Instant,
 }
 
 struct OpenStream {
     messages: mpsc::Sender<OutgoingMessage>,
-    answer: AbortOnDropHandle<Result<Response<wire::PutChunkResponse>, Status>>,
+    response: AbortOnDropHandle<Result<Response<wire::PutChunkResponse>, Status>>,
     sent_cells: u64,
     _slot: OwnedSemaphorePermit,
 }
@@ -81,11 +79,11 @@ impl TargetSender {
         commands: mpsc::UnboundedReceiver<SenderCommand>,
     ) -> Self {
         let (pending, pending_bytes, stream) = (VecDeque::new(), 0, None);
-        let (unacknowledged, quiet_since) = (UnacknowledgedCells::new(), Instant::now());
-        Self { target, relays, nodes, commands, pending, pending_bytes, stream, unacknowledged, quiet_since }
+        let (unacknowledged, idle_since) = (UnacknowledgedCells::new(), Instant::now());
+        Self { target, relays, nodes, commands, pending, pending_bytes, stream, unacknowledged, idle_since }
     }
 
-    /// Works until the writer is gone, or the target is lost.
+    /// Runs until the writer is dropped or the target fails.
     pub(crate) async fn run(mut self) -> Result<(), TargetFailure> {
         let result = loop {
             match self.serve().await {
@@ -95,8 +93,8 @@ impl TargetSender {
         };
         if let Err(cause) = &result {
             let node = self.target.node;
-            tracing::warn!(%node, name = self.target.name, %cause, "lost a node in mid-write");
-            if cause.is_of_node() {
+            tracing::warn!(%node, name = self.target.name, %cause, "node failed during a write");
+            if cause.is_node_failure() {
                 self.nodes.unreachable.add(node, Instant::now());
             } else if cause.is_full() {
                 self.nodes.refusing_writes.add(node, Instant::now());
@@ -141,9 +139,9 @@ impl TargetSender {
         }
     }
 
-    /// Waits for a command or for the end of the patience with a quiet state. False: the writer is gone.
+    /// Waits for a command, or for the linger or idle timeout. Returns false if the writer was dropped.
     async fn wait(&mut self) -> Result<bool, TargetFailure> {
-        let patience = if self.stream.is_some() { IDLE } else { LINGER };
+        let delay = if self.stream.is_some() { IDLE } else { LINGER };
         let limited = self.stream.is_some() || !self.pending.is_empty();
         tokio::select! {
             biased;
@@ -151,8 +149,8 @@ impl TargetSender {
                 Some(command) => self.handle(command).await?,
                 None => return Ok(false),
             },
-            failure = early_answer(&mut self.stream) => return Err(failure),
-            () = sleep_until(self.quiet_since + patience), if limited => {
+            failure = early_response(&mut self.stream) => return Err(failure),
+            () = sleep_until(self.idle_since + delay), if limited => {
                 if self.stream.is_some() { self.end_stream().await? } else { self.open_stream().await? }
             }
         }
@@ -163,7 +161,7 @@ impl TargetSender {
         match command {
             SenderCommand::Cell(cell) => {
                 if self.pending.is_empty() {
-                    self.quiet_since = Instant::now();
+                    self.idle_since = Instant::now();
                 }
                 self.pending_bytes += cell.frame.len();
                 self.pending.push_back(cell);
@@ -180,14 +178,14 @@ impl TargetSender {
                 // A seal has its own retries, and `run` could not repeat this command.
                 self.unacknowledged.discard();
                 let token = self.seal(&expected, commit).await?;
-                // As above.
+                // The writer may have stopped waiting.
                 let _ = done.send(token);
             }
         }
         Ok(())
     }
 
-    /// Sends all that is pending and waits until the node has stored it.
+    /// Sends all pending cells and waits until the node has stored them.
     async fn drain(&mut self) -> Result<(), TargetFailure> {
         loop {
             match self.drain_once().await {
@@ -210,23 +208,23 @@ impl TargetSender {
     async fn open_stream(&mut self) -> Result<(), TargetFailure> {
         let slots = Arc::clone(&self.target.connections.write_streams);
         let slot = self.target.connections.unless_gone(slots.acquire_owned()).await?;
-        let slot = slot.expect("the slots of a node are never closed");
+        let slot = slot.expect("a node's stream semaphore is never closed");
         let (messages, outgoing) = mpsc::channel(1);
         let mut client = self.target.connections.bulk_writes();
-        let answer = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
-        let answer = AbortOnDropHandle::new(answer);
-        self.stream = Some(OpenStream { messages, answer, sent_cells: 0, _slot: slot });
-        self.quiet_since = Instant::now();
+        let response = tokio::spawn(async move { client.put_chunk(OutgoingStream::new(outgoing)).await });
+        let response = AbortOnDropHandle::new(response);
+        self.stream = Some(OpenStream { messages, response, sent_cells: 0, _slot: slot });
+        self.idle_since = Instant::now();
         Ok(())
     }
 
-    /// Hands the oldest pending cells to the stream, as soon as it takes them.
+    /// Sends the oldest pending cells as one message, as soon as the stream has capacity.
     async fn send_message(&mut self) -> Result<(), TargetFailure> {
         let Some(stream) = self.stream.as_mut() else { return Ok(()) };
         let place = async {
             tokio::select! {
                 biased;
-                answer = &mut stream.answer => Err(failure_of(answer)),
+                response = &mut stream.response => Err(failure_of(response)),
                 Ok(place) = stream.messages.reserve() => Ok(place),
             }
         };
@@ -242,37 +240,39 @@ impl TargetSender {
             bytes += cell.frame.len();
             let Some(mut cell) = self.pending.pop_front() else { break };
             self.unacknowledged.add(&mut cell, &self.nodes);
-            memory.push((cell.room, cell.budget));
+            memory.push((cell.queue_permit, cell.budget));
             cells.push(cell.frame);
         }
         stream.sent_cells += cells.len() as u64;
         place.send(OutgoingMessage { request: wire::PutChunkRequest { target, cells, relays }, memory });
         self.pending_bytes -= bytes;
-        self.quiet_since = Instant::now();
+        self.idle_since = Instant::now();
         Ok(())
     }
 
     async fn end_stream(&mut self) -> Result<(), TargetFailure> {
         let Some(stream) = self.stream.take() else { return Ok(()) };
-        let OpenStream { messages, answer, sent_cells, _slot } = stream;
+        let OpenStream { messages, response, sent_cells, _slot } = stream;
         drop(messages);
-        match self.target.connections.unless_gone(answer).await? {
-            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => Err(
-                TargetFailure::WrongAnswer("without the attempt; its version cannot accept a chunk twice".to_owned()),
-            ),
+        match self.target.connections.unless_gone(response).await? {
+            Ok(Ok(response)) if response.get_ref().attempt != self.target.chunk.attempt => {
+                Err(TargetFailure::InvalidResponse(
+                    "the attempt number is missing; the node's version cannot receive a chunk twice".to_owned(),
+                ))
+            }
             Ok(Ok(response)) if response.get_ref().stored_cells == sent_cells => {
                 self.unacknowledged = UnacknowledgedCells::new();
                 Ok(())
             }
             Ok(Ok(response)) => {
                 let stored = response.get_ref().stored_cells;
-                Err(TargetFailure::WrongAnswer(format!("that it stored {stored} cells of {sent_cells}")))
+                Err(TargetFailure::InvalidResponse(format!("the node stored {stored} of {sent_cells} cells")))
             }
             failed => Err(failure_of(failed)),
         }
     }
 
-    /// Repeated until the node answers: a repeated seal answers the same.
+    /// Seals the chunk and returns its read token. Sealing is idempotent, so connection errors are retried.
     async fn seal(&mut self, expected: &Chunk, commit: Bytes) -> Result<Bytes, TargetFailure> {
         let cells: Vec<Bytes> = self.pending.iter().map(|cell| cell.frame.clone()).collect();
         let request = wire::SealBlobRequest {
@@ -288,8 +288,8 @@ impl TargetSender {
         let (mut backoff, mut end) = (Backoff::new(), None);
         loop {
             let cause = match connections.unless_gone(node.seal_blob(request.clone())).await? {
-                Ok(answer) => {
-                    let wire::SealBlobResponse { chunk, token } = answer.into_inner();
+                Ok(response) => {
+                    let wire::SealBlobResponse { chunk, token } = response.into_inner();
                     check_seal(chunk, expected)?;
                     self.nodes.unreachable.remove(&self.target.node);
                     self.pending.clear();
@@ -298,7 +298,7 @@ impl TargetSender {
                 }
                 Err(status) => failure_of_status(status),
             };
-            let end = *end.get_or_insert_with(|| Instant::now() + SEAL_AGAIN);
+            let end = *end.get_or_insert_with(|| Instant::now() + SEAL_RETRY_PERIOD);
             if !matches!(cause, TargetFailure::Transport(_)) || !backoff.wait(end).await {
                 return Err(cause);
             }
@@ -306,32 +306,32 @@ impl TargetSender {
     }
 }
 
-fn check_seal(answer: Option<wire::Chunk>, expected: &Chunk) -> Result<(), TargetFailure> {
-    let chunk = answer.ok_or_else(|| TargetFailure::WrongAnswer("a seal without a chunk".to_owned()))?;
-    let sealed = Chunk::try_from(chunk).map_err(|error| TargetFailure::WrongAnswer(error.to_string()))?;
+fn check_seal(response: Option<wire::Chunk>, expected: &Chunk) -> Result<(), TargetFailure> {
+    let chunk = response.ok_or_else(|| TargetFailure::InvalidResponse("the seal response has no chunk".to_owned()))?;
+    let sealed = Chunk::try_from(chunk).map_err(|error| TargetFailure::InvalidResponse(error.to_string()))?;
     if sealed == *expected {
         return Ok(());
     }
     let (cells, length) = (sealed.cells, sealed.length_bytes);
-    Err(TargetFailure::WrongAnswer(format!(
-        "that it sealed {cells} cells of {length} bytes, not the {} cells of {} bytes that were sent",
+    Err(TargetFailure::InvalidResponse(format!(
+        "the sealed chunk (cells: {cells}, bytes: {length}) differs from the chunk sent (cells: {}, bytes: {})",
         expected.cells, expected.length_bytes
     )))
 }
 
-/// Waits for the answer of a stream that was not ended yet: a node answers early only to refuse.
-async fn early_answer(stream: &mut Option<OpenStream>) -> TargetFailure {
+/// Waits for a response on a stream that is still open. A node responds early only to report an error.
+async fn early_response(stream: &mut Option<OpenStream>) -> TargetFailure {
     match stream {
-        Some(stream) => failure_of((&mut stream.answer).await),
+        Some(stream) => failure_of((&mut stream.response).await),
         None => std::future::pending().await,
     }
 }
 
 fn failure_of(
-    answer: Result<Result<Response<wire::PutChunkResponse>, Status>, tokio::task::JoinError>,
+    response: Result<Result<Response<wire::PutChunkResponse>, Status>, tokio::task::JoinError>,
 ) -> TargetFailure {
-    match answer {
-        Ok(Ok(_)) => TargetFailure::WrongAnswer("before the end of the stream".to_owned()),
+    match response {
+        Ok(Ok(_)) => TargetFailure::InvalidResponse("the node responded before the end of the stream".to_owned()),
         Ok(Err(status)) => failure_of_status(status),
         Err(error) => TargetFailure::Transport(error.to_string()),
     }

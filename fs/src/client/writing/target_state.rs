@@ -4,22 +4,22 @@ use cairn_proto::records::Chunk;
 use super::target_stream::TargetStream;
 use crate::client::node::{PlannedTarget, TargetFailure, WriteTarget};
 
-/// Where the cells of one chunk go.
+/// Write state of one chunk of an unsealed segment.
 #[derive(Debug)]
 pub(crate) enum TargetState {
-    /// The segment opened with this hole.
+    /// The masters found no node for the chunk when the segment was opened.
     Hole,
-    /// No cell of the chunk exists yet.
-    Quiet(WriteTarget),
-    /// Cells were sent.
+    /// No cell of the chunk has been written yet.
+    Unstarted(WriteTarget),
+    /// Cells are being sent directly to the node.
     Started(WriteTarget, TargetStream),
-    /// Its cells are relayed by the node of another chunk. The seal shows whether all arrived.
+    /// The node of another chunk relays the cells. The seal verifies that all of them arrived.
     Relayed { target: WriteTarget, via_chunk: usize },
-    /// Its cells were relayed by a node that was lost.
-    CutOff { target: WriteTarget, entry: String },
-    /// The masters reported that its node restarted or died.
+    /// The node that relayed the cells has failed.
+    RelayFailed { target: WriteTarget, entry: String },
+    /// The masters reported that the chunk's node restarted or died.
     Lost { target: WriteTarget, failure: TargetFailure },
-    /// The chunk is durable on its node, exactly as recorded here, and can be read there with a token.
+    /// The chunk is durable on its node, matches `chunk`, and can be read with `token`.
     Sealed { target: WriteTarget, chunk: Chunk, token: Bytes },
 }
 
@@ -27,7 +27,7 @@ impl From<PlannedTarget> for TargetState {
     fn from(planned: PlannedTarget) -> Self {
         let PlannedTarget { target, via_chunk } = planned;
         match via_chunk {
-            None => Self::Quiet(target),
+            None => Self::Unstarted(target),
             Some(via_chunk) => Self::Relayed { target, via_chunk },
         }
     }
@@ -37,16 +37,16 @@ impl TargetState {
     pub(crate) fn target(&self) -> Option<&WriteTarget> {
         match self {
             Self::Hole => None,
-            Self::Quiet(target)
+            Self::Unstarted(target)
             | Self::Started(target, _)
             | Self::Relayed { target, .. }
-            | Self::CutOff { target, .. }
+            | Self::RelayFailed { target, .. }
             | Self::Lost { target, .. }
             | Self::Sealed { target, .. } => Some(target),
         }
     }
 
-    /// Returns the target unless it is lost.
+    /// Returns the target unless it has failed.
     pub(crate) fn live_target(&self) -> Option<&WriteTarget> {
         self.target().filter(|_| self.failure().is_none())
     }
@@ -54,9 +54,9 @@ impl TargetState {
     pub(crate) fn failure(&self) -> Option<TargetFailure> {
         match self {
             Self::Hole => Some(TargetFailure::NotPlaced),
-            Self::Quiet(_) | Self::Relayed { .. } | Self::Sealed { .. } => None,
+            Self::Unstarted(_) | Self::Relayed { .. } | Self::Sealed { .. } => None,
             Self::Started(_, stream) => stream.failure().cloned(),
-            Self::CutOff { entry, .. } => Some(TargetFailure::RelayLost(entry.clone())),
+            Self::RelayFailed { entry, .. } => Some(TargetFailure::RelayLost(entry.clone())),
             Self::Lost { failure, .. } => Some(failure.clone()),
         }
     }

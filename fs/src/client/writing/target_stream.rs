@@ -7,20 +7,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::outgoing::QueuedCell;
+use super::outgoing_stream::QueuedCell;
 use super::target_sender::{SenderCommand, TargetSender};
 use crate::client::node::{NodePool, TargetFailure, WriteTarget};
 
-/// Bytes of cells that wait for one target; a full queue makes the writer wait.
+/// Capacity of one target's send queue. The writer waits while the queue is full.
 const QUEUE_BYTES: usize = 2 << 20;
 
-/// Sends the cells of one chunk to its node: a bounded queue, and a task that empties it.
+/// Bounded send queue for the cells of one chunk, and the task that drains it.
 #[derive(Debug)]
 pub(crate) struct TargetStream {
     commands: mpsc::UnboundedSender<SenderCommand>,
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
     failure: Arc<OnceLock<TargetFailure>>,
-    /// Set once the task is over, after `failure`.
+    /// Cancelled when the task ends, after `failure` has been set.
     ended: CancellationToken,
     _task: AbortOnDropHandle<()>,
 }
@@ -29,9 +29,9 @@ impl TargetStream {
     /// Starts the task. The node relays the cells to `relays`.
     pub(crate) fn start(target: WriteTarget, relays: Vec<wire::RelayTarget>, nodes: Arc<NodePool>) -> Self {
         let (commands, received) = mpsc::unbounded_channel();
-        let room = Arc::new(Semaphore::new(QUEUE_BYTES));
+        let capacity = Arc::new(Semaphore::new(QUEUE_BYTES));
         let failure = Arc::new(OnceLock::new());
-        let (task_room, task_failure) = (Arc::clone(&room), Arc::clone(&failure));
+        let (task_capacity, task_failure) = (Arc::clone(&capacity), Arc::clone(&failure));
         let ended = CancellationToken::new();
         let task_ended = ended.clone().drop_guard();
         let task = tokio::spawn(async move {
@@ -39,48 +39,48 @@ impl TargetStream {
             if let Err(cause) = TargetSender::new(target, relays, nodes, received).run().await {
                 task_failure.get_or_init(|| cause);
             }
-            task_room.close();
+            task_capacity.close();
         });
-        Self { commands, room, failure, ended, _task: AbortOnDropHandle::new(task) }
+        Self { commands, capacity, failure, ended, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Why the target was lost, if it was.
+    /// Returns the target's failure, if any.
     pub(crate) fn failure(&self) -> Option<&TargetFailure> {
         self.failure.get()
     }
 
-    /// Waits for room in the queue. `None`: the target is lost.
-    pub(crate) async fn room(&self, frame_bytes: usize) -> Option<OwnedSemaphorePermit> {
+    /// Waits for space in the queue. Returns `None` if the target has failed.
+    pub(crate) async fn reserve(&self, frame_bytes: usize) -> Option<OwnedSemaphorePermit> {
         let permits = u32::try_from(frame_bytes.min(QUEUE_BYTES)).expect("the queue's limit is a small number");
-        Arc::clone(&self.room).acquire_many_owned(permits).await.ok()
+        Arc::clone(&self.capacity).acquire_many_owned(permits).await.ok()
     }
 
-    /// Queues a cell. One for a lost target is dropped: the chunk is a hole by then.
+    /// Queues a cell. If the target has failed, the cell is dropped and the chunk counts as missing.
     pub(crate) fn send(&self, cell: QueuedCell) {
-        // A closed channel is noticed by `failure`.
+        // A closed channel is reported through `failure`.
         let _ = self.commands.send(SenderCommand::Cell(cell));
     }
 
-    /// Waits until the node has stored all that was queued so far. False: the target is lost.
+    /// Waits until the node has stored all queued cells. Returns false if the target has failed.
     pub(crate) async fn flush(&self) -> bool {
         self.command(SenderCommand::Flush).await.is_some()
     }
 
-    /// Makes the chunk durable on its node, which keeps `commit` with it; answers what opens it there. `None`: the target is
-    /// lost.
+    /// Makes the chunk durable on its node, together with `commit`. Returns its read token, or `None` if the target has
+    /// failed.
     pub(crate) async fn seal(&self, expected: Chunk, commit: Bytes) -> Option<Bytes> {
         self.command(|done| SenderCommand::Seal { expected, commit, done }).await
     }
 
     async fn command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> SenderCommand) -> Option<T> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         if self.commands.send(command(done)).is_ok()
-            && let Ok(answer) = answer.await
+            && let Ok(response) = response.await
         {
-            return Some(answer);
+            return Some(response);
         }
         self.ended.cancelled().await;
-        self.failure.get_or_init(|| TargetFailure::Transport("its task broke off".to_owned()));
+        self.failure.get_or_init(|| TargetFailure::Transport("the sender task ended unexpectedly".to_owned()));
         None
     }
 }

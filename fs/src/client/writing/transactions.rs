@@ -1,4 +1,4 @@
-//! The start of a write at the masters: a transaction, and a segment placed on nodes.
+//! Starts a write: opens a transaction at the masters, which place its segment on nodes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use crate::client::master::{Call, CallError, CallKind};
 use crate::client::node::{WriteTarget, with_transfer_plan};
 use crate::client::shared::{Client, Connection};
 
-/// How long the masters may take to open transactions in advance.
+/// Timeout of a request that opens transactions in advance.
 const PREPARE_DEADLINE: Duration = Duration::from_secs(1);
 const PEER: &str = "master";
 
 impl Client {
-    /// Opens a transaction: checks the precondition, places a segment, reserves room.
-    /// `layout`: `None` for [`Client::default_layout`].
+    /// Opens a write transaction. The masters check `precondition`, place a new segment and reserve space for it. With
+    /// `layout` set to `None`, the segment uses [`Client::default_layout`].
     pub async fn begin(
         &self,
         key: &Key,
@@ -70,7 +70,7 @@ impl Connection {
         Ok(writer)
     }
 
-    /// A prepared write, if the precondition allows one: it reserves no name and compares no key.
+    /// Returns a prepared write if there is no precondition. Prepared writes neither reserve nor check a key.
     async fn take_prepared(
         self: &Arc<Self>,
         key: &Key,
@@ -102,54 +102,53 @@ impl Connection {
         layout: Option<Layout>,
         count: usize,
     ) {
-        const WHAT: &str = "open files ahead";
+        const OPERATION: &str = "open transactions in advance";
         let since = Instant::now();
         let ids = session.next_transactions(count as u64);
         let further = u32::try_from(count - 1).expect("a batch is small");
         let request = self.open_request(ids.start, &key, Precondition::None, layout, further);
-        let call = Call { what: WHAT, deadline: since + PREPARE_DEADLINE, kind: CallKind::Idempotent };
-        let answer = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request);
-        let opened = answer.await.map_err(|error| error.into_client_error(WHAT));
-        let opened = opened.and_then(|answer| self.check_all_opened(answer, ids.start));
-        // The next file opens a transaction of its own, and reports what is wrong.
-        let opened =
-            opened.inspect_err(|error| tracing::debug!(%error, "nothing was opened ahead")).unwrap_or_default();
+        let call = Call { what: OPERATION, deadline: since + PREPARE_DEADLINE, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request);
+        let opened = response.await.map_err(|error| error.into_client_error(OPERATION));
+        let opened = opened.and_then(|response| self.check_all_opened(response, ids.start));
+        // The next file opens its own transaction and reports the error.
+        let opened = opened.inspect_err(|error| tracing::debug!(%error, "cannot prepare writes")).unwrap_or_default();
         session.prepared_writes().add(opened, layout, since);
     }
 
     /// Opens a transaction, in a new session if the old one has expired. If too few nodes serve and some are only
-    /// late, it waits until the masters know: busy nodes are late, too.
+    /// suspect, waits until the masters know their state, because busy nodes also miss heartbeats.
     async fn open_transaction(
         &self,
         key: &Key,
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> Result<(Arc<ClientSession>, PreparedWrite), ClientError> {
-        const WHAT: &str = "open the key for writing";
-        let call = Call { what: WHAT, deadline: self.deadline(), kind: CallKind::Idempotent };
+        const OPERATION: &str = "open the key for writing";
+        let call = Call { what: OPERATION, deadline: self.deadline(), kind: CallKind::Idempotent };
         let mut backoff = Backoff::new();
         loop {
             let session = self.sessions.current(call.deadline).await?;
             let id = session.next_transactions(1).start;
             let request = self.open_request(id, key, precondition, layout.or(self.options.layout), 0);
-            let answer = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request).await;
-            if let Err(CallError::Refused { refusal, .. }) = &answer
+            let response = self.masters.call(call, MetadataClient::OPEN_TRANSACTION, request).await;
+            if let Err(CallError::Refused { refusal, .. }) = &response
                 && refusal.waits_for_late_nodes()
                 && backoff.wait(call.deadline).await
             {
                 continue;
             }
-            match answer {
-                Ok(answer) => {
-                    let layout = wire_layout::from_wire(PEER, answer.layout.as_ref())?;
-                    return Ok((session, self.check_opened(layout, &first_opened(answer).0, id)?));
+            match response {
+                Ok(response) => {
+                    let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+                    return Ok((session, self.check_opened(layout, &first_opened(response).0, id)?));
                 }
                 Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. })
                     if Instant::now() < call.deadline =>
                 {
                     session.mark_expired();
                 }
-                Err(error) => return Err(error.into_client_error(WHAT)),
+                Err(error) => return Err(error.into_client_error(OPERATION)),
             }
         }
     }
@@ -173,14 +172,14 @@ impl Connection {
         }
     }
 
-    /// All transactions of an answer, numbered from `first` on.
+    /// Validates all transactions in a response, numbering them from `first`.
     fn check_all_opened(
         &self,
-        answer: wire::OpenTransactionResponse,
+        response: wire::OpenTransactionResponse,
         first: TransactionId,
     ) -> Result<Vec<PreparedWrite>, ClientError> {
-        let layout = wire_layout::from_wire(PEER, answer.layout.as_ref())?;
-        let (opened, further) = first_opened(answer);
+        let layout = wire_layout::from_wire(PEER, response.layout.as_ref())?;
+        let (opened, further) = first_opened(response);
         let sequences = first.sequence..;
         let checked = std::iter::once(opened)
             .chain(further)
@@ -198,7 +197,7 @@ impl Connection {
         let wire::OpenedSegment { segment, targets, relayed, file } = opened;
         let segment = SegmentId::from_wire(segment).map_err(|error| ClientError::protocol(PEER, error))?;
         if targets.len() != layout.chunks() {
-            let why = format!("{} targets for layout {layout}", targets.len());
+            let why = format!("the placement does not match layout {layout} (targets: {})", targets.len());
             return Err(ClientError::protocol(PEER, why));
         }
         let targets = targets
@@ -208,18 +207,21 @@ impl Connection {
         let targets = targets.collect::<Result<Vec<_>, _>>()?;
         let mut distinct = HashSet::new();
         if !targets.iter().flatten().all(|target| distinct.insert(target.node)) {
-            return Err(ClientError::protocol(PEER, "two chunks of a segment on one node"));
+            return Err(ClientError::protocol(PEER, "two chunks of a segment are placed on the same node"));
         }
         if layout.chunks() - distinct.len() > layout.most_holes() {
-            return Err(ClientError::protocol(PEER, format!("{} targets for layout {layout}", distinct.len())));
+            return Err(ClientError::protocol(
+                PEER,
+                format!("the placement has too few nodes ({}) for layout {layout}", distinct.len()),
+            ));
         }
         let targets = with_transfer_plan(&layout, targets, relayed).map_err(|why| ClientError::protocol(PEER, why))?;
         Ok(PreparedWrite { id, segment, layout, file: *file, targets })
     }
 }
 
-/// The transaction that was asked for, and the further ones.
-fn first_opened(answer: wire::OpenTransactionResponse) -> (wire::OpenedSegment, Vec<wire::OpenedSegment>) {
-    let wire::OpenTransactionResponse { segment, targets, relayed, file, further, .. } = answer;
+/// Splits a response into the requested transaction and the additional prepared ones.
+fn first_opened(response: wire::OpenTransactionResponse) -> (wire::OpenedSegment, Vec<wire::OpenedSegment>) {
+    let wire::OpenTransactionResponse { segment, targets, relayed, file, further, .. } = response;
     (wire::OpenedSegment { segment, targets, relayed, file }, further)
 }

@@ -1,27 +1,40 @@
+//! The state of a segment between its opening and its seal.
+
+pub(super) mod read_back;
+mod replacement;
+
+pub(super) use replacement::ROWS_READ_BACK;
+
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use cairn_codec::Coder;
+use cairn_proto::records::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents, Segment};
 use cairn_proto::wire;
+use futures_util::future::join_all;
 use lru::LruCache;
+use tokio::sync::OwnedSemaphorePermit;
 
+use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
+use super::blob_commit::BlobCommit;
 use super::chunk_account::ChunkAccount;
-use super::lost_targets::Replacement;
+use super::outgoing_stream::QueuedCell;
 use super::sent_rows::SentRows;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::used_nodes::UsedNodes;
 use crate::client::client_session::{ClientSession, OpenTransaction};
-use crate::client::coding::CellMark;
+use crate::client::coding::{CellMark, ChunkHealth, EncodedCell, encode_row, wire_layout};
 use crate::client::error::ClientError;
-use crate::client::node::{PlannedTarget, TargetFailure};
+use crate::client::node::{PlannedTarget, TargetFailure, WriteTarget};
 use crate::client::shared::Connection;
 
-/// Rows whose checksums are kept, so that writing them again needs no reading back.
+/// Number of recent rows whose checksums are remembered, so that rewriting them needs no read.
 const REMEMBERED_ROWS: NonZeroUsize = NonZeroUsize::new(64).expect("not 0");
 
-/// The state of a segment between its opening and its seal.
+/// The write targets, written rows and chunk totals of an open segment.
 pub(crate) struct UnsealedSegment {
     pub(crate) connection: Arc<Connection>,
     pub(crate) session: Arc<ClientSession>,
@@ -35,17 +48,17 @@ pub(crate) struct UnsealedSegment {
     /// The lost chunk that is being rebuilt.
     pub(crate) replacement: Option<Replacement>,
     pub(crate) remembered: LruCache<u64, Vec<CellMark>>,
-    /// Row 0 while it is the only one, and so short that the masters may keep it: it is sent nowhere yet.
+    /// Row 0, held back while it is the only row and small enough to be stored inline.
     pub(crate) unsent: Option<Bytes>,
 }
 
 impl std::fmt::Debug for UnsealedSegment {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Parts").field("transaction", &self.transaction).finish_non_exhaustive()
+        formatter.debug_struct("UnsealedSegment").field("transaction", &self.transaction).finish_non_exhaustive()
     }
 }
 
-/// A chunk that has cells and no node any more.
+/// A chunk that has cells but no live node.
 #[derive(Debug)]
 pub(crate) struct Loss {
     pub(crate) name: String,
@@ -112,7 +125,7 @@ impl UnsealedSegment {
         with_cells.filter_map(loss).collect()
     }
 
-    /// The copies that the node of a chunk relays its cells to.
+    /// Returns the targets to which the node of `chunk` relays its cells.
     pub(crate) fn relays_of(&self, chunk: usize) -> Vec<wire::RelayTarget> {
         let relayed = |state: &TargetState| match state {
             TargetState::Relayed { target, via_chunk } if *via_chunk == chunk => Some(target.as_relay()),
@@ -134,8 +147,8 @@ impl UnsealedSegment {
         some
     }
 
-    /// Marks chunks as lost whose relaying node is lost: some of their cells may be lost with it.
-    pub(crate) fn cut_off(&mut self) {
+    /// Marks a chunk as lost if its relay node has failed, because some of its cells may not have arrived.
+    pub(crate) fn mark_failed_relays(&mut self) {
         let lost_entry = |via_chunk: usize| {
             let entry = &self.targets[via_chunk];
             entry.failure().map(|_| entry.target().map(|target| target.name.clone()).unwrap_or_default())
@@ -147,15 +160,208 @@ impl UnsealedSegment {
         let entries: Vec<Option<String>> = self.targets.iter().map(entry_of).collect();
         for (state, entry) in self.targets.iter_mut().zip(entries) {
             if let (TargetState::Relayed { target, .. }, Some(entry)) = (&*state, entry) {
-                *state = TargetState::CutOff { target: target.clone(), entry };
+                *state = TargetState::RelayFailed { target: target.clone(), entry };
             }
         }
     }
 
-    /// Stops sending, then tells the master.
+    /// Stops sending and aborts the transaction at the masters.
     pub(crate) async fn abort(&mut self) {
         self.targets.clear();
         self.replacement = None;
         self.connection.abort_transaction(&self.session, self.transaction.id).await;
     }
+
+    /// Rates a chunk as a source of cells.
+    fn health(&self, chunk: usize) -> ChunkHealth {
+        match &self.targets[chunk] {
+            TargetState::Started(_, stream) if stream.failure().is_none() => ChunkHealth::Good { distance: 0 },
+            TargetState::Sealed { .. } => ChunkHealth::Good { distance: 0 },
+            // A relayed cell may not have arrived. One that did is current, unless its row was written again.
+            TargetState::Relayed { .. } | TargetState::RelayFailed { .. } if !self.has_rewritten_rows => {
+                ChunkHealth::RecentlyFailed
+            }
+            TargetState::Started(..)
+            | TargetState::Unstarted(_)
+            | TargetState::Relayed { .. }
+            | TargetState::RelayFailed { .. }
+            | TargetState::Lost { .. }
+            | TargetState::Hole => ChunkHealth::Gone,
+        }
+    }
+
+    /// Writes a row. A first row that is small enough to be inline is held back until it grows or another row is
+    /// written.
+    pub(super) async fn write_row(&mut self, row: u64, mut data: Bytes) -> Result<(), ClientError> {
+        let layout = *self.coder.layout();
+        let last_row = layout.row_count(layout.largest_length_bytes());
+        if data.is_empty() || data.len() > layout.row_size_bytes() || row >= last_row {
+            let why = format!("row {row} with {} bytes does not fit a segment of layout {layout}", data.len());
+            return Err(ClientError::InvalidRequest { why });
+        }
+        if row == 0 && self.rows.is_empty() {
+            data = pad_with_zeros(data, self.unsent.as_ref().map_or(0, Bytes::len));
+            if data.len() <= self.connection.options.kept_contents_bytes.min(KEPT_CONTENTS_LIMIT_BYTES) {
+                self.unsent = Some(data);
+                return Ok(());
+            }
+        } else if let Some(first) = self.unsent.clone() {
+            self.send_row(0, first).await?;
+        }
+        self.send_row(row, data).await?;
+        self.unsent = None;
+        Ok(())
+    }
+
+    async fn send_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
+        let old_length = self.rows.length(row);
+        let replaced = match old_length {
+            Some(length) => self.marks(row, length).await?,
+            None => Vec::new(),
+        };
+        let data = pad_with_zeros(data, old_length.unwrap_or(0));
+        let (queue_permits, budget) = self.reserve(row, data.len()).await;
+        // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
+        let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
+        for mark in &replaced {
+            self.accounts[usize::from(mark.id.chunk)].remove(mark);
+        }
+        for cell in &cells {
+            self.accounts[cell.chunk()].add(&cell.mark);
+        }
+        self.rows.insert(row, data.len());
+        self.has_rewritten_rows |= old_length.is_some();
+        self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
+        self.send(row, cells, queue_permits, budget);
+        let sent = self.accounts.iter().map(|account| account.length_bytes).max().unwrap_or(0);
+        self.transaction.sent_bytes_per_node.store(sent, Ordering::Relaxed);
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        self.replace_lost_targets(&mut replacements_left).await
+    }
+
+    /// Returns the marks of the cells of a written row. Unless they are remembered, the row is read back and encoded
+    /// again, which also works if the nodes of the code cells have failed.
+    async fn marks(&mut self, row: u64, length: usize) -> Result<Vec<CellMark>, ClientError> {
+        if let Some(marks) = self.remembered.get(&row) {
+            return Ok(marks.clone());
+        }
+        let data = read_back::read(self, row, length).await?;
+        Ok(encode_row(&self.coder, self.transaction.segment, row, &data).iter().map(|cell| cell.mark).collect())
+    }
+
+    /// Waits for space in the queue of every live target, then in the write budget.
+    async fn reserve(
+        &mut self,
+        row: u64,
+        row_length: usize,
+    ) -> (Vec<Option<OwnedSemaphorePermit>>, OwnedSemaphorePermit) {
+        let layout = *self.coder.layout();
+        let (mut queue_permits, mut total) = (Vec::new(), 0);
+        for chunk in 0..layout.chunks() {
+            let length = layout.cell_length(row_length, chunk);
+            let queue_permit = if length > 0 { self.queue_permit(row, chunk, length).await } else { None };
+            total += if queue_permit.is_some() { length } else { 0 };
+            queue_permits.push(queue_permit);
+        }
+        (queue_permits, self.connection.write_budget.take(total).await)
+    }
+
+    async fn queue_permit(&mut self, row: u64, chunk: usize, length: usize) -> Option<OwnedSemaphorePermit> {
+        if let TargetState::Unstarted(target) = &self.targets[chunk] {
+            let nodes = Arc::clone(&self.connection.nodes);
+            let stream = TargetStream::start(target.clone(), self.relays_of(chunk), nodes);
+            self.targets[chunk] = TargetState::Started(target.clone(), stream);
+        }
+        self.stream(row, chunk)?.reserve(length).await
+    }
+
+    /// Returns the stream for a cell. A replacement receives only the rows that its rebuild has already passed.
+    fn stream(&self, row: u64, chunk: usize) -> Option<&TargetStream> {
+        match (&self.replacement, &self.targets[chunk]) {
+            (Some(replacement), _) if replacement.chunk == chunk => {
+                (row < replacement.next_row).then_some(&replacement.stream)
+            }
+            (_, TargetState::Started(_, stream)) => Some(stream),
+            _ => None,
+        }
+    }
+
+    fn send(
+        &self,
+        row: u64,
+        cells: Vec<EncodedCell>,
+        mut queue_permits: Vec<Option<OwnedSemaphorePermit>>,
+        mut budget: OwnedSemaphorePermit,
+    ) {
+        for cell in cells {
+            let queue_permit = queue_permits[cell.chunk()].take();
+            if let (Some(queue_permit), Some(stream)) = (queue_permit, self.stream(row, cell.chunk())) {
+                let share = budget.split(budget.num_permits().min(cell.mark.length as usize));
+                stream.send(QueuedCell { frame: cell.frame, queue_permit, budget: share });
+            }
+        }
+    }
+
+    pub(super) async fn seal(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
+        let layout = wire_layout::to_wire(self.coder.layout());
+        if let Some(contents) = self.unsent.clone().and_then(KeptContents::new) {
+            return Ok(Segment::kept(self.transaction.segment, layout, contents, self.transaction.id));
+        }
+        let length_bytes =
+            self.rows.segment_length().map_err(|error| ClientError::InvalidRequest { why: error.to_string() })?;
+        if length_bytes == 0 {
+            return Err(ClientError::InvalidRequest { why: "cannot seal an empty segment".to_owned() });
+        }
+        let (id, transaction) = (self.transaction.segment, self.transaction.id);
+        let segment =
+            |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
+        let unplaced = self.accounts.iter().map(|account| account.record(None)).collect();
+        let encoded_commit = commit.map(|commit| commit.encode_with(segment(unplaced))).unwrap_or_default();
+        let mut replacements_left = REPLACEMENTS_LIMIT;
+        loop {
+            self.seal_targets(&encoded_commit).await;
+            if self.check_losses().is_ok() {
+                break;
+            }
+            self.replace_lost_targets(&mut replacements_left).await?;
+        }
+        let chunks = self.targets.iter().zip(&self.accounts).map(|(state, account)| {
+            let place = state.live_target().map(WriteTarget::place);
+            account.record(place)
+        });
+        Ok(segment(chunks.collect()))
+    }
+
+    /// Seals every unsealed chunk. Chunks that were sent directly go first, so that their relayed cells have arrived.
+    /// Failures are recorded in the target states for `check_losses`.
+    async fn seal_targets(&mut self, encoded_commit: &Bytes) {
+        self.seal_started(encoded_commit).await;
+        self.mark_failed_relays();
+        if self.start_relayed() {
+            self.seal_started(encoded_commit).await;
+        }
+    }
+
+    async fn seal_started(&mut self, encoded_commit: &Bytes) {
+        let seals = self.targets.iter_mut().zip(&self.accounts).map(async |(state, account)| {
+            if let TargetState::Started(target, stream) = state {
+                let expected = account.record(Some(target.place()));
+                if let Some(token) = stream.seal(expected.clone(), encoded_commit.clone()).await {
+                    *state = TargetState::Sealed { target: target.clone(), chunk: expected, token };
+                }
+            }
+        });
+        join_all(seals).await;
+    }
+}
+
+/// Pads `data` with zeros to `length`. A row cannot shrink, because its earlier cells are already on the nodes.
+fn pad_with_zeros(data: Bytes, length: usize) -> Bytes {
+    if data.len() >= length {
+        return data;
+    }
+    let mut filled = BytesMut::with_capacity(length);
+    filled.extend_from_slice(&data);
+    filled.resize(length, 0);
+    filled.freeze()
 }

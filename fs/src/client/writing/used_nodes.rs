@@ -8,19 +8,19 @@ use tokio::time::Instant;
 use super::target_state::TargetState;
 use crate::client::node::WriteTarget;
 
-/// How long a node is not reused after sending a chunk there a second time failed.
+/// Time for which a node is not reused after a second attempt to send it a chunk has failed.
 const REUSE_PAUSE: Duration = Duration::from_secs(10);
 
-/// Every node that cells of an open segment are or were sent to.
+/// All nodes that have been sent cells of an open segment.
 #[derive(Debug)]
 pub(crate) struct UsedNodes(Vec<UsedNode>);
 
-/// The latest use of a node.
+/// The most recent use of a node by a segment.
 #[derive(Debug)]
 pub(crate) struct UsedNode {
     node: NodeId,
     pub(crate) boot: Bytes,
-    /// Until it restarts, the node accepts no other chunk of the segment.
+    /// The chunk sent to the node. Until it restarts, the node accepts no other chunk of the segment.
     pub(crate) chunk: usize,
     pub(crate) attempt: u32,
     failed_at: Option<Instant>,
@@ -33,7 +33,7 @@ impl UsedNodes {
         used
     }
 
-    /// Records a target, in place of an earlier use of its node.
+    /// Records a target, replacing any earlier use of its node.
     pub(crate) fn add(&mut self, target: &WriteTarget) {
         let (node, boot, attempt) = (target.node, target.chunk.boot.clone(), target.chunk.attempt);
         self.0.retain(|used| used.node != node);

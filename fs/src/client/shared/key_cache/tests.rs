@@ -16,8 +16,8 @@ fn change(index: u64, name: &str, event: KeyEvent) -> [KeyChange; 1] {
     [KeyChange { index, key: key(name), event }]
 }
 
-/// Of a watch that began at index 10.
-fn told() -> KeyCache {
+/// Returns a cache whose watch started at index 10.
+fn watched_cache() -> KeyCache {
     let known = KeyCache::new();
     known.resume(10);
     known
@@ -25,11 +25,15 @@ fn told() -> KeyCache {
 
 #[test]
 fn cached_key_is_valid_until_the_watch_reports_a_change() {
-    let (known, first, second) = (told(), entry(), entry());
+    let (known, first, second) = (watched_cache(), entry(), entry());
     known.insert(&key("a"), 11, first);
     known.apply(&change(12, "b", KeyEvent::Created(second.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
-    assert_eq!(known.get(&key("b")), None, "nobody here asked for it");
+    assert_eq!(
+        known.get(&key("keys that this client never looked up are not cached")),
+        None,
+        "nobody here asked for it"
+    );
     known.apply(&change(13, "a", KeyEvent::Replaced(second.entry)));
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 14, second);
@@ -49,14 +53,18 @@ fn cache_is_empty_without_a_watch() {
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 12, first);
     known.apply(&[]);
-    assert_eq!(known.get(&key("a")), None, "what was known before the silence is not known after it");
+    assert_eq!(
+        known.get(&key("entries from before the disconnection are dropped")),
+        None,
+        "what was known before the silence is not known after it"
+    );
     known.insert(&key("a"), 13, first);
     assert_eq!(known.get(&key("a")), Some(first));
 }
 
 #[test]
 fn answers_older_than_watch_or_change_are_not_cached() {
-    let (known, old, new) = (told(), entry(), entry());
+    let (known, old, new) = (watched_cache(), entry(), entry());
     known.insert(&key("a"), 10, old);
     assert_eq!(known.get(&key("a")), None);
     known.apply(&change(20, "a", KeyEvent::Replaced(new.entry)));
@@ -66,16 +74,24 @@ fn answers_older_than_watch_or_change_are_not_cached() {
     known.insert(&key("a"), 19, old);
     assert_eq!(known.get(&key("a")), Some(new));
     known.apply(&change(20, "a", KeyEvent::Removed));
-    assert_eq!(known.get(&key("a")), Some(new), "the answer is as of a later index");
+    assert_eq!(
+        known.get(&key("the cached response is newer than the change")),
+        Some(new),
+        "the answer is as of a later index"
+    );
     known.suspend();
     known.resume(15);
     known.insert(&key("a"), 21, old);
-    assert_eq!(known.get(&key("a")), None, "more was told by then, and is forgotten");
+    assert_eq!(
+        known.get(&key("later changes were seen and then dropped")),
+        None,
+        "more was told by then, and is forgotten"
+    );
 }
 
 #[test]
 fn own_change_is_cached_in_either_order_of_answer_and_watch() {
-    let (known, first, second) = (told(), entry(), entry());
+    let (known, first, second) = (watched_cache(), entry(), entry());
     known.insert(&key("a"), 11, first);
     known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
@@ -84,12 +100,16 @@ fn own_change_is_cached_in_either_order_of_answer_and_watch() {
     assert_eq!(known.get(&key("a")), Some(second));
     known.apply(&change(13, "a", KeyEvent::Replaced(first.entry)));
     known.insert(&key("a"), 13, second);
-    assert_eq!(known.get(&key("a")), None, "of the command at 13 another blob was told");
+    assert_eq!(
+        known.get(&key("the watch reported another blob at index 13")),
+        None,
+        "of the command at 13 another blob was told"
+    );
 }
 
 #[test]
 fn own_removal_outranks_older_answers_and_changes() {
-    let (known, first) = (told(), entry());
+    let (known, first) = (watched_cache(), entry());
     known.insert(&key("a"), 11, first);
     known.mark_changed(&key("a"), 12);
     known.apply(&change(11, "a", KeyEvent::Created(first.entry)));
@@ -99,7 +119,7 @@ fn own_removal_outranks_older_answers_and_changes() {
 
 #[test]
 fn invalidated_key_needs_a_newer_answer() {
-    let (known, first) = (told(), entry());
+    let (known, first) = (watched_cache(), entry());
     known.insert(&key("a"), 11, first);
     known.invalidate(&key("a"));
     known.invalidate(&key("b"));
@@ -111,7 +131,7 @@ fn invalidated_key_needs_a_newer_answer() {
 
 #[test]
 fn cache_is_bounded_and_eviction_admits_no_stale_answer() {
-    let (known, first) = (told(), entry());
+    let (known, first) = (watched_cache(), entry());
     let fitting = (KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 8)) as u64;
     for number in 0..=fitting {
         known.insert(&key(&format!("{number:08}")), 11 + number, first);
@@ -131,8 +151,8 @@ fn cache_is_bounded_and_eviction_admits_no_stale_answer() {
 }
 
 #[test]
-fn a_listing_is_cached_while_there_is_room_and_drives_nothing_out() {
-    let (known, used) = (told(), entry());
+fn listing_does_not_evict_cached_keys() {
+    let (known, used) = (watched_cache(), entry());
     known.insert(&key("used"), 11, used);
     let names = KNOWN_LIMIT_BYTES / (ENTRY_BYTES + 5);
     let listed: Vec<_> = (0..=names).map(|number| (key(&format!("{number:05}")), entry())).collect();

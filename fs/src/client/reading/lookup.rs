@@ -8,13 +8,13 @@ use crate::client::keys::none_if_not_found;
 use crate::client::shared::{Client, Connection};
 
 impl Client {
-    /// What `key` points at, with all that reading it takes. While the answer lives, its segments
-    /// are reported to the masters as open, so that they are not collected.
+    /// Looks up the blob of `key` for reading with [`Client::reader`]. Returns `None` if the key does not exist. The
+    /// blob stays readable until the result is dropped, even if the key is deleted or overwritten.
     pub async fn look_up(&self, key: &Key) -> Result<Option<FoundBlob>, ClientError> {
         none_if_not_found(self.connection.look_up_key(key).await)
     }
 
-    /// Looks up the blob of `entry` under whichever key it has now. Returns `None` if no key points at it any more.
+    /// Looks up the blob of `entry` under its current key. Returns `None` if no key points to it any more.
     pub(crate) async fn look_up_live_blob(&self, entry: KeyEntry) -> Result<Option<FoundBlob>, ClientError> {
         let target = wire::look_up_request::Target::Blob(entry.blob.to_wire());
         match self.connection.look_up(target, Some(entry.into())).await {
@@ -26,7 +26,7 @@ impl Client {
 }
 
 impl Connection {
-    /// Looks up what `key` points at.
+    /// Looks up the blob of `key` and caches its entry.
     async fn look_up_key(&self, key: &Key) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Key(key.as_str().to_owned());
         let (found, applied_index) = self.invalidate_on_error(&[key], self.look_up(target, None).await)?;
@@ -34,28 +34,28 @@ impl Connection {
         Ok(found)
     }
 
-    /// Looks a blob up, and says as of which index. The session exists before the answer, so that its next report names
-    /// the blob's segments.
+    /// Looks up a blob and returns it with the log index of the response. A session is opened first, so that its next
+    /// heartbeat reports the blob's segments.
     async fn look_up(
         &self,
         target: wire::look_up_request::Target,
         known: Option<StampedEntry>,
     ) -> Result<(FoundBlob, u64), ClientError> {
-        // First, so that a session which expires from here on is replaced.
-        let _under_way = self.open_segments.start_look_up();
+        // Register the lookup first, so that a session that expires from now on is replaced.
+        let _in_flight = self.open_segments.start_lookup();
         self.sessions.current(self.deadline()).await?;
-        // Not older than the session: the masters take it that nothing was open before that.
+        // The response must not be older than the session, because the masters assume that nothing was open before it.
         let min_applied_index = self.open_segments.applied_index();
         let request = wire::LookUpRequest { target: Some(target), min_applied_index, entry_only: false };
-        let answer = self.ask("look up the blob", MetadataClient::LOOK_UP, request);
-        let answer = answer.await?;
-        let applied_index = answer.applied_index;
+        let response = self.send_idempotent("look up the blob", MetadataClient::LOOK_UP, request);
+        let response = response.await?;
+        let applied_index = response.applied_index;
         self.open_segments.observe_index(applied_index);
-        Ok((FoundBlob::from_wire(answer, known, &self.open_segments)?, applied_index))
+        Ok((FoundBlob::from_wire(response, known, &self.open_segments)?, applied_index))
     }
 
-    /// Looks a blob up again, whatever its key points at by now.
-    pub(crate) async fn look_up_again(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
+    /// Looks up a blob again by its id, regardless of later changes to its key.
+    pub(crate) async fn refresh_blob(&self, found: &FoundBlob) -> Result<FoundBlob, ClientError> {
         let target = wire::look_up_request::Target::Blob(found.blob().id.to_wire());
         self.look_up(target, Some(found.stamped_entry())).await.map(|(found, _)| found)
     }

@@ -6,23 +6,23 @@ use cairn_proto::wire;
 use futures_util::Stream;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-/// A cell waiting to be sent, and the room that it takes up in its target's queue and in the client's write budget.
+/// A cell waiting to be sent, with its permits for the target's queue and the client's write budget.
 #[derive(Debug)]
 pub(crate) struct QueuedCell {
     pub(crate) frame: Bytes,
-    pub(crate) room: OwnedSemaphorePermit,
+    pub(crate) queue_permit: OwnedSemaphorePermit,
     pub(crate) budget: Option<OwnedSemaphorePermit>,
 }
 
-/// One message of a stream of cells, with the room it takes up.
+/// One message of a cell stream, with the memory permits of its cells.
 #[derive(Debug)]
 pub(crate) struct OutgoingMessage {
     pub(crate) request: wire::PutChunkRequest,
     pub(crate) memory: Vec<(OwnedSemaphorePermit, Option<OwnedSemaphorePermit>)>,
 }
 
-/// The messages of one stream as HTTP/2 takes them. It asks for the next message when the one before is nearly
-/// written out, so that is when the room of the one before is given back.
+/// Request stream for HTTP/2. The transport polls for the next message when the previous one is nearly written, so the
+/// previous message's memory is released at that point.
 #[derive(Debug)]
 pub(crate) struct OutgoingStream {
     messages: mpsc::Receiver<OutgoingMessage>,

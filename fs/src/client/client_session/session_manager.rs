@@ -16,23 +16,23 @@ use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind, MasterClient};
 use crate::client::node::MasterContact;
 
-/// A heartbeat that is not answered for this long is given up; the next one says the same and more.
+/// Timeout of one heartbeat. A lost heartbeat needs no retry, because the next one repeats its contents.
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// Where Linux says what the host is called.
+/// File that contains the host name on Linux.
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
-/// How long closing a session may take. One that is not closed times out.
+/// Timeout for closing a session. The masters eventually expire a session that was not closed.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(3);
 
-/// Opens the client's session when one is needed, keeps it alive, and opens another when it was lost.
+/// Opens the client's session on demand, sends its heartbeats, and replaces it after it expires.
 #[derive(Debug)]
-pub(crate) struct SessionKeeper {
-    shared: Arc<KeeperState>,
-    /// Ends the heartbeats with the client.
+pub(crate) struct SessionManager {
+    shared: Arc<ManagerState>,
+    /// Stops the heartbeats when the client is dropped.
     _stop: DropGuard,
 }
 
 #[derive(Debug)]
-struct KeeperState {
+struct ManagerState {
     masters: Arc<MasterClient>,
     open_segments: Arc<OpenSegments>,
     contact: Arc<MasterContact>,
@@ -43,7 +43,7 @@ struct KeeperState {
     stop: CancellationToken,
 }
 
-impl SessionKeeper {
+impl SessionManager {
     pub(crate) fn new(
         masters: Arc<MasterClient>,
         open_segments: Arc<OpenSegments>,
@@ -55,26 +55,26 @@ impl SessionKeeper {
         let current = tokio::sync::Mutex::default();
         let (keeps_open_files, latest_id) = (AtomicBool::new(false), watch::Sender::default());
         let state =
-            KeeperState { masters, open_segments, contact, purpose, keeps_open_files, latest_id, current, stop };
+            ManagerState { masters, open_segments, contact, purpose, keeps_open_files, latest_id, current, stop };
         Self { shared: Arc::new(state), _stop: guard }
     }
 
-    /// Makes later sessions keep their open files while the client is silent.
+    /// Requests that the masters protect the open files of future sessions during a long gap in heartbeats.
     pub(crate) fn keep_open_files(&self) {
         self.shared.keeps_open_files.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the number of the latest session, and of each later one.
+    /// Returns a receiver for the id of the current session and of each later one.
     pub(crate) fn ids(&self) -> watch::Receiver<Option<SessionId>> {
         self.shared.latest_id.subscribe()
     }
 
-    /// The session, opened if there is none that lives.
+    /// Returns the current session, opening one if there is none or it has expired.
     pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
         self.shared.current(deadline).await
     }
 
-    /// The session that a transaction belongs to, if it still lives.
+    /// Returns the session of `transaction`. Fails with [`ClientError::SessionLost`] if that session has expired.
     pub(crate) async fn of(&self, transaction: TransactionId) -> Result<Arc<ClientSession>, ClientError> {
         let current = self.shared.current.lock().await.clone();
         current
@@ -82,27 +82,27 @@ impl SessionKeeper {
             .ok_or(ClientError::SessionLost { session: transaction.session })
     }
 
-    /// Ends the session at once, so that the masters need not wait for its timeout.
+    /// Closes the session immediately, so that the masters need not wait for its timeout.
     pub(crate) async fn close(&self) {
         self.shared.stop.cancel();
         let Some(session) = self.shared.current.lock().await.take() else { return };
         session.mark_expired();
         if let Err(error) = self.close_by_id(session.id(), Instant::now() + CLOSE_DEADLINE).await {
-            tracing::debug!(session = %session.id(), %error, "left a session to time out");
+            tracing::debug!(session = %session.id(), %error, "cannot close the session; it will time out");
         }
     }
 
     /// Requests the end of a session, which need not be this client's.
     pub(crate) async fn close_by_id(&self, session: SessionId, deadline: Instant) -> Result<(), ClientError> {
-        const WHAT: &str = "close the session";
-        let call = Call { what: WHAT, deadline, kind: CallKind::Mutation };
+        const OPERATION: &str = "close the session";
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Mutation };
         let request = wire::CloseSessionRequest { session: session.0 };
-        let answer = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
-        answer.map(drop).map_err(|error| error.into_client_error(WHAT))
+        let response = self.shared.masters.call(call, MetadataClient::CLOSE_SESSION, request).await;
+        response.map(drop).map_err(|error| error.into_client_error(OPERATION))
     }
 }
 
-impl KeeperState {
+impl ManagerState {
     async fn current(self: &Arc<Self>, deadline: Instant) -> Result<Arc<ClientSession>, ClientError> {
         let mut current = self.current.lock().await;
         if let Some(session) = current.as_ref().filter(|session| !session.is_expired()) {
@@ -115,18 +115,18 @@ impl KeeperState {
     }
 
     async fn open(&self, deadline: Instant) -> Result<ClientSession, ClientError> {
-        const WHAT: &str = "open a session";
+        const OPERATION: &str = "open a session";
         // Shown to administrators only, so a missing host name does no harm.
         let host = tokio::fs::read_to_string(HOST_NAME_FILE).await.unwrap_or_default().trim().to_owned();
         let keeps_open_files = self.keeps_open_files.load(Ordering::Relaxed);
         let request = wire::OpenSessionRequest { host, purpose: self.purpose.clone(), keeps_open_files };
-        // A session that was opened without an answer is never used and times out: asking again is safe.
-        let call = Call { what: WHAT, deadline, kind: CallKind::Idempotent };
-        let answer = self.masters.call(call, MetadataClient::OPEN_SESSION, request);
-        let answer = answer.await.map_err(|error| error.into_client_error(WHAT))?;
-        self.open_segments.observe_index(answer.applied_index);
-        let session = ClientSession::from_wire(&answer)?;
-        let open_file_timeout = Duration::from_millis(answer.open_file_timeout_ms);
+        // Retrying is safe: a session whose response was lost is never used and times out.
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::OPEN_SESSION, request);
+        let response = response.await.map_err(|error| error.into_client_error(OPERATION))?;
+        self.open_segments.observe_index(response.applied_index);
+        let session = ClientSession::from_wire(&response)?;
+        let open_file_timeout = Duration::from_millis(response.open_file_timeout_ms);
         self.contact.start_session(session.heartbeat_interval(), open_file_timeout, Instant::now());
         self.latest_id.send_replace(Some(session.id()));
         Ok(session)
@@ -150,8 +150,8 @@ impl KeeperState {
         }
     }
 
-    /// Readers need a session that speaks for their segments; without readers the next write opens one. `None`: none
-    /// is needed, or one that is kept alive by somebody else is there.
+    /// Opens a replacement for an expired session, because readers need heartbeats to protect their segments. Returns
+    /// `None` if there are no readers, or if another task has already opened a session.
     async fn replace_lost(&self, pause: &mut Interval) -> Option<Arc<ClientSession>> {
         while !self.open_segments.is_empty() {
             tokio::select! {
@@ -168,7 +168,7 @@ impl KeeperState {
                     *current = Some(Arc::clone(&session));
                     return Some(session);
                 }
-                Err(error) => tracing::warn!(%error, "open files have no session; trying again"),
+                Err(error) => tracing::warn!(%error, "cannot open a new session for the open files; retrying"),
             }
         }
         None
@@ -184,25 +184,28 @@ impl KeeperState {
         };
         fit_into_message(&mut request);
         let deadline = Instant::now() + HEARTBEAT_DEADLINE;
-        let call = Call { what: "keep the session alive", deadline, kind: CallKind::Idempotent };
-        let answer = self.masters.call(call, MetadataClient::HEARTBEAT, request);
-        match answer.await {
-            Ok(mut answer) => {
+        let call = Call { what: "send a heartbeat", deadline, kind: CallKind::Idempotent };
+        let response = self.masters.call(call, MetadataClient::HEARTBEAT, request);
+        match response.await {
+            Ok(mut response) => {
                 self.contact.record_response(Instant::now());
-                self.open_segments.observe_index(answer.applied_index);
-                self.masters.learn(std::mem::take(&mut answer.masters));
-                session.notify_writers(std::mem::take(&mut answer.degraded));
-                if let Err(error) = session.follow(&answer) {
-                    tracing::warn!(session = %session.id(), %error, "the settings of the cluster are not understood");
+                self.open_segments.observe_index(response.applied_index);
+                self.masters.learn(std::mem::take(&mut response.masters));
+                session.notify_writers(std::mem::take(&mut response.degraded));
+                if let Err(error) = session.follow(&response) {
+                    tracing::warn!(session = %session.id(), %error, "the heartbeat response contains invalid cluster settings");
                 }
-                // No longer than until the next heartbeat is due.
-                session.aborts().send_again(&self.masters, Instant::now() + session.heartbeat_interval()).await;
+                // Stop retrying when the next heartbeat is due.
+                session.aborts().retry_queued(&self.masters, Instant::now() + session.heartbeat_interval()).await;
             }
             Err(CallError::Refused { refusal: Refusal::SessionExpired { .. }, .. }) => {
-                tracing::warn!(session = %session.id(), "the session expired; what it was writing is lost");
+                tracing::warn!(session = %session.id(), "the session expired; its uncommitted writes are lost");
                 session.mark_expired();
             }
-            Err(error) => tracing::warn!(session = %session.id(), ?error, "a heartbeat failed; trying again"),
+            Err(error) => {
+                let error = error.into_client_error(call.what);
+                tracing::warn!(session = %session.id(), %error, "heartbeat failed; retrying");
+            }
         }
     }
 }

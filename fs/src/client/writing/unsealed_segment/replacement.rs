@@ -1,8 +1,9 @@
-//! Replacement of nodes that are lost in mid-write. The client rebuilds a lost chunk from the remaining ones, on a free
-//! node or on a lost node that is available again. The writer waits for this only while the segment has more holes than its
-//! layout allows; otherwise `restorer` does it in the background.
+//! Replacement of nodes that fail during a write. The client rebuilds a lost chunk from the remaining ones, on a free
+//! node or on a failed node that is available again. The writer waits for this only while more chunks are missing than
+//! the layout allows; otherwise `restorer` does it in the background.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire;
@@ -10,26 +11,29 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use super::outgoing::QueuedCell;
-use super::resending::ATTEMPTS_PER_SENDER;
-use super::target_state::TargetState;
-use super::target_stream::TargetStream;
-use super::unsealed_row;
-use super::unsealed_segment::UnsealedSegment;
+use super::{UnsealedSegment, read_back};
 use crate::client::backoff::Backoff;
 use crate::client::client_session::NodeReport;
 use crate::client::coding::{ChunkHealth, EncodedCell, encode_row};
 use crate::client::error::ClientError;
 use crate::client::master::{Call, CallError, CallKind};
 use crate::client::node::{TargetFailure, WriteTarget};
+use crate::client::writing::outgoing_stream::QueuedCell;
+use crate::client::writing::target_state::TargetState;
+use crate::client::writing::target_stream::TargetStream;
+use crate::client::writing::unacknowledged_cells::ATTEMPTS_PER_SENDER;
 
-/// Replacements that one write or seal may start. A client that loses more nodes is probably cut off itself.
+/// Maximum number of replacements that one write or seal may start. A client that loses more nodes is probably
+/// disconnected itself.
 pub(super) const REPLACEMENTS_LIMIT: usize = 16;
-/// Rows read back at a time to fill a replacement.
-pub(super) const ROWS_READ_BACK: usize = 4;
+/// Number of rows read back concurrently to fill a replacement.
+pub(crate) const ROWS_READ_BACK: usize = 4;
 /// Rows rebuilt in one step. A writer adds one row between two steps, so the rebuild always catches up.
 const ROWS_PER_STEP: usize = 16;
-const WHAT: &str = "replace a lost node";
+/// Timeout of the request for a replacement node. It is short because the writer waits for the segment's lock
+/// meanwhile.
+const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
+const OPERATION: &str = "replace a lost node";
 
 /// A lost chunk that is being rebuilt. The lost target stays in place until the new one has all cells, so nothing is read
 /// back from a node that is still being filled.
@@ -46,7 +50,7 @@ impl UnsealedSegment {
     /// Replaces lost nodes until no more chunks are missing than the layout allows. On failure, the error names the
     /// lost nodes and the reason why there is no replacement.
     pub(crate) async fn replace_lost_targets(&mut self, replacements_left: &mut usize) -> Result<(), ClientError> {
-        self.cut_off();
+        self.mark_failed_relays();
         while let Err(lost) = self.check_losses() {
             if self.replacement.is_none() {
                 let Some(left) = replacements_left.checked_sub(1) else { return Err(lost) };
@@ -59,29 +63,29 @@ impl UnsealedSegment {
         Ok(())
     }
 
-    /// Starts a replacement. If no node is free and some are only late, waits until the masters know their state.
+    /// Starts a replacement. If no node is free but some are only suspect, waits until the masters know their state.
     async fn start_urgent_replacement(&mut self) -> Result<(), ClientError> {
         let (deadline, mut backoff) = (self.connection.deadline(), Backoff::new());
         loop {
-            let answer = self.request_node(None, deadline).await;
-            if let Err(CallError::Refused { refusal, .. }) = &answer
+            let response = self.request_node(None, deadline).await;
+            if let Err(CallError::Refused { refusal, .. }) = &response
                 && refusal.waits_for_late_nodes()
                 && backoff.wait(deadline).await
             {
                 continue;
             }
-            return self.start_replacement(&answer.map_err(|error| error.into_client_error(WHAT))?);
+            return self.start_replacement(&response.map_err(|error| error.into_client_error(OPERATION))?);
         }
     }
 
-    /// Starts a replacement for a missing chunk, or for the chunk `dead`. That chunk is given up only once another node
-    /// is found, since a dead node may return with its cells.
+    /// Starts a replacement for a missing chunk, or for the chunk `dead`. That chunk is marked as lost only once
+    /// another node is found, since a dead node may return with its cells.
     pub(super) async fn start_early_replacement(
         &mut self,
         dead: Option<usize>,
         deadline: Instant,
     ) -> Result<(), ClientError> {
-        let node = self.request_node(dead, deadline).await.map_err(|error| error.into_client_error(WHAT))?;
+        let node = self.request_node(dead, deadline).await.map_err(|error| error.into_client_error(OPERATION))?;
         if let Some(chunk) = dead {
             self.mark_lost(chunk, TargetFailure::Dead);
         }
@@ -92,11 +96,11 @@ impl UnsealedSegment {
         if let Some(target) = self.targets[chunk].live_target().cloned() {
             tracing::warn!(segment = %self.transaction.segment, node = target.name, %failure, "lost an unsealed chunk");
             self.targets[chunk] = TargetState::Lost { target, failure };
-            self.cut_off();
+            self.mark_failed_relays();
         }
     }
 
-    /// Requests a node from the masters, spread beside the live chunks other than `replaced`.
+    /// Requests a node from the masters, in a failure domain apart from the live chunks other than `replaced`.
     async fn request_node(&self, replaced: Option<usize>, deadline: Instant) -> Result<wire::NodeInfo, CallError> {
         self.update_report();
         let others = self.targets.iter().enumerate().filter(|(chunk, _)| Some(*chunk) != replaced);
@@ -106,18 +110,23 @@ impl UnsealedSegment {
             avoid_nodes: self.connection.nodes.avoided_for_writing().into_iter().map(NodeId::to_wire).collect(),
             boots: self.used_nodes.boots(),
         };
-        let call = Call { what: WHAT, deadline, kind: CallKind::Idempotent };
-        let answer = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
-        Ok(answer.target.unwrap_or_default())
+        let call = Call { what: OPERATION, deadline, kind: CallKind::Idempotent };
+        let response = self.connection.masters.call(call, MetadataClient::REPLACE_TARGET, request).await?;
+        Ok(response.target.unwrap_or_default())
     }
 
     /// Assigns a missing chunk to the node that the masters chose.
     fn start_replacement(&mut self, node: &wire::NodeInfo) -> Result<(), ClientError> {
-        let unusable = || ClientError::protocol("master", "a replacement node that cannot store a missing chunk");
+        let unusable = || {
+            ClientError::protocol(
+                "the replacement node cannot store any missing chunk",
+                "a replacement node that cannot store a missing chunk",
+            )
+        };
         let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
         let (chunk, attempt) = self.choose_chunk(id, &node.boot).ok_or_else(unusable)?;
         // If the chunk relayed cells, its copies must be marked before the new target hides the loss.
-        self.cut_off();
+        self.mark_failed_relays();
         let nodes = &self.connection.nodes;
         let target = WriteTarget::from_wire(nodes, node, chunk, self.transaction.segment, self.transaction.id)?;
         let mut target = target.ok_or_else(unusable)?;
@@ -129,7 +138,8 @@ impl UnsealedSegment {
         Ok(())
     }
 
-    /// Returns the missing chunk for a node, and the attempt to send it under. `None` if the node can store none.
+    /// Returns the missing chunk to store on `node` and the attempt number to use, or `None` if the node can store
+    /// none.
     fn choose_chunk(&self, node: NodeId, boot: &[u8]) -> Option<(usize, u32)> {
         if self.targets.iter().filter_map(TargetState::live_target).any(|target| target.node == node) {
             return None;
@@ -149,7 +159,7 @@ impl UnsealedSegment {
 
     /// Rebuilds the next rows of the replacement, and ends it when it is complete or its node is lost. Fails if the
     /// other chunks cannot be read. A call that fails or is cancelled can be repeated.
-    pub(super) async fn fill_replacement(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn fill_replacement(&mut self) -> Result<(), ClientError> {
         let Some(Replacement { chunk, next_row, stream, .. }) = &self.replacement else { return Ok(()) };
         let first = self.rows.first_from(*next_row);
         let rows = std::iter::successors(first, |(row, _)| self.rows.first_from(row + 1));
@@ -168,7 +178,7 @@ impl UnsealedSegment {
         Ok(())
     }
 
-    /// Returns false if the target is lost.
+    /// Rebuilds the chunk's cells of `rows` and queues them. Returns false if the target has failed.
     async fn send_rebuilt_cells(
         &self,
         chunk: usize,
@@ -180,18 +190,18 @@ impl UnsealedSegment {
         while let Some(cell) = cells.next().await {
             let EncodedCell { mark, frame } = cell?;
             let length = mark.length as usize;
-            let Some(room) = target.room(length).await else { return Ok(false) };
+            let Some(queue_permit) = target.reserve(length).await else { return Ok(false) };
             let budget = self.connection.write_budget.take(length).await;
-            target.send(QueuedCell { frame, room, budget: Some(budget) });
+            target.send(QueuedCell { frame, queue_permit, budget: Some(budget) });
         }
         Ok(true)
     }
 
     async fn cell(&self, row: u64, length: usize, chunk: usize) -> Result<EncodedCell, ClientError> {
-        let data = unsealed_row::read(self, row, length).await?;
+        let data = read_back::read(self, row, length).await?;
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
         let cell = cells.into_iter().find(|cell| cell.chunk() == chunk);
-        Ok(cell.expect("the row's length says that the chunk has a cell of it"))
+        Ok(cell.expect("the row is long enough to have a cell in this chunk"))
     }
 
     /// Makes the replacement the chunk's target if it stored all cells, and drops it otherwise.
@@ -201,7 +211,7 @@ impl UnsealedSegment {
             tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
             let has_cells = self.accounts[chunk].cells > 0;
             self.targets[chunk] =
-                if has_cells { TargetState::Started(target, stream) } else { TargetState::Quiet(target) };
+                if has_cells { TargetState::Started(target, stream) } else { TargetState::Unstarted(target) };
         } else if target.chunk.attempt > 0 {
             self.used_nodes.mark_failed(target.node, Instant::now());
         }
@@ -209,7 +219,7 @@ impl UnsealedSegment {
     }
 
     /// Returns whether enough chunks are left to rebuild the others.
-    pub(super) fn is_restorable(&self) -> bool {
+    pub(crate) fn is_restorable(&self) -> bool {
         let is_gone = |chunk: &usize| self.accounts[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
         let layout = self.coder.layout();
         (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
@@ -221,5 +231,36 @@ impl UnsealedSegment {
         let nodes = self.used_nodes.roles(&self.targets, filling, Instant::now());
         let chunks = if self.is_restorable() { self.targets.len() } else { 0 };
         *self.transaction.report.lock() = NodeReport { nodes, chunks };
+    }
+
+    /// Marks the chunks of restarted nodes as lost, and starts a replacement if a node is free.
+    pub(crate) async fn apply_heartbeat(&mut self, degraded: &wire::DegradedSegment) -> Result<(), ClientError> {
+        let has_restarted = |target: &WriteTarget| degraded.ended_boots.contains(&target.chunk.boot);
+        for chunk in 0..self.targets.len() {
+            if self.targets[chunk].target().is_some_and(has_restarted) {
+                self.mark_lost(chunk, TargetFailure::Restarted);
+            }
+        }
+        if self.replacement.as_ref().is_some_and(|replacement| has_restarted(&replacement.target)) {
+            self.end_replacement(false);
+        }
+        self.mark_failed_relays();
+        self.update_report();
+        if !degraded.has_free_node || self.replacement.is_some() || !self.is_restorable() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + REQUEST_DEADLINE;
+        if self.targets.iter().any(|state| state.failure().is_some()) {
+            return self.start_early_replacement(None, deadline).await;
+        }
+        // Replace a dead node only if the segment is complete, and only one at a time, because several may return
+        // together.
+        let is_dead = |target: &WriteTarget| degraded.dead_boots.contains(&target.chunk.boot);
+        match self.targets.iter().position(|state| state.target().is_some_and(is_dead)) {
+            Some(dead) if self.coder.layout().chunks() > self.coder.layout().data() => {
+                self.start_early_replacement(Some(dead), deadline).await
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }

@@ -5,24 +5,25 @@ use std::time::Duration;
 use cairn_proto::transport::Gone;
 use tokio::time::{Instant, timeout};
 
-use super::outgoing::QueuedCell;
+use super::outgoing_stream::QueuedCell;
 use crate::client::node::{NodePool, TargetFailure};
 
-/// Attempt numbers that one sender may use. A lost node is reused with the next range.
+/// Number of attempt numbers that one sender may use. A failed node is reused with the next range.
 pub(super) const ATTEMPTS_PER_SENDER: u32 = 1 << 10;
-/// Bytes of a stream up to which its cells are kept. A node acknowledges cells only at the end of their stream.
-const KEPT_BYTES: usize = 512 << 10;
+/// Maximum bytes of a stream that are retained for resending. A node acknowledges cells only at the end of their
+/// stream.
+const RETAINED_LIMIT_BYTES: usize = 512 << 10;
 /// If no master and no node responds for this long, the client was disconnected.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(2);
 
 /// The cells of the current stream, until the node acknowledges them.
 #[derive(Debug)]
 pub(super) struct UnacknowledgedCells {
-    /// `None` if some were not kept, so that the stream cannot be repeated.
+    /// The retained cells; `None` if any was not retained, so that the stream cannot be resent.
     cells: Option<Vec<QueuedCell>>,
     bytes: usize,
     first_sent: Option<Instant>,
-    /// The stream was already repeated without proof of a disconnection.
+    /// Whether the stream was already resent without evidence of a disconnection.
     was_retried: bool,
 }
 
@@ -31,14 +32,20 @@ impl UnacknowledgedCells {
         Self { cells: Some(Vec::new()), bytes: 0, first_sent: None, was_retried: false }
     }
 
-    /// Keeps a cell that is being sent, if the limits allow it. The copy holds none of the writer's memory.
+    /// Retains a cell that is being sent, if the limits allow it. The copy does not count against the writer's budget.
     pub(super) fn add(&mut self, cell: &mut QueuedCell, nodes: &NodePool) {
         let Some(cells) = &mut self.cells else { return };
         self.first_sent.get_or_insert_with(Instant::now);
         self.bytes += cell.frame.len();
-        let is_wanted = self.bytes <= KEPT_BYTES && nodes.master_contact.open_file_timeout().is_some();
-        match is_wanted.then(|| nodes.try_reserve_for_resending(cell.frame.len())).flatten().zip(cell.room.split(0)) {
-            Some((budget, room)) => cells.push(QueuedCell { frame: cell.frame.clone(), room, budget: Some(budget) }),
+        let is_wanted = self.bytes <= RETAINED_LIMIT_BYTES && nodes.master_contact.open_file_timeout().is_some();
+        match is_wanted
+            .then(|| nodes.try_reserve_for_resending(cell.frame.len()))
+            .flatten()
+            .zip(cell.queue_permit.split(0))
+        {
+            Some((budget, queue_permit)) => {
+                cells.push(QueuedCell { frame: cell.frame.clone(), queue_permit, budget: Some(budget) });
+            }
             None => self.cells = None,
         }
     }
@@ -54,7 +61,7 @@ impl UnacknowledgedCells {
         let cells = self.cells.take()?;
         let failed_at = Instant::now();
         let deserves_retry = match cause {
-            // The network may have returned just now.
+            // The network may have just recovered.
             TargetFailure::Transport(_) => true,
             // Retrying a disk that hangs would double the writer's wait.
             TargetFailure::Gone(Gone::Hangs(_)) => {
