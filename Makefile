@@ -68,6 +68,7 @@ verify: setup ## what CI runs: format, lints and documentation with warnings den
 	cargo fmt --all --check
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
+	.ci/library
 	$(CARGO) build $(QUICK) --bin cairn
 	$(CARGO) test $(QUICK)
 

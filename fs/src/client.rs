@@ -1,7 +1,10 @@
-//! The client library: talks to masters and storage nodes, knows nothing of mounts. See `DESIGN.md`.
+//! The client library: reads and writes blobs, and administers a cluster.
+//!
+//! Start with [`Client::connect`] and [`Client::blobs`]. The [crate documentation](crate) has an example.
 
 mod admin;
 mod backoff;
+mod blobs;
 mod client_session;
 mod coding;
 mod error;
@@ -18,8 +21,18 @@ mod tests;
 mod transport;
 mod writing;
 
+/// Erasure coding and digests, for the low-level calls of [`Client`].
+pub use cairn_codec as codec;
+/// Ids, metadata records and gRPC messages, for the low-level and administrative calls of [`Client`].
+pub use cairn_proto as proto;
+
 pub use admin::{ChunkFault, Inspection, MasterBackup};
-pub use cairn_proto::records::Precondition;
+pub use blobs::{AsyncBlobReader, AsyncBlobWriter, Blobs, KeyStream, PutOptions};
+pub use bytes::Bytes;
+pub use cairn_codec::Layout;
+pub use cairn_proto::ids::BlobId;
+pub use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent, Precondition};
+pub use cairn_proto::security::{Credentials, Protection};
 pub use error::ClientError;
 pub use keys::{
     KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage, WatchEvent,

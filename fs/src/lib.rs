@@ -1,7 +1,94 @@
-//! See `DESIGN.md`.
+//! Client library for Cairn, a distributed store for immutable blobs.
+//!
+//! # Example
+//!
+//! Add the library without its default features, which build the `cairn` program and its daemons:
+//!
+//! ```toml
+//! [dependencies]
+//! cairn-fs = { git = "file:///path/to/cairn", default-features = false }
+//! futures-util = "0.3"
+//! tokio = { version = "1", features = ["io-util", "macros", "rt-multi-thread"] }
+//! ```
+//!
+//! Start a local cluster with `cairn dev`, export the `CAIRN_MASTERS` variable that it prints, and run:
+//!
+//! ```no_run
+//! use cairn_fs::client::{Client, ClientOptions};
+//! use futures_util::TryStreamExt;
+//! use tokio::io::{AsyncReadExt, AsyncWriteExt};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let masters = std::env::var("CAIRN_MASTERS")?.split(',').map(String::from).collect();
+//!     let client = Client::connect(ClientOptions::new(masters, "example")).await?;
+//!     let blobs = client.blobs();
+//!
+//!     blobs.put("hello.txt", "Hello, world").await?;
+//!     assert_eq!(blobs.get("hello.txt", 7..).await?, "world");
+//!
+//!     // Large blobs are streamed. The blob becomes visible when it is committed.
+//!     let mut writer = blobs.writer("large.txt")?;
+//!     writer.write_all(&vec![b'x'; 10 << 20]).await?;
+//!     writer.commit().await?;
+//!     let mut start = [0; 3];
+//!     blobs.reader("large.txt").await?.read_exact(&mut start).await?;
+//!     assert_eq!(&start, b"xxx");
+//!
+//!     let mut listing = blobs.list("*.txt");
+//!     while let Some((key, entry)) = listing.try_next().await? {
+//!         println!("{key}: {} bytes", entry.size_bytes);
+//!     }
+//!
+//!     blobs.delete("hello.txt").await?;
+//!     blobs.delete("large.txt").await?;
+//!     client.close().await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! [`client::Blobs`] has these basic calls. [`client::Client`] adds conditional writes, renames, watches, a key-value
+//! service and administration. All calls need a Tokio runtime.
+//!
+//! # Secured clusters
+//!
+//! A secured cluster requires an access key, which `cairn key create` writes to a file:
+//!
+//! ```no_run
+//! use cairn_fs::client::{Client, ClientOptions, Credentials, Protection};
+//!
+//! # async fn connect() -> Result<(), Box<dyn std::error::Error>> {
+//! let mut options = ClientOptions::new(vec!["master-1:7001".to_owned()], "thumbnail service");
+//! let credentials = Credentials::read("web.cairn".as_ref())?;
+//! options.protection = Some(Protection::new(&credentials, false)?);
+//! let client = Client::connect(options).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Errors
+//!
+//! Each call retries until [`client::ClientOptions::deadline`], so a master failover or a failed node is normally not
+//! visible. If a call still fails, [`client::ClientError::is_retryable`] says whether to repeat it later. A failed write
+//! changes nothing, except that after [`client::ClientError::OutcomeUnknown`] the whole new blob may have been committed.
+//!
+//! # Features
+//!
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `fuse` | yes | the modules `fuse` and `filesystem`, which mount a cluster; depends on fuser |
+//! | `cli` | yes | the `cairn` program with its daemons; depends on RocksDB, openraft and clap, and implies `fuse` |
+//! | `jemalloc` | yes | jemalloc as the allocator of the `cairn` program |
+//!
+//! The library runs on Linux and needs a C compiler for its Reed-Solomon kernel, which on x86-64 requires AVX2.
+
+#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "some private client calls serve only the program"))]
 
 pub mod cache;
+#[cfg(feature = "cli")]
 pub mod cli;
 pub mod client;
+#[cfg(feature = "fuse")]
 pub mod filesystem;
+#[cfg(feature = "fuse")]
 pub mod fuse;

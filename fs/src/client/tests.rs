@@ -1,5 +1,6 @@
-//! The client against a cluster of fakes, with faults.
+//! Tests of the client against a fake cluster with injected faults.
 
+mod blobs;
 mod lost_targets;
 mod metadata;
 mod reading;
@@ -13,14 +14,14 @@ use std::time::Duration;
 use cairn_codec::Layout;
 use tokio::time::{Instant, sleep};
 
-/// More than anything here takes on the busiest machine, and less than whoever waits for a node that hangs.
-const AMPLE: Duration = Duration::from_secs(15);
+/// Upper bound for any wait in these tests on a busy machine. It is shorter than the timeout for a hung node.
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until something has come about.
-async fn come_about(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + AMPLE;
+/// Polls until `holds` returns true, and panics after [`TEST_TIMEOUT`].
+async fn wait_until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "{what}: it did not come about");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         sleep(Duration::from_millis(5)).await;
     }
 }

@@ -39,6 +39,7 @@ mod key_values;
 mod killed_comparison;
 mod killed_mount;
 mod late_answers;
+mod library;
 mod locks;
 mod long_writers;
 mod lost_majority;

@@ -6,7 +6,8 @@ use crate::SourceTree;
 const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
 /// Where it may be read: times that are shown, modification times of files, and dates in certificates.
-const MAY_READ: [&str; 5] = [
+const MAY_READ: [&str; 6] = [
+    "fs/src/client/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/src/fuse/adapter.rs",
     "fs/src/filesystem/attributes.rs",
