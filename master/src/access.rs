@@ -1,4 +1,4 @@
-//! Who may do what: access keys on record, and the guard that holds every request against them.
+//! Access control: the stored access keys, and the guard that authorizes each request.
 
 mod deletion_log;
 mod guard;

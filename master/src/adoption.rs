@@ -1,7 +1,7 @@
 //! Lists and recovers files whose chunks are on the nodes although the metadata has lost them.
 //!
-//! Nodes store with each chunk the commit that its writer was about to send. Adoption repeats that commit with the places
-//! where the chunks are now.
+//! Nodes store a copy of the writer's commit request with each chunk. Adoption replays that request with the current
+//! locations of the chunks.
 
 mod found_segment;
 mod plan;
@@ -40,7 +40,7 @@ pub struct Adoption {
     clock: Arc<dyn Clock>,
     serials: Arc<Serials>,
     nodes: Arc<Nodes>,
-    /// The nodes that the previous listing of this election covered.
+    /// The nodes that responded to the previous listing in this election.
     last_listed: Mutex<Option<HashSet<NodeId>>>,
 }
 
@@ -53,7 +53,7 @@ struct InventoryPage {
 }
 
 impl Adoption {
-    /// For the state of one election.
+    /// Creates the adoption manager for one election.
     pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, serials: Arc<Serials>, nodes: Arc<Nodes>) -> Self {
         Self { ledger, clock, serials, nodes, last_listed: Mutex::default() }
     }
@@ -86,7 +86,8 @@ impl Adoption {
         })
     }
 
-    /// Repeats the commit of a segment. If its key has a newer file, fails with `KeyExists` unless `keep_both` is set.
+    /// Recovers a file by replaying the commit of its segment. If the key has a newer file, fails with `KeyExists`
+    /// unless `keep_both` is set.
     pub async fn adopt(&self, segment: SegmentId, keep_both: bool) -> Result<wire::AdoptOrphanResponse, Failure> {
         self.nodes.first_round().await;
         let (own, _) = self.find(segment).await?;
@@ -116,7 +117,7 @@ impl Adoption {
         Ok(adopted)
     }
 
-    /// Returns the blob under `key` if the nodes prove that too few of its chunks are left.
+    /// Returns the blob that `key` points at, if the nodes' listings prove that too few chunks are left to read it.
     async fn unreadable_blob(&self, key: &Key) -> Result<Option<BlobId>, Failure> {
         let (blob, segments) = {
             let view = self.ledger.view()?;
@@ -144,7 +145,8 @@ impl Adoption {
         Ok((page.segments.remove(&segment).unwrap_or_else(|| FoundSegment::new(segment)), page.listed))
     }
 
-    /// Lists at most `limit` chunks of each responding node. The page ends where the first node's list does.
+    /// Lists at most `limit` chunks from each responding node. The page ends at the lowest segment id at which a node's
+    /// list was truncated.
     async fn inventory(&self, start_after: Option<SegmentId>, limit: u32) -> Result<InventoryPage, Failure> {
         let nodes = self.nodes.answering();
         let lists = nodes.iter().map(|node| self.nodes.orders().list_with_commits(node, start_after, limit));

@@ -1,4 +1,4 @@
-//! Backup files of the masters: verification, and the rotating backups of the setting `[backup]`.
+//! Backups of the masters' state: verification, and the rotating backups that `[backup]` configures.
 
 mod contents;
 mod rotation;

@@ -1,4 +1,4 @@
-//! Keys, blobs and segments: every mutation is planned by a pure function on one view and applied by one command.
+//! Operations on keys, blobs and segments. A pure function plans each mutation on one view, and one command applies it.
 
 mod change_names;
 mod commit;

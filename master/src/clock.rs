@@ -1,23 +1,23 @@
-//! The time, as an argument of everything that decides by it.
+//! Clock traits, so that tests can inject time.
 
 use std::fmt::Debug;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-/// The time of day. It may jump by any amount, so the safety of data never depends on it.
+/// A source of wall-clock time. The time may jump by any amount, so data safety never depends on it.
 pub trait WallClock: Debug + Send + Sync {
-    /// Milliseconds since 1970.
+    /// Returns the time in milliseconds since 1970.
     fn unix_ms(&self) -> u64;
 }
 
-/// Where the time comes from.
+/// A source of monotonic and wall-clock time.
 pub trait Clock: WallClock {
-    /// Monotonic time, for every decision.
+    /// Returns the monotonic time, which all timeouts use.
     fn now(&self) -> Instant;
 }
 
-/// The machine's clocks. Its monotonic time is tokio's, so a runtime with paused time drives it too.
+/// The system's clocks. Monotonic time comes from tokio, so it follows a runtime's paused time in tests.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 

@@ -1,7 +1,7 @@
-//! What belongs to the cluster and not to each master: one record, which counts whoever is elected.
+//! Cluster-wide settings, stored in one record that applies whichever master is elected.
 //!
-//! The first master that is elected writes it, from its configuration; from then on only a command changes it. What a
-//! master's configuration says otherwise is told and does not count.
+//! The first elected master initializes the record from its configuration. After that, only `cairn settings set`
+//! changes it. Conflicting values in a master's configuration are logged and ignored.
 
 mod contradictions;
 mod manager;
@@ -12,6 +12,6 @@ mod tests;
 
 pub use contradictions::{contradictions, tell_contradictions};
 pub use manager::{SettingsManager, current, establish};
-pub use named::{merged, texts};
+pub use named::{describe, merged, texts};
 pub use settings::ClusterSettings;
 pub(crate) use settings::whole_ms;

@@ -1,4 +1,4 @@
-//! What a master is started with.
+//! The master's configuration file.
 
 mod backup_config;
 mod invalid_config;
@@ -28,104 +28,111 @@ use crate::nodes::NodeTiming;
 use crate::scheduler::Score;
 use crate::store::LogOptions;
 
-/// Entries between two snapshots that make sense: each writes the state's changes out, and a restart reads so many.
+/// Valid range of `snapshot_every_entries`. Each snapshot flushes the state, and a restart replays up to this many
+/// entries.
 const SNAPSHOT_EVERY_ENTRIES: RangeInclusive<u64> = 100..=1_000_000;
-/// Entries that may be kept.
+/// Maximum value of `keep_entries`.
 const KEEP_ENTRIES_LIMIT: u64 = 10_000_000;
 
 /// The configuration file of a master (TOML).
 ///
-/// Layout, cell and stripe size, overwriting and the two graces belong to the cluster. They count where the cluster has
-/// them from no other master yet, and are changed by `cairn settings set`.
+/// `layout`, `cell_size`, `stripe_size`, `overwrite`, `collection_grace` and `repair_grace` are cluster settings. The
+/// first elected master initializes them from its configuration; after that, use `cairn settings set`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Its Raft id, from 1. Never given to another disk.
+    /// Raft id of this master, starting at 1. An id is tied to one data directory and can never be reused.
     pub id: u64,
-    /// Its name, for people.
+    /// Name of this master, shown in the status and in logs.
     pub name: String,
-    /// Where it keeps its log and state.
+    /// Data directory for the Raft log and the metadata.
     pub dir: PathBuf,
-    /// `host:port` to listen at.
+    /// `host:port` to listen on for clients, nodes and other masters.
     #[serde(deserialize_with = "field::listen_address")]
     pub listen: String,
-    /// `host:port` to serve metrics, health and the status page at, by HTTP. Nowhere without.
+    /// `host:port` for the HTTP server with metrics, health checks and the status page. If omitted, HTTP is disabled.
     #[serde(default, deserialize_with = "field::listen_address")]
     pub http: Option<String>,
-    /// Allows `http` outside loopback. HTTP is never encrypted.
+    /// Allow `http` to listen on a non-loopback address. HTTP is never encrypted.
     #[serde(default)]
     pub public_http: bool,
-    /// Allows listening outside loopback without `credentials`: anybody who reaches the port can read and delete everything.
-    /// Implies `public_http`.
+    /// Allow listening on a non-loopback address without `credentials`. Anyone who can reach the port can then read and
+    /// delete all data. Implies `public_http`.
     #[serde(default)]
     pub insecure: bool,
-    /// File that `cairn security init` wrote for masters. Connections are encrypted then, and whoever comes in needs an
-    /// access key.
+    /// Path of the masters' credentials file from `cairn security init`. If set, connections use TLS and clients need
+    /// an access key.
     #[serde(default)]
     pub credentials: Option<PathBuf>,
-    /// Takes connections without encryption as well, while a cluster changes over.
+    /// Also accept unencrypted, unauthenticated connections. Use this only while migrating a running cluster to TLS.
     #[serde(default)]
     pub plaintext: bool,
-    /// Default layout of new segments: `data+code`.
+    /// Default layout of new files, as the numbers of data and code chunks (default: `4+2`). Initializes the cluster
+    /// setting; change it later with `cairn settings set`.
     #[serde(default)]
     pub layout: Option<String>,
-    /// Default cell size.
+    /// Default cell size of new files (default: `64KiB`). Initializes the cluster setting; change it later with `cairn
+    /// settings set`.
     #[serde(default, deserialize_with = "field::block_size")]
     #[schemars(with = "Option<String>")]
     pub cell_size: Option<ByteSize>,
-    /// Default stripe size.
+    /// Default stripe size of new files (default: `64MiB`). Initializes the cluster setting; change it later with
+    /// `cairn settings set`.
     #[serde(default, deserialize_with = "field::block_size")]
     #[schemars(with = "Option<String>")]
     pub stripe_size: Option<ByteSize>,
-    /// Which of equally spread nodes new segments go to.
+    /// Policy for choosing among nodes that spread a segment equally well over failure domains. `best-fit` prefers the
+    /// fullest node, `worst-fit` the emptiest, and `hybrid` a random node among the emptier ones.
     #[serde(default, deserialize_with = "field::choice")]
     pub placement: Score,
-    /// Labels that name a datacenter. Copies (layouts of one data chunk) are sent once into each but the writer's, and
-    /// passed on there by the node they reach. Empty: all are sent by the writer.
+    /// Node label keys that identify a datacenter. For replicated layouts (one data chunk), the writer sends one copy
+    /// to each remote datacenter, where a node forwards it to the others. If empty, the writer sends every copy.
     #[serde(default = "default_datacenter_labels", deserialize_with = "field::label_keys")]
     pub datacenter_labels: Vec<String>,
-    /// Bytes per second that all repairs together may read from nodes. If it is 0 or omitted, only the `background_bandwidth`
-    /// of the nodes limits them.
+    /// Maximum total rate, in bytes per second, at which repairs read from nodes. If 0 or omitted, only the nodes'
+    /// `background_bandwidth` limits repairs.
     #[serde(default, deserialize_with = "field::bandwidth")]
     #[schemars(with = "Option<String>")]
     pub repair_bandwidth: Option<ByteSize>,
-    /// What becomes of a key that exists when a file is written under it.
+    /// Policy for writing a file under an existing key: `replace` (default) overwrites the file, and `worm` refuses the
+    /// write. Initializes the cluster setting; change it later with `cairn settings set`.
     #[serde(default, deserialize_with = "field::optional_choice")]
     pub overwrite: Option<Overwrite>,
-    /// The masters that a new group starts with, this one among them; the same on all. Empty: this one is to be added
-    /// to a group, by `join`.
+    /// Initial masters of a new Raft group, including this master. The list must be the same on all of them. Omit it
+    /// and set `join` to add this master to an existing group.
     #[serde(default)]
     pub members: Vec<MemberConfig>,
-    /// Masters of the group that this one is to be added to (`host:port`; a DNS name stands for all its addresses). It
-    /// then waits for `cairn master add`.
+    /// Addresses (`host:port`) of masters in the existing group that this master will join. A DNS name expands to all
+    /// its addresses. After starting, the master waits for `cairn master add`.
     #[serde(default, deserialize_with = "field::addresses")]
     pub join: Vec<String>,
-    /// With `join`: `host:port` that masters, nodes and clients reach this one at; `listen` if left out.
+    /// `host:port` at which masters, nodes and clients reach this master (default: `listen`). Valid only with `join`.
     #[serde(default, deserialize_with = "field::address")]
     pub address: Option<String>,
-    /// Times.
+    /// Timeouts and intervals.
     #[serde(default)]
     pub timing: TimingConfig,
-    /// Bounds of the Raft log.
+    /// Retention of the Raft log.
     #[serde(default)]
     pub log: LogConfig,
     /// Rotating backups.
     #[serde(default)]
     pub backup: BackupConfig,
-    /// Free space on the disk of `dir` below which nothing is taken that makes the masters' data grow; a twentieth of the
-    /// disk, between 64 MiB and 512 MiB, where none is named.
+    /// Minimum free space on the disk of `dir`. Below it, requests that grow the metadata are refused. The default is
+    /// 5% of the disk, clamped to between 64 MiB and 512 MiB, and at most a quarter of the disk.
     #[serde(default, deserialize_with = "field::capacity")]
     #[schemars(with = "Option<String>")]
     pub min_free_space: Option<ByteSize>,
 }
 
-/// How much of the Raft log is kept.
+/// Retention settings of the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
-    /// Entries kept behind a snapshot, so that a master that was away for a moment goes on from the log.
+    /// Number of log entries to keep after a snapshot covers them, so that a briefly offline master can catch up from
+    /// the log. At most 10,000,000.
     pub keep_entries: u64,
-    /// Entries after which a snapshot is taken; not more than are kept.
+    /// Number of log entries between two snapshots, from 100 to 1,000,000. Must not exceed `keep_entries`.
     pub snapshot_every_entries: u64,
 }
 
@@ -140,11 +147,11 @@ impl Default for LogConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberConfig {
-    /// Its Raft id.
+    /// Raft id of the member.
     pub id: u64,
-    /// Its name.
+    /// Name of the member.
     pub name: String,
-    /// `host:port` that masters, nodes and clients reach it at.
+    /// `host:port` at which masters, nodes and clients reach the member.
     #[serde(deserialize_with = "field::address")]
     pub address: String,
 }
@@ -154,7 +161,7 @@ fn default_datacenter_labels() -> Vec<String> {
 }
 
 impl Config {
-    /// Refuses what cannot work, before anything is opened.
+    /// Validates the configuration without opening any file or socket.
     pub fn check(&self) -> Result<(), InvalidConfig> {
         self.listen_address()?;
         self.own_member()?;
@@ -163,7 +170,7 @@ impl Config {
         self.backup.check(&self.dir)
     }
 
-    /// The address to listen at, checked: loopback, unless other machines may come in.
+    /// Resolves the listen address. Fails for a non-loopback address unless TLS is required or `insecure` is set.
     pub fn listen_address(&self) -> Result<SocketAddr, InvalidConfig> {
         let invalid = |why: String| InvalidConfig::Listen { listen: self.listen.clone(), why };
         let addresses: Vec<SocketAddr> =
@@ -176,12 +183,12 @@ impl Config {
         Ok(first)
     }
 
-    /// What connections are encrypted with, if they are.
+    /// Loads the TLS credentials. Returns `None` if none are configured.
     pub fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
         Protection::of_daemon(self.credentials.as_deref(), Peer::Master, self.plaintext)
     }
 
-    /// What the file names of the settings that belong to the cluster, checked.
+    /// Validates and returns the cluster settings that the configuration specifies.
     fn cluster_settings(&self) -> Result<wire::ClusterSettings, InvalidConfig> {
         let named: Option<Layout> = self.layout.as_deref().map(str::parse).transpose()?;
         let cell_size_bytes = self.cell_size.map(|size| u32::try_from(size.as_u64()).unwrap_or(u32::MAX));
@@ -205,18 +212,18 @@ impl Config {
         })
     }
 
-    /// This master as others see it, after checking all of the group's configuration.
+    /// Validates the group configuration and returns this master's own member entry.
     pub fn own_member(&self) -> Result<MemberConfig, InvalidConfig> {
         let invalid = |why: String| InvalidConfig::Members(why);
         if self.id == 0 || self.members.iter().any(|member| member.id == 0) {
-            return Err(invalid("ids start at 1".to_owned()));
+            return Err(invalid("id 0 is invalid; ids start at 1".to_owned()));
         }
         if self.members.is_empty() == self.join.is_empty() {
-            return Err(invalid("give either members (a new group) or join (an existing one)".to_owned()));
+            return Err(invalid("set exactly one of members (to create a group) and join (to join an existing group)".to_owned()));
         }
         for (index, member) in self.members.iter().enumerate() {
             if self.members[..index].iter().any(|other| other.id == member.id || other.address == member.address) {
-                return Err(invalid(format!("id {} or address {} is there twice", member.id, member.address)));
+                return Err(invalid(format!("duplicate id {} or address {}; each member needs its own", member.id, member.address)));
             }
         }
         if self.members.is_empty() {
@@ -224,13 +231,13 @@ impl Config {
             return Ok(MemberConfig { id: self.id, name: self.name.clone(), address });
         }
         if self.address.is_some() {
-            return Err(invalid("address goes with join; with members it stands there".to_owned()));
+            return Err(invalid("address is valid only with join; remove it and set the address in this master's members entry".to_owned()));
         }
         let own = self.members.iter().find(|member| member.id == self.id).cloned();
-        own.ok_or_else(|| invalid(format!("this master's id {} is not among them", self.id)))
+        own.ok_or_else(|| invalid(format!("this master's id {} is not in the list; add an entry for it", self.id)))
     }
 
-    /// The bounds of the log, checked.
+    /// Validates and returns the retention settings of the Raft log.
     pub fn log_options(&self) -> Result<LogOptions, InvalidConfig> {
         let LogConfig { keep_entries, snapshot_every_entries } = self.log;
         let sound = SNAPSHOT_EVERY_ENTRIES.contains(&snapshot_every_entries)
@@ -238,22 +245,22 @@ impl Config {
         if sound { Ok(LogOptions { keep_entries, snapshot_every_entries }) } else { Err(InvalidConfig::Log) }
     }
 
-    /// What the managers are set up with, checked.
+    /// Validates and returns the settings for the elected master's components.
     pub fn settings(&self) -> Result<Settings, InvalidConfig> {
         let timing = &self.timing;
         if timing.lease_extension.is_zero() || timing.lease_extension > timing.lease_period / 2 {
-            let why = "lease_extension must be above 0 and at most half of lease_period; a quarter of it is usual";
+            let why = "lease_extension must be above 0 and at most half of lease_period; a quarter is typical";
             return Err(InvalidConfig::Timing(why));
         }
         if timing.lease_buffer.is_zero() {
-            return Err(InvalidConfig::Timing("lease_buffer must be above 0; 300ms is usual"));
+            return Err(InvalidConfig::Timing("lease_buffer must be above 0; the default is 300ms"));
         }
         if timing.session_heartbeat >= timing.session_timeout || timing.session_heartbeat.is_zero() {
-            return Err(InvalidConfig::Timing("session_heartbeat must be shorter than session_timeout"));
+            return Err(InvalidConfig::Timing("session_heartbeat must be above 0 and shorter than session_timeout"));
         }
         let rising = timing.node_heartbeat < timing.node_suspect && timing.node_suspect < timing.node_dead;
         if !rising || timing.node_heartbeat.is_zero() {
-            return Err(InvalidConfig::Timing("node_heartbeat, node_suspect and node_dead must rise"));
+            return Err(InvalidConfig::Timing("the values must satisfy 0 < node_heartbeat < node_suspect < node_dead"));
         }
         Ok(Settings {
             cluster: self.cluster_settings()?,
@@ -278,7 +285,7 @@ impl Config {
 }
 
 fn narrow(number: usize) -> u32 {
-    u32::try_from(number).expect("a layout is made of 32-bit numbers")
+    u32::try_from(number).expect("layout values fit in 32 bits")
 }
 
 #[cfg(test)]

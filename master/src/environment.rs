@@ -5,14 +5,15 @@ use cairn_proto::transport::{Connector, TcpConnector};
 use crate::clock::{Clock, SystemClock};
 use crate::store::LogWriting;
 
-/// What a master finds around it. A daemon takes the machine as it is; what tests put in its place no configuration can.
+/// The network, clock and log writer that a master runs with. The daemon uses the defaults. Tests inject replacements,
+/// which no configuration can select.
 #[derive(Debug, Clone)]
 pub struct Environment {
-    /// How other masters and nodes are connected to.
+    /// Opens connections to other masters and to nodes.
     pub connector: Arc<dyn Connector>,
-    /// The time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Who writes the log.
+    /// Selects which thread writes the Raft log.
     pub log_writing: LogWriting,
 }
 

@@ -1,41 +1,41 @@
-//! How a request to a manager can fail: refused, or the state could not be read or written.
+//! Errors of requests to the elected master.
 
 use cairn_proto::Refusal;
 use tonic::Status;
 
 use crate::store::{CommitError, ReadError};
 
-/// A record that does not hold what its key promises.
+/// A stored record that cannot be decoded or is inconsistent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("record {key} is damaged: {why}")]
 pub struct DamagedRecord {
     /// The record's key, escaped.
     pub key: String,
-    /// What is wrong with it.
+    /// A description of the damage.
     pub why: String,
 }
 
-/// The replicated state could not be read.
+/// An error from reading the replicated state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The store failed.
+    /// The store could not be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A record made no sense.
+    /// A record is damaged.
     #[error(transparent)]
     Damaged(#[from] DamagedRecord),
 }
 
-/// Why a request failed.
+/// The error of a failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// It may not be, and the client is told why.
+    /// The request was refused. The reason is returned to the client.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The state could not be read.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The command was not committed, or nobody knows.
+    /// The command was not committed, or its outcome is unknown.
     #[error(transparent)]
     Commit(#[from] CommitError),
 }
@@ -47,8 +47,10 @@ impl From<ReadError> for Failure {
 }
 
 impl Failure {
-    /// What the client is told. A commit that failed or whose outcome is open is worth the same request again:
-    /// the reply kept under its id tells whether it ran.
+    /// Converts the error into a gRPC status. `elected` is the address of the elected master, if known.
+    ///
+    /// Commit errors become retryable refusals. A retry is safe because the response stored under the request id shows
+    /// whether the command ran.
     pub fn into_status(self, elected: Option<String>) -> Status {
         match self {
             Self::Refused(refusal) => refusal.into(),

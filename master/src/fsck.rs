@@ -1,6 +1,7 @@
-//! Compares the masters' records with one another and with what nodes keep. All records are read in one view, so that what
-//! they contradict is never a moment between two commands; what a node keeps is compared with them, and what does not agree
-//! is looked at again, listing and records both, before it is told.
+//! Consistency check of the metadata against itself and against the nodes' chunk listings.
+//!
+//! All records are read from one view, so concurrent commands cannot cause false reports. A mismatch with a node is
+//! reported only if it persists in a second listing and a newer view.
 
 mod comparison;
 mod inspection;

@@ -1,4 +1,4 @@
-//! The record that orders chunks of a segment to be deleted.
+//! Garbage records, which list the locations from which a segment's chunks must be deleted.
 
 use cairn_proto::ids::{IncarnationId, InvalidId, NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
@@ -9,7 +9,7 @@ use crate::records::{GarbageRecord, PlaceRecord};
 use crate::state::{State, damaged, encode};
 use crate::store::StoreSession;
 
-/// Adds places to what is to be deleted of a segment.
+/// Adds locations to a segment's garbage record.
 pub(crate) fn add_garbage(
     session: &mut StoreSession,
     segment: SegmentId,
@@ -28,7 +28,7 @@ pub(crate) fn add_garbage(
     Ok(())
 }
 
-/// Removes places from what is to be deleted of a segment.
+/// Removes locations from a segment's garbage record, and deletes the record once it is empty.
 pub(crate) fn remove_garbage(
     session: &mut StoreSession,
     segment: SegmentId,
@@ -44,7 +44,7 @@ pub(crate) fn remove_garbage(
     Ok(())
 }
 
-/// Where chunks of a segment are to be deleted.
+/// Returns the locations in a segment's garbage record.
 pub(crate) fn garbage_of(state: &State<'_>, segment: SegmentId) -> Result<Vec<ChunkPlace>, StateError> {
     let key = keys::garbage(segment);
     match state.message::<GarbageRecord>(&key)? {
@@ -53,22 +53,22 @@ pub(crate) fn garbage_of(state: &State<'_>, segment: SegmentId) -> Result<Vec<Ch
     }
 }
 
-/// The record for these places.
+/// Builds a garbage record for `places`.
 pub(crate) fn garbage_record(places: impl IntoIterator<Item = ChunkPlace>) -> GarbageRecord {
     GarbageRecord { places: places.into_iter().map(place_record).collect() }
 }
 
-/// The places of a record.
+/// Parses the locations in a garbage record.
 pub(crate) fn garbage_places(record: &GarbageRecord) -> Result<Vec<ChunkPlace>, InvalidId> {
     record.places.iter().map(recorded_place).collect()
 }
 
-/// A place as a record has it.
+/// Converts a chunk location to its stored form.
 pub(crate) fn place_record(place: ChunkPlace) -> PlaceRecord {
     PlaceRecord { node: place.node.to_wire(), incarnation: place.incarnation.to_wire() }
 }
 
-/// A place of a record.
+/// Parses a stored chunk location.
 pub(crate) fn recorded_place(place: &PlaceRecord) -> Result<ChunkPlace, InvalidId> {
     let (node, incarnation) = (NodeId::from_wire(&place.node)?, IncarnationId::from_wire(&place.incarnation)?);
     Ok(ChunkPlace { node, incarnation })

@@ -1,16 +1,16 @@
-//! How the masters of the group are, for people.
+//! Status reporting for the masters of the Raft group.
 
 use cairn_proto::wire;
 
 use crate::store::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
 
-/// Tells how the masters are.
+/// A source of the status of the Raft group's members.
 pub trait Group: Send + Sync {
-    /// Every master of the group.
+    /// Returns the status of every master in the group.
     fn masters(&self) -> Vec<wire::MasterStatus>;
 }
 
-/// Where all masters are, for those who know some of them.
+/// Returns the addresses of all masters, so that clients and nodes can update their address lists.
 pub(crate) fn addresses(group: &dyn Group) -> Vec<String> {
     group.masters().into_iter().map(|master| master.address).collect()
 }

@@ -1,10 +1,10 @@
-//! Names of the records in the replicated store. Numbers in a key are in network order, so that keys sort by them.
+//! Keys of the records in the replicated store. Numbers in keys are big-endian, so that keys sort numerically.
 
 use bytes::Bytes;
 use cairn_proto::ids::{AccessKeyId, BlobId, NodeId, SegmentId, SessionId};
 use cairn_proto::records::Key;
 
-/// `key/<key>`: what a key points at.
+/// `key/<key>`: the entry that maps a key to its blob.
 pub const KEYS: &[u8] = crate::store::WATCHED_PREFIX;
 /// `blob/<blob>`: a blob, live or awaiting collection.
 pub const BLOBS: &[u8] = b"blob/";
@@ -14,52 +14,51 @@ pub const SEGMENTS: &[u8] = b"segment/";
 pub const SESSIONS: &[u8] = b"session/";
 /// `node/<node>`: a storage node.
 pub const NODES: &[u8] = b"node/";
-/// `node-events/<node>`: the latest of what happened to a storage node.
+/// `node-events/<node>`: the recent events of a storage node.
 pub const NODE_EVENTS: &[u8] = b"node-events/";
 /// `deleted/<index>`: the blobs that the command at this index marked deleted, in order of deletion.
 pub const DELETED: &[u8] = b"deleted/";
-/// `garbage/<segment>`: places from which chunks of the segment are still to be deleted.
+/// `garbage/<segment>`: the locations from which the segment's chunks must still be deleted.
 pub const GARBAGE: &[u8] = b"garbage/";
 /// `repair/<segment>`: a segment with chunks to rebuild.
 pub const REPAIRS: &[u8] = b"repair/";
-/// `revoke/<session>`: an ended session that some node may not know of.
+/// `revoke/<session>`: an ended session that is not yet revoked on all nodes.
 pub const REVOCATIONS: &[u8] = b"revoke/";
-/// `serial`: serials below it may have been given out.
+/// `serial`: the high-water mark of allocated serials.
 pub const SERIAL: &[u8] = b"serial";
-/// `job/orphan-sweep`: how far the orphan sweep is; absent between two rounds.
+/// `job/orphan-sweep`: the progress of the orphan sweep. Absent between sweeps.
 pub const ORPHAN_SWEEP: &[u8] = b"job/orphan-sweep";
-/// `kv/<key>`: a value of the public key-value service, as it is: no format version stands before it, so that bytes can
-/// be added to it.
+/// `kv/<key>`: a value of the public key-value service. Stored without a format version, so that appends can extend it.
 pub const VALUES: &[u8] = b"kv/";
-/// `job/rebalance`: whether an administrator has stopped the rebalancing.
+/// `job/rebalance`: whether an administrator has stopped rebalancing.
 pub const REBALANCING: &[u8] = b"job/rebalance";
 /// `cluster_epoch`: raised when an administrator accepts an older state; absent means 1.
 pub const CLUSTER_EPOCH: &[u8] = b"cluster_epoch";
-/// `settings`: what belongs to the cluster and not to each master.
+/// `settings`: the cluster-wide settings.
 pub const SETTINGS: &[u8] = b"settings";
-/// `lineage`: the elections that the state has gone through.
+/// `lineage`: the election history of the state.
 pub const LINEAGE: &[u8] = b"lineage";
-/// `older-state`: what shows that the state was put back; absent once that is decided.
+/// `older-state`: the evidence that the state was rolled back. Deleted when an administrator accepts the state.
 pub const OLDER_STATE: &[u8] = b"older-state";
 /// `reviewed-nodes`: the nodes that have no orphans left to review; absent until an older state is accepted.
 pub const REVIEWED_NODES: &[u8] = b"reviewed-nodes";
 
-/// `token-keys`: what storage nodes check the tokens of readers with.
+/// `token-keys`: the keys with which storage nodes verify segment tokens.
 pub const TOKEN_KEYS: &[u8] = b"token-keys";
-/// `access-key/<key>`: what the holder of an access key may do.
+/// `access-key/<id>`: an access key and its rights.
 pub const ACCESS_KEYS: &[u8] = b"access-key/";
 
 const ABORTED: &[u8] = b"aborted/";
 const CLIENTS: &[u8] = b"client/";
 
-/// Slots for replies of one client: as many requests may be unanswered.
+/// Number of response slots per session, and thus the maximum number of mutations that a client has in flight.
 pub const SLOTS_PER_CLIENT: u64 = 64;
 
 fn joined(prefix: &[u8], rest: &[u8]) -> Bytes {
     [prefix, rest].concat().into()
 }
 
-/// The first key behind every key that starts with `prefix`.
+/// Returns the exclusive upper bound of all keys that start with `prefix`.
 pub fn end_of(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -68,101 +67,101 @@ pub fn end_of(prefix: &[u8]) -> Bytes {
             return end.into();
         }
     }
-    unreachable!("no prefix here consists of 0xff bytes alone")
+    unreachable!("no prefix consists only of 0xff bytes")
 }
 
-/// The first key behind `key`.
+/// Returns the smallest key greater than `key`.
 pub fn successor(key: &[u8]) -> Bytes {
     joined(key, &[0])
 }
 
-/// Where an entry lies.
+/// Returns the store key of a key's entry.
 pub fn key(key: &Key) -> Bytes {
     joined(KEYS, key.as_str().as_bytes())
 }
 
-/// Where a value of the key-value service lies.
+/// Returns the store key of a value of the key-value service.
 pub fn value(key: &Key) -> Bytes {
     joined(VALUES, key.as_str().as_bytes())
 }
 
-/// Where a blob lies.
+/// Returns the store key of a blob record.
 pub fn blob(id: BlobId) -> Bytes {
     joined(BLOBS, id.as_bytes())
 }
 
-/// Where a segment lies.
+/// Returns the store key of a segment record.
 pub fn segment(id: SegmentId) -> Bytes {
     joined(SEGMENTS, id.as_bytes())
 }
 
-/// Where a session lies.
+/// Returns the store key of a session record.
 pub fn session(id: SessionId) -> Bytes {
     joined(SESSIONS, &id.0.to_be_bytes())
 }
 
-/// Where a node lies.
+/// Returns the store key of a node record.
 pub fn node(id: NodeId) -> Bytes {
     joined(NODES, id.as_bytes())
 }
 
-/// Where an access key lies.
+/// Returns the store key of an access key record.
 pub fn access_key(id: AccessKeyId) -> Bytes {
     joined(ACCESS_KEYS, id.as_bytes())
 }
 
-/// Where the events of a node lie.
+/// Returns the store key of a node's event log.
 pub fn node_events(id: NodeId) -> Bytes {
     joined(NODE_EVENTS, id.as_bytes())
 }
 
-/// Where the deletion at `index` lies.
+/// Returns the store key of the deletion record written at log `index`.
 pub fn deleted(index: u64) -> Bytes {
     joined(DELETED, &index.to_be_bytes())
 }
 
-/// Where the places to clear of a segment lie.
+/// Returns the store key of a segment's garbage record.
 pub fn garbage(id: SegmentId) -> Bytes {
     joined(GARBAGE, id.as_bytes())
 }
 
-/// Where the order to repair a segment lies.
+/// Returns the store key of a segment's repair record.
 pub fn repair(id: SegmentId) -> Bytes {
     joined(REPAIRS, id.as_bytes())
 }
 
-/// Where the revocation of a session lies.
+/// Returns the store key of a session's revocation record.
 pub fn revocation(id: SessionId) -> Bytes {
     joined(REVOCATIONS, &id.0.to_be_bytes())
 }
 
-/// Prefix of every mark that a segment of this session was aborted.
+/// Returns the prefix of a session's abort markers.
 pub fn aborted_of(session: SessionId) -> Bytes {
     [ABORTED, session.0.to_be_bytes().as_slice(), b"/"].concat().into()
 }
 
-/// `aborted/<session>/<segment>`: the segment can never be committed.
+/// Returns `aborted/<session>/<segment>`, the key of the marker that prevents the segment from being committed.
 pub fn aborted(session: SessionId, segment: SegmentId) -> Bytes {
     joined(&aborted_of(session), segment.as_bytes())
 }
 
-/// `client/<session>/<slot>`: the reply to the last request with this slot.
+/// Returns `client/<session>/<slot>`, the key that stores the response to request `sequence`.
 pub fn slot(client: SessionId, sequence: u64) -> Bytes {
-    let slot = u8::try_from(sequence % SLOTS_PER_CLIENT).expect("a slot is below 64");
+    let slot = u8::try_from(sequence % SLOTS_PER_CLIENT).expect("a slot number is below 64");
     [CLIENTS, client.0.to_be_bytes().as_slice(), b"/", &[slot]].concat().into()
 }
 
-/// Every slot of a client.
+/// Returns the keys of all response slots of a session.
 pub fn slots(client: SessionId) -> impl Iterator<Item = Bytes> {
     (0..SLOTS_PER_CLIENT).map(move |sequence| slot(client, sequence))
 }
 
-/// The number behind `prefix`, if there is one and nothing else.
+/// Parses the number that follows `prefix`. Returns `None` unless exactly 8 bytes follow.
 pub fn number_in(prefix: &[u8], key: &[u8]) -> Option<u64> {
     key.strip_prefix(prefix)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// The 16 bytes behind `prefix`, if there are just so many.
+/// Returns the id that follows `prefix`, or `None` unless exactly 16 bytes follow.
 pub fn id_in(prefix: &[u8], key: &[u8]) -> Option<[u8; 16]> {
     key.strip_prefix(prefix)?.try_into().ok()
 }

@@ -1,4 +1,5 @@
-//! Everything that one election brings to life: managers, derived state and jobs, gone together when it is over.
+//! The managers, in-memory state and jobs of the elected master. They are created at each election and dropped when the
+//! lease ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,49 +39,48 @@ use crate::transactions::{
 };
 use crate::watching::Watchers;
 
-/// How often silent sessions are looked for.
+/// Interval between checks for expired sessions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Heartbeat intervals after an election in which a live client finds the new master and reports its open writes.
+/// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const HEARTBEATS_TO_REPORT: u32 = 5;
 
-/// What the managers are set up with.
+/// The validated settings of the elected master's components.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// What the configuration names of the settings that belong to the cluster. Only what the cluster has no setting for
-    /// yet is taken from here.
+    /// The cluster settings in this master's configuration. Used only to initialize settings that are still unset.
     pub cluster: wire::ClusterSettings,
-    /// Which of equally spread nodes is taken first.
+    /// The policy for choosing among nodes that give an equal spread over failure domains.
     pub score: Score,
-    /// Labels that name a datacenter, into which copies are sent once.
+    /// The label keys that identify a datacenter. Replicas are sent only once to each remote datacenter.
     pub datacenter_labels: Vec<String>,
-    /// Time from one heartbeat of a session to the next.
+    /// Interval between a client's session heartbeats.
     pub session_heartbeat: Duration,
-    /// Silence after which a session ends.
+    /// Time without a heartbeat after which a session expires.
     pub session_timeout: Duration,
-    /// Silence after which a session ends that keeps its open files.
+    /// Time without a heartbeat after which a session that keeps its open files expires.
     pub open_file_timeout: Duration,
-    /// When a node's silence means what.
+    /// The polling interval and failure timeouts for nodes.
     pub nodes: NodeTiming,
-    /// How missing chunks are rebuilt.
+    /// The bandwidth limit and placement policy for repairs.
     pub repair: RepairSettings,
-    /// In which every node's inventory is looked through for chunks that nothing names.
+    /// Interval at which each node is scanned for orphans.
     pub orphan_sweep_period: Duration,
-    /// Whether storage nodes ask who reads.
+    /// Whether storage nodes require a segment token from readers.
     pub nodes_ask_for_tokens: bool,
 }
 
-/// What a leader needs of the outside.
+/// The external dependencies of the elected master.
 #[derive(Clone)]
 pub struct Dependencies {
     /// The replicated store.
     pub store: Arc<dyn Store>,
-    /// The time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// The nodes.
+    /// The RPC client for storage nodes.
     pub node_client: Arc<dyn NodeClient>,
 }
 
-/// One election's managers.
+/// The managers and in-memory state of the elected master, valid for one election.
 pub struct LeaderState {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -108,7 +108,7 @@ pub struct LeaderState {
 }
 
 impl LeaderState {
-    /// Reads what memory has to know of the state as this election found it.
+    /// Loads the sessions and nodes from the replicated state, and creates the managers for `epoch`.
     pub fn load(around: &Dependencies, epoch: Epoch, settings: Settings) -> Result<Self, Failure> {
         let ledger = Ledger::new(Arc::clone(&around.store), epoch);
         let clock = Arc::clone(&around.clock);
@@ -208,7 +208,7 @@ impl LeaderState {
         })
     }
 
-    /// Starts the heartbeats and the jobs; they end with `stop`.
+    /// Starts node polling and the background jobs, which run until `stop` is cancelled.
     pub fn start(self: &Arc<Self>, stop: &CancellationToken) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
@@ -222,12 +222,12 @@ impl LeaderState {
         tasks.spawn(Arc::clone(self).watch_sessions(stop.clone()));
         match self.orphan_sweep() {
             Ok(sweep) => drop(tasks.spawn(sweep.run(stop.clone()))),
-            Err(error) => tracing::error!(%error, "no orphans are swept in this election"),
+            Err(error) => tracing::error!(%error, "cannot start the orphan sweep; it stays off until the next election"),
         }
         tasks
     }
 
-    /// The orphan sweep of this election.
+    /// Creates the orphan sweep job, resuming from its stored progress.
     pub fn orphan_sweep(&self) -> Result<OrphanSweep, StateError> {
         OrphanSweep::load(
             self.ledger.clone(),
@@ -239,8 +239,10 @@ impl LeaderState {
         )
     }
 
-    /// Looks at once for all that is missing, in records and on nodes, and rebuilds it without waiting for what was put
-    /// off. Answers what is missing by the records; what nodes lack is found page by page after that.
+    /// Starts a scan for missing chunks immediately, and retries postponed repairs.
+    ///
+    /// The response counts only the chunks that the records show as missing. The orphan sweep finds chunks that are
+    /// absent from their nodes afterwards.
     pub async fn start_healing(&self) -> Result<wire::StartHealingResponse, Failure> {
         self.reconstruction.start_now().await?;
         self.sweep_wanted.notify_one();
@@ -248,17 +250,17 @@ impl LeaderState {
         Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })
     }
 
-    /// Whether this state goes on from what nodes were told.
+    /// Returns the guard that detects a rolled-back state.
     pub fn state_guard(&self) -> &Arc<StateGuard> {
         &self.guard
     }
 
-    /// Compares records with what nodes keep.
+    /// Returns the fsck runner.
     pub fn inspector(&self) -> &Arc<Inspector> {
         &self.inspector
     }
 
-    /// The garbage collection of this election.
+    /// Creates the garbage collection job.
     pub fn collection(&self) -> Collection {
         Collection::new(
             self.ledger.clone(),
@@ -268,17 +270,17 @@ impl LeaderState {
         )
     }
 
-    /// What is missing of segments, and its rebuilding.
+    /// Returns the repair job.
     pub fn reconstruction(&self) -> &Arc<Reconstruction> {
         &self.reconstruction
     }
 
-    /// The evening out of nodes.
+    /// Returns the rebalancing job.
     pub fn rebalancing(&self) -> &Rebalancing {
         &self.rebalancing
     }
 
-    /// What an administrator has nodes do.
+    /// Returns the handler of administrative node commands.
     pub fn administration(&self) -> &NodeAdministration {
         &self.administration
     }
@@ -292,22 +294,22 @@ impl LeaderState {
                 _ = ticks.tick() => {}
             }
             if let Err(error) = self.expire_sessions().await {
-                tracing::warn!(%error, "silent sessions end in the next round");
+                tracing::warn!(%error, "cannot end expired sessions; retrying");
             }
         }
     }
 
-    /// The epoch of the election.
+    /// Returns the lease epoch of this election.
     pub fn epoch(&self) -> Epoch {
         self.ledger.epoch()
     }
 
-    /// Refuses once the lease is over.
+    /// Fails with `NotElected` if the lease has ended.
     pub fn require_leader(&self) -> Result<(), Refusal> {
         self.ledger.require_leader(self.clock.now())
     }
 
-    /// Registers a client, whose certificate has the name `holder`, or none.
+    /// Opens a session. Only `opener` may use the session, if that peer is authenticated.
     pub async fn open_session(
         &self,
         request: wire::OpenSessionRequest,
@@ -338,12 +340,12 @@ impl LeaderState {
         })
     }
 
-    /// Returns the grants of `peer`, or `None` if it may do everything.
+    /// Returns the grants of `peer`, or `None` if its access is unrestricted.
     pub fn rights(&self, peer: Peer) -> Result<Option<wire::Rights>, Failure> {
         Ok(rights(&State(self.ledger.view()?.as_ref()), peer)?)
     }
 
-    /// Takes a heartbeat.
+    /// Handles a session heartbeat.
     pub fn heartbeat(&self, request: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, Failure> {
         let session = SessionId(request.session);
         let report = Report::try_from(&request)?;
@@ -362,14 +364,14 @@ impl LeaderState {
         })
     }
 
-    /// Ends a session because its client asks.
+    /// Closes a session at its client's request.
     pub async fn close_session(&self, session: SessionId) -> Result<(), Failure> {
         self.sessions.close(session).await?;
         self.forget(session);
         Ok(())
     }
 
-    /// Ends sessions that were silent for too long.
+    /// Ends the sessions that have timed out.
     pub async fn expire_sessions(&self) -> Result<(), Failure> {
         self.sessions.expire(|session| self.forget(session)).await
     }
@@ -385,7 +387,7 @@ impl LeaderState {
         self.opener.open(request).await
     }
 
-    /// A node in place of one that a transaction lost.
+    /// Chooses a replacement for a node that an open transaction lost.
     pub async fn replace_target(&self, request: ReplaceRequest) -> Result<wire::ReplaceTargetResponse, Failure> {
         self.sessions.table().check(request.session())?;
         self.namer.note(&request.open)?;
@@ -398,28 +400,28 @@ impl LeaderState {
         self.aborter.abort(request).await
     }
 
-    /// What belongs to the cluster and not to each master.
+    /// Returns the manager of the cluster settings.
     pub fn cluster_settings(&self) -> &SettingsManager {
         &self.cluster_settings
     }
 
-    /// Who may do what.
+    /// Returns the manager of access keys.
     pub fn access_keys(&self) -> &AccessKeys {
         &self.access_keys
     }
 
-    /// Keys and blobs.
+    /// Returns the manager of keys and blobs.
     pub fn blobs(&self) -> &Blobs {
         &self.blobs
     }
 
-    /// Files that nodes keep and no record names.
+    /// Returns the manager that lists and recovers orphaned files.
     pub fn adoption(&self) -> &Adoption {
         &self.adoption
     }
 
-    /// Accepts this state although nodes know a newer one, and gives up the orphans of the `reviewed` nodes, by default
-    /// those that respond. Starts the orphan sweep.
+    /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
+    /// orphans on the `reviewed` nodes, which default to all responding nodes.
     pub async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
         let mut reviewed = reviewed.unwrap_or_else(|| self.nodes.answering().iter().map(|node| node.id).collect());
         reviewed.retain(|node| self.nodes.is_registered(*node));
@@ -428,27 +430,27 @@ impl LeaderState {
         Ok(())
     }
 
-    /// The key-value service.
+    /// Returns the manager of the key-value service.
     pub fn values(&self) -> &Values {
         &self.values
     }
 
-    /// Those who watch keys.
+    /// Returns the manager of key watchers.
     pub fn watchers(&self) -> &Watchers {
         &self.watchers
     }
 
-    /// Storage nodes.
+    /// Returns the manager of storage nodes.
     pub fn nodes(&self) -> &Nodes {
         &self.nodes
     }
 
-    /// Open transactions.
+    /// Returns the table of open transactions.
     pub fn transactions(&self) -> &TransactionTable {
         &self.transactions
     }
 
-    /// How the cluster is, but for the masters.
+    /// Returns the cluster status. The caller fills in the list of masters.
     pub async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
         let census = self.census.census().await?;
         let cluster = State(self.ledger.view()?.as_ref()).cluster_settings()?;
@@ -456,10 +458,10 @@ impl LeaderState {
         let (free, limits) = self.nodes.rooms();
         let (writable, unwritable) = self.nodes.candidates();
         let (sessions, now) = (self.sessions.table(), self.clock.now());
-        // Counted first: a session that reports in between is then in one of the counts.
+        // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * HEARTBEATS_TO_REPORT);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
-        // Read before the pending repairs: once this is false, they are complete.
+        // Read this flag before the pending repairs: once it is false, their count is complete.
         let counting_repairs = self.reconstruction.is_counting();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {

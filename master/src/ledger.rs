@@ -1,4 +1,4 @@
-//! The replicated store as one election sees it: commands carry its epoch, reads are inside its lease.
+//! Access to the replicated store for one election. Every command carries the election's lease epoch.
 
 mod once;
 mod request_id;
@@ -27,57 +27,57 @@ use crate::store::{
     Turn, View,
 };
 
-/// How long a read waits for the state that the client has already seen elsewhere.
+/// Maximum time that a read waits for this master to apply a log index that the client has already seen.
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a majority may take to confirm a read. Shorter than a client's patience with one attempt.
+/// Timeout for a majority to confirm a linearizable read. Shorter than a client's timeout for one attempt.
 const READ_INDEX_DEADLINE: Duration = Duration::from_secs(1);
-/// How often a session is planned anew because a record it read was changed. Each time another command succeeded.
+/// Maximum number of attempts to plan a command after conflicts. Each conflict means that another command succeeded.
 const PLAN_TRIES: usize = 64;
 
-/// Reads and commands under one epoch.
+/// Reads the replicated state and commits commands under one lease epoch.
 #[derive(Clone)]
 pub struct Ledger {
     store: Arc<dyn Store>,
     epoch: Epoch,
     queue: CommandQueue,
-    /// Of the commands that were committed through it.
+    /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
-    /// Highest "lowest unanswered" that each client has told.
+    /// The highest `lowest_unanswered` sequence number that each session has sent.
     answered_below: Arc<Mutex<HashMap<SessionId, u64>>>,
 }
 
-/// A session that is through.
+/// The result of a successful [`Ledger::transact`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transacted<T> {
-    /// Log index of its commit; where it wrote nothing, the one that its view shows.
+    /// The log index of the commit, or the view's applied index if nothing was written.
     pub index: u64,
-    /// What was planned.
+    /// The value that the plan returned.
     pub result: T,
 }
 
 impl Ledger {
-    /// The store under the epoch of an election won.
+    /// Creates a ledger for the election with lease epoch `epoch`.
     pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
         let (queue, latest_index, answered_below) = (CommandQueue::default(), Arc::default(), Arc::default());
         Self { store, epoch, queue, latest_index, answered_below }
     }
 
-    /// The epoch of the election.
+    /// Returns the lease epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Log index of the latest command that this election has committed; 0 before the first.
+    /// Returns the log index of the latest command committed in this election, or 0 if there is none.
     pub fn latest_index(&self) -> u64 {
         self.latest_index.load(Ordering::SeqCst)
     }
 
-    /// The applied state of this moment.
+    /// Returns a view of the currently applied state.
     pub fn view(&self) -> Result<Box<dyn View>, ReadError> {
         self.store.view()
     }
 
-    /// The applied state, not older than `min_applied_index`.
+    /// Returns a view at or after `min_applied_index`. Fails with `NotReady` if this master does not catch up in time.
     pub async fn view_at(&self, min_applied_index: u64) -> Result<Box<dyn View>, Failure> {
         let view = self.store.view()?;
         if view.applied_index() >= min_applied_index {
@@ -85,17 +85,17 @@ impl Ledger {
         }
         drop(view);
         if timeout(CATCH_UP_DEADLINE, self.store.wait_applied(min_applied_index)).await.is_err() {
-            let why = format!("this master has not reached index {min_applied_index} yet");
+            let why = format!("this master has not applied log index {min_applied_index} yet");
             return Err(Refusal::NotReady { why }.into());
         }
         Ok(self.store.view()?)
     }
 
-    /// The state of some moment after the call. Unlike [`Self::view_at`] it rests on no clock: a majority confirms that
-    /// nobody else has been told of more, and the state itself says that the epoch is still this one.
+    /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
+    /// read index, and the lease record in the view must still have this ledger's epoch.
     pub async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
         let index = timeout(READ_INDEX_DEADLINE, self.store.read_index()).await.ok().flatten();
-        let unconfirmed = || Refusal::NotReady { why: "no majority of masters confirms the read".to_owned() };
+        let unconfirmed = || Refusal::NotReady { why: "a majority of masters did not confirm the read in time".to_owned() };
         let index = index.ok_or_else(unconfirmed)?;
         let view = self.view_at(index).await?;
         match State(view.as_ref()).lease()? {
@@ -107,19 +107,20 @@ impl Ledger {
         }
     }
 
-    /// Commits a command in its turn. When it returns an index, a majority has it on stable storage, it is applied here,
-    /// and a view opened from now on shows it.
+    /// Commits a command after earlier commands on the same keys, and returns its log index. On success, the command is
+    /// durable on a majority and visible in new views.
     pub async fn commit(&self, command: Command) -> Result<u64, CommitError> {
         let mut turn = self.queue.enter(Claims::of(&command));
         turn.come().await;
         self.propose(command).await
     }
 
-    /// Opens a session, has it planned, and commits it on condition that nothing it read has changed since. If something
-    /// has, or may have while the session waited for its turn, `plan` is called again on a session of the newer state:
-    /// then with its keys reserved, so that it comes through. A plan that writes nothing is not committed.
+    /// Runs `plan` on a `StoreSession`, and commits its writes on condition that no record it read has changed.
     ///
-    /// When this returns, what was written is durable on a majority and a view opened from now on shows it.
+    /// After a conflict, or after waiting for other commands on the same keys, calls `plan` again on a newer view. The
+    /// keys stay reserved for that attempt. A plan that writes nothing is not committed.
+    ///
+    /// On success, the writes are durable on a majority and visible in new views.
     pub async fn transact<T>(
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
@@ -134,7 +135,7 @@ impl Ledger {
             let command = session.into_command();
             let claims = Claims::of(&command);
             if turn.as_ref().is_none_or(|turn| !turn.covers(&claims)) {
-                // Given up first: who waits for keys while it has others could wait for ever.
+                // Release the reserved keys first: waiting for keys while holding others could deadlock.
                 drop(turn.take());
                 let next = turn.insert(self.queue.enter(claims));
                 if next.come().await {
@@ -147,7 +148,7 @@ impl Ledger {
                 Err(error) => return Err(error.into()),
             }
         }
-        Err(Refusal::NotReady { why: "too many others change the same records".to_owned() }.into())
+        Err(Refusal::NotReady { why: "too many concurrent changes to the same records; try again".to_owned() }.into())
     }
 
     async fn propose(&self, command: Command) -> Result<u64, CommitError> {
@@ -157,35 +158,36 @@ impl Ledger {
         Ok(index)
     }
 
-    /// Waits until the state is newer than `index`: after a condition failed, whatever broke it was written later than
-    /// the view it was planned on.
+    /// Waits until the applied index exceeds `index`. A failed condition was caused by a write after the view at
+    /// `index`, so replanning any earlier would fail again.
     async fn wait_past(&self, index: u64) -> Result<(), Refusal> {
         timeout(CATCH_UP_DEADLINE, self.store.wait_applied(index + 1))
             .await
-            .map_err(|_| Refusal::NotReady { why: format!("this master does not get past index {index}") })
+            .map_err(|_| Refusal::NotReady { why: format!("timed out waiting for this master to apply log entries after index {index}") })
     }
 
-    /// The latest changes of keys that this master has applied.
+    /// Returns the history of recently applied key changes.
     pub fn changes(&self) -> Arc<ChangeHistory> {
         self.store.changes()
     }
 
-    /// Why the masters' disks take nothing now that makes the state grow, if so.
+    /// Returns a description of the masters' disk space shortage, or `None` if there is enough free space.
     pub fn shortage(&self) -> Option<String> {
         self.store.shortage()
     }
 
-    /// For whatever makes the state grow. Nobody who gives room back is asked to have some.
+    /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.
     pub fn check_room(&self) -> Result<(), Refusal> {
         self.shortage().map_or(Ok(()), |what| Err(Refusal::NoSpace { what }))
     }
 
-    /// Whether this master is elected, and every change of that.
+    /// Subscribes to this master's election status.
     pub fn leader_status(&self) -> watch::Receiver<LeaderStatus> {
         self.store.leader_status()
     }
 
-    /// Whether this epoch may serve at `now`; otherwise who may, if known.
+    /// Fails with `NotElected` unless this epoch's lease is valid at `now`. The error names the elected master if
+    /// known.
     pub fn require_leader(&self, now: Instant) -> Result<(), Refusal> {
         match &*self.store.leader_status().borrow() {
             LeaderStatus::Elected { epoch, serve_until } if *epoch == self.epoch && now < *serve_until => Ok(()),

@@ -1,7 +1,8 @@
-//! Whether the masters' state goes on from what nodes were told of it, or was put back to an older copy.
+//! Detection of a rollback of the masters' state to an older copy.
 //!
-//! After that epochs and log indexes are counted once more, and soon look like those that nodes know. Elections do not: each has
-//! an id that never comes again. The state names the elections that it has gone through, and nodes remember one and an index.
+//! After a rollback, epochs and log indexes are reused and soon catch up with those that the nodes have seen, so they
+//! cannot reveal it. Instead, each election has a unique id. The state lists its elections, and each node remembers the
+//! latest election id and log index that it received.
 
 mod guard;
 mod outdated;
@@ -17,25 +18,25 @@ pub use reviewed::{add_reviewed, reviewed_nodes};
 
 use crate::records::{ElectionRecord, LineageRecord};
 
-/// Elections that the state names; those before are told apart by their epochs and indexes alone.
+/// Maximum number of elections in the history. Older elections are compared only by epoch and log index.
 const ELECTIONS_LIMIT: usize = 256;
 
-/// The latest elections that a state has gone through, the oldest first.
+/// The recent election history of a state, oldest first.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Lineage(Vec<ElectionRecord>);
 
 impl Lineage {
-    /// As it is on record.
+    /// Converts from the stored record.
     pub fn from_record(record: LineageRecord) -> Self {
         Self(record.elections)
     }
 
-    /// As it is put on record.
+    /// Converts to the stored record.
     pub fn to_record(&self) -> LineageRecord {
         LineageRecord { elections: self.0.clone() }
     }
 
-    /// One more election.
+    /// Appends an election unless it is already present, and drops the oldest elections beyond the limit.
     pub fn add(&mut self, election: ElectionRecord) {
         if !self.0.contains(&election) {
             self.0.push(election);
@@ -44,11 +45,11 @@ impl Lineage {
         }
     }
 
-    /// Whether a state that was marked so is this one, or one that it goes on from.
+    /// Returns whether the state that `mark` identifies is this state or one of its ancestors.
     pub fn includes(&self, mark: &StateMark) -> bool {
         let is_marked = |election: &ElectionRecord| election.epoch == mark.lease_epoch && election.id == mark.election;
         match self.0.iter().position(is_marked) {
-            // What it had committed by its end, the next one found.
+            // The next election started from everything that the marked election committed.
             Some(position) => self.0.get(position + 1).is_none_or(|next| mark.index <= next.found_index),
             None => self.0.first().is_some_and(|first| {
                 let may_be_forgotten = self.0.len() == ELECTIONS_LIMIT && mark.lease_epoch < first.epoch;

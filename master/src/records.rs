@@ -1,5 +1,4 @@
-//! What the masters alone keep in the replicated store: the messages of records that never leave them.
-//! The field numbers are part of the format.
+//! Protobuf messages of the stored records that only masters use. The field numbers are part of the on-disk format.
 
 use bytes::Bytes;
 use cairn_proto::ids::BlobId;
@@ -8,75 +7,77 @@ use cairn_proto::wire::NodeEvent;
 /// A live session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SessionRecord {
-    /// For people: where it was opened.
+    /// The client's host name. Informational only.
     #[prost(string, tag = "1")]
     pub host: String,
-    /// For people: what opened it.
+    /// A description of the client program. Informational only.
     #[prost(string, tag = "2")]
     pub purpose: String,
-    /// Milliseconds since 1970, for people.
+    /// The time at which the session was opened, in milliseconds since 1970. Informational only.
     #[prost(uint64, tag = "3")]
     pub opened_at_ms: u64,
-    /// The silence after which it ends, as its client was told; 0: an older program opened it.
+    /// The session timeout that the client was given. 0 if a format 1 master opened the session.
     #[prost(uint64, tag = "4")]
     pub timeout_ms: u64,
-    /// Name in the certificate of who opened it, and alone may use it; empty where nobody was asked.
+    /// The certificate name of the client, which is the only identity that may use the session. Empty if the client was
+    /// unauthenticated.
     #[prost(string, tag = "5")]
     pub holder: String,
-    /// If above `timeout_ms`, the session keeps its open files and ends only after this silence.
+    /// If above `timeout_ms`, the session keeps its open files and ends only after this long without a heartbeat.
     #[prost(uint64, tag = "6")]
     pub open_file_timeout_ms: u64,
 }
 
-/// The answer to one mutation, kept until the client has it.
+/// The stored response to one mutation, which is returned again if the client retries.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SlotRecord {
-    /// The request.
+    /// The sequence number of the request.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// What it was answered.
+    /// The response or refusal.
     #[prost(oneof = "Outcome", tags = "2, 3")]
     pub outcome: Option<Outcome>,
 }
 
-/// How a mutation ended.
+/// The outcome of a mutation.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Outcome {
-    /// Applied: the encoded reply, its `applied_index` left out (it is the version of the slot).
+    /// The encoded response, without `applied_index`. The version of the slot record supplies that index.
     #[prost(bytes = "bytes", tag = "2")]
     Reply(Bytes),
-    /// Refused for good.
+    /// A final refusal.
     #[prost(message, tag = "3")]
     Refusal(RefusalRecord),
 }
 
-/// A refusal, as its status goes over the wire.
+/// A refusal, stored as its gRPC status.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RefusalRecord {
-    /// gRPC code.
+    /// The gRPC status code.
     #[prost(int32, tag = "1")]
     pub code: i32,
-    /// For people.
+    /// The human-readable status message.
     #[prost(string, tag = "2")]
     pub message: String,
-    /// Encoded details.
+    /// The encoded status details.
     #[prost(bytes = "bytes", tag = "3")]
     pub details: Bytes,
 }
 
-/// What one command marked deleted.
+/// The blobs that one command marked deleted.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeletedRecord {
-    /// Id of the one blob. Empty if there are several: a master of an earlier version then leaves them to a later one.
+    /// The blob id, if exactly one blob was deleted. Otherwise empty, so that a format 1 master leaves the record to a
+    /// newer master.
     #[prost(bytes = "bytes", tag = "1")]
     pub blob: Bytes,
-    /// Ids of several.
+    /// The blob ids, if several blobs were deleted.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub blobs: Vec<Bytes>,
 }
 
 impl DeletedRecord {
-    /// The record of these blobs.
+    /// Builds the deletion record for `blobs`.
     pub fn of(blobs: &[BlobId]) -> Self {
         match blobs {
             [blob] => Self { blob: blob.to_wire(), blobs: Vec::new() },
@@ -85,90 +86,90 @@ impl DeletedRecord {
     }
 }
 
-/// Where chunks of a segment are to be deleted.
+/// The pending chunk deletions of a segment.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GarbageRecord {
-    /// The places.
+    /// The locations from which chunks must be deleted.
     #[prost(message, repeated, tag = "1")]
     pub places: Vec<PlaceRecord>,
 }
 
-/// One life of a node's data.
+/// A chunk location: one incarnation of a node.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PlaceRecord {
-    /// The node.
+    /// The node id.
     #[prost(bytes = "bytes", tag = "1")]
     pub node: Bytes,
-    /// The life.
+    /// The incarnation id, which changes when the node's data is wiped.
     #[prost(bytes = "bytes", tag = "2")]
     pub incarnation: Bytes,
 }
 
-/// Chunks of a segment to rebuild.
+/// A pending repair of a segment.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RepairRecord {
     /// Indexes of the missing chunks.
     #[prost(uint32, repeated, tag = "1")]
     pub chunks: Vec<u32>,
-    /// Milliseconds since 1970, for people.
+    /// The time at which the repair was recorded, in milliseconds since 1970. Informational only.
     #[prost(uint64, tag = "2")]
     pub noticed_at_ms: u64,
-    /// Where one of the missing chunks is being rebuilt: cells may lie there.
+    /// The location at which a chunk is being rebuilt. The node may already hold some of the chunk's cells.
     #[prost(message, optional, tag = "3")]
     pub target: Option<PlaceRecord>,
-    /// Its index.
+    /// The index of the chunk that is being rebuilt at `target`.
     #[prost(uint32, tag = "4")]
     pub target_chunk: u32,
-    /// It is moved to even nodes out: its place is left although nothing is wrong with it.
+    /// Whether the chunk is healthy and is moved only for rebalancing.
     #[prost(bool, tag = "5")]
     pub is_rebalanced: bool,
 }
 
-/// What happened to a node.
+/// The event log of a node.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodeEventsRecord {
-    /// The latest, the oldest first.
+    /// The most recent events, oldest first.
     #[prost(message, repeated, tag = "1")]
     pub events: Vec<NodeEvent>,
 }
 
-/// What an administrator wants of the rebalancing.
+/// The administrator's setting for rebalancing.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RebalanceRecord {
-    /// Nothing is moved.
+    /// Whether rebalancing is stopped.
     #[prost(bool, tag = "1")]
     pub stopped: bool,
 }
 
-/// A session that ended; its nodes are to be told.
+/// An ended session that must still be revoked on the nodes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RevocationRecord {
-    /// Milliseconds since 1970, for people.
+    /// The time at which the session ended, in milliseconds since 1970. Informational only.
     #[prost(uint64, tag = "1")]
     pub ended_at_ms: u64,
-    /// Whether it timed out instead of being closed.
+    /// Whether the session timed out instead of being closed.
     #[prost(bool, tag = "2")]
     pub timed_out: bool,
 }
 
-/// How far the orphan sweep is.
+/// The progress of the orphan sweep.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SweepRecord {
-    /// The first of the nodes that are looked through; those with lower ids are done.
+    /// The first node of the batch that is being swept. Nodes with lower ids are done.
     #[prost(bytes = "bytes", tag = "1")]
     pub node: Bytes,
-    /// The segment up to which they were; empty at their beginning.
+    /// The last segment swept on the nodes of the batch. Empty at the start of a batch.
     #[prost(bytes = "bytes", tag = "2")]
     pub after: Bytes,
-    /// The others of them.
+    /// The other nodes of the batch.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub further_nodes: Vec<Bytes>,
 }
 
-/// The elections that the state has gone through.
+/// The election history of the state.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LineageRecord {
-    /// The latest, the oldest first.
+    /// The most recent elections, oldest first.
     #[prost(message, repeated, tag = "1")]
     pub elections: Vec<ElectionRecord>,
 }
@@ -176,29 +177,29 @@ pub struct LineageRecord {
 /// The nodes whose orphans may be deleted after an older state was accepted.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ReviewedNodesRecord {
-    /// Their ids.
+    /// The ids of the reviewed nodes.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub nodes: Vec<Bytes>,
 }
 
-/// An election.
+/// One entry of the election history.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ElectionRecord {
-    /// Its lease epoch.
+    /// The lease epoch of the election.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// 16 bytes, drawn for it.
+    /// A unique 16-byte id.
     #[prost(bytes = "bytes", tag = "2")]
     pub id: Bytes,
-    /// Log index of the state that it found: all that was committed before it.
+    /// The applied log index when the election began. Covers all commands of earlier elections.
     #[prost(uint64, tag = "3")]
     pub found_index: u64,
 }
 
-/// A number on its own: `serial` and `cluster_epoch`.
+/// A single counter, as stored under `serial` and `cluster_epoch`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NumberRecord {
-    /// The number.
+    /// The counter's value.
     #[prost(uint64, tag = "1")]
     pub value: u64,
 }

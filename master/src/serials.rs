@@ -1,4 +1,4 @@
-//! Serials for blobs: never used twice, taken from memory above a durable high-water mark.
+//! Allocation of unique blob serials, from in-memory ranges that are reserved by a durable high-water mark.
 
 use std::ops::Range;
 
@@ -11,24 +11,24 @@ use crate::records::NumberRecord;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Serials that one command sets aside; the rest of them is lost with the election.
+/// Number of serials that one command reserves. Unused serials are skipped after the next election.
 const SERIALS_PER_COMMAND: u64 = 65_536;
-/// The first serial: a mount keeps the inode numbers below for itself.
+/// The first serial. Mounts reserve lower inode numbers for their own use.
 const FIRST_SERIAL: u64 = 1_024;
 
-/// Gives out serials.
+/// The allocator of serials.
 pub(crate) struct Serials {
     ledger: Ledger,
     set_aside: Mutex<Range<u64>>,
 }
 
 impl Serials {
-    /// With none set aside yet.
+    /// Creates an allocator with no reserved range.
     pub(crate) fn new(ledger: Ledger) -> Self {
         Self { ledger, set_aside: Mutex::new(0..0) }
     }
 
-    /// A serial that nobody else gets. The mark above it is durable before it is given out.
+    /// Returns a unique serial. If the reserved range is used up, first raises the high-water mark durably.
     pub(crate) async fn next(&self) -> Result<u64, Failure> {
         let mut set_aside = self.set_aside.lock().await;
         if set_aside.is_empty() {
@@ -41,7 +41,7 @@ impl Serials {
     }
 }
 
-/// Moves the mark; answers where it was.
+/// Raises the high-water mark and returns its previous value.
 fn plan_set_aside(session: &mut StoreSession) -> Result<u64, Failure> {
     let mark = State(session).number(keys::SERIAL)?;
     let start = mark.map_or(FIRST_SERIAL, |mark| mark.record);

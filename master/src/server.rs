@@ -1,4 +1,4 @@
-//! A master as a process: opens its store, serves, and stops in order.
+//! The master process: startup, serving and graceful shutdown.
 
 mod divided;
 mod placed_socket;
@@ -34,42 +34,43 @@ use crate::store::{
     StoreOptions, open_with,
 };
 
-/// Requests that one connection may have under way.
+/// Maximum number of concurrent requests per connection.
 const STREAMS_PER_CONNECTION: u32 = 1024;
-/// How long giving up the lease may take when the master stops; it runs out by itself otherwise.
+/// Timeout for releasing the lease at shutdown. If it passes, the lease is left to expire.
 const FAREWELL_DEADLINE: Duration = Duration::from_millis(600);
-/// How long requests under way have to end then.
+/// Time that in-flight requests get to finish at shutdown.
 const DRAIN_DEADLINE: Duration = Duration::from_millis(300);
 
-/// Why a master does not run, or runs no longer.
+/// An error that prevents a master from starting, or stops it.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    /// Its credentials cannot be used.
+    /// The credentials cannot be loaded.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The address cannot be listened at.
-    #[error("cannot listen at {listen}: {error}")]
+    /// The listen address cannot be bound.
+    #[error("cannot listen on {listen}: {error}")]
     Listen {
-        /// The address.
+        /// The configured address.
         listen: String,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
     /// The store cannot be opened.
     #[error(
-        "cannot use {}: {error}; a master whose disk is damaged is not repaired in place: keep the folder for inquiry, and let the other masters serve",
+        "cannot use {}: {error}; a damaged master cannot be repaired in place: keep the directory for \
+         analysis, and let the other masters serve",
         dir.display()
     )]
     Open {
         /// The master's directory.
         dir: PathBuf,
-        /// What is wrong with it.
+        /// The error from opening the store.
         error: OpenError,
     },
-    /// The directory is sound, but marked so that no master starts on it.
+    /// The directory is intact, but a marker file prevents a master from starting on it.
     #[error("cannot start on {}: {error}", dir.display())]
     Marked {
         /// The master's directory.
@@ -77,21 +78,21 @@ pub enum RunError {
         /// The reason for the marker.
         error: OpenError,
     },
-    /// The master cannot go on alone.
+    /// A recovery or restore failed.
     #[error(transparent)]
     Recover(#[from] RecoverError),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] FatalError),
-    /// A thread that serves cannot be started, or ended too early.
-    #[error("the thread that serves: {0}")]
+    /// The second serving thread failed to start or panicked.
+    #[error("the serving thread failed: {0}")]
     ServingThread(std::io::Error),
-    /// A part of the master ended that never ends.
-    #[error("a part of the master ended early: {0}")]
+    /// A background task panicked or was cancelled.
+    #[error("a background task of the master ended unexpectedly: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
 
-/// Runs a master in another environment than the machine's until `shutdown`.
+/// Runs a master in the given environment until `shutdown` completes.
 pub async fn run_in(
     environment: Environment,
     config: Config,
@@ -100,7 +101,7 @@ pub async fn run_in(
     ListeningMaster::start_in(environment, &config).await?.run_until(shutdown).await
 }
 
-/// A master whose store is open and that can be connected to. It answers from [`Self::run_until`] on.
+/// A master with an open store and a bound socket. It serves requests once [`Self::run_until`] is called.
 pub struct ListeningMaster {
     master: Master,
     listener: TcpListener,
@@ -108,7 +109,7 @@ pub struct ListeningMaster {
 }
 
 impl ListeningMaster {
-    /// Listens at the master's address, then opens its store.
+    /// Binds the listen address, then opens the store.
     pub async fn start(config: &Config) -> Result<Self, RunError> {
         Self::start_in(Environment::default(), config).await
     }
@@ -120,7 +121,7 @@ impl ListeningMaster {
         Self::start_on(environment, config, listener).await
     }
 
-    /// As [`Self::start_in`], on a socket that is open already.
+    /// Starts a master like [`Self::start_in`], on an already bound socket.
     async fn start_on(environment: Environment, config: &Config, listener: TcpListener) -> Result<Self, RunError> {
         config.backup.check(&config.dir)?;
         let clock = Arc::clone(&environment.clock);
@@ -132,11 +133,11 @@ impl ListeningMaster {
             clock,
             status: Arc::default(),
         });
-        tracing::info!(name = %config.name, listen = %config.listen, "master serves");
+        tracing::info!(name = %config.name, listen = %config.listen, "master started");
         Ok(Self { master, listener, backups })
     }
 
-    /// The store.
+    /// Returns the replicated store.
     pub fn store(&self) -> &Arc<ReplicatedStore> {
         self.master.store()
     }
@@ -146,7 +147,7 @@ impl ListeningMaster {
         self.backups.as_ref().map(|backups| Arc::clone(&backups.status))
     }
 
-    /// Serves until `shutdown`, then gives up the master's lease and lets requests under way end, within a second.
+    /// Serves until `shutdown` completes. Then releases the lease and drains in-flight requests, within a second.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
         let Self { master, listener, backups } = self;
         let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups.run())));
@@ -158,8 +159,8 @@ impl ListeningMaster {
     }
 }
 
-/// Serves over TCP until told to stop, then lets requests under way end for a moment. Where this thread is all that runs
-/// the master, a second one serves what it should not be held up by.
+/// Serves over TCP until `stop` is cancelled, then briefly drains in-flight requests. On a single-threaded runtime, a
+/// second thread serves excess connections so that they do not delay Raft.
 pub(crate) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return divided::serve(services, listener, stop).await;
@@ -169,7 +170,7 @@ pub(crate) async fn serve(services: Services, listener: TcpListener, stop: Cance
     Ok(())
 }
 
-/// A master whose store is open, and that nobody can reach yet.
+/// A master with an open store that is not yet listening.
 pub struct Master {
     store: Arc<ReplicatedStore>,
     leadership: Arc<Leadership>,
@@ -177,12 +178,12 @@ pub struct Master {
 }
 
 impl Master {
-    /// Opens the store of a master, which reaches other masters and nodes by `connector`.
+    /// Opens a master's store. The master connects to other masters and to nodes through `connector`.
     pub async fn open(config: &Config, connector: Arc<dyn Connector>) -> Result<Self, RunError> {
         Self::open_in(Environment { connector, ..Environment::default() }, config).await
     }
 
-    /// As [`Self::open`], in another environment than the machine's.
+    /// Opens a master like [`Self::open`], in the given environment.
     pub async fn open_in(environment: Environment, config: &Config) -> Result<Self, RunError> {
         let settings = config.settings()?;
         let options = store_options(config, &environment)?;
@@ -190,7 +191,7 @@ impl Master {
         Self::open_protected(options, limits, environment.clock, settings, config.protection()?).await
     }
 
-    /// As [`Self::open`], with all that a configuration stands for, and with other limits of the log.
+    /// Opens a master like [`Self::open`], with explicit options and log limits instead of a configuration.
     pub async fn open_with(
         options: StoreOptions,
         limits: LogLimits,
@@ -230,13 +231,13 @@ impl Master {
         Ok(Self { store, leadership, services })
     }
 
-    /// The store.
+    /// Returns the replicated store.
     pub fn store(&self) -> &Arc<ReplicatedStore> {
         &self.store
     }
 
-    /// Takes part until `shutdown`, then gives up the lease. `serve` serves the services at the master's address until
-    /// its token is cancelled.
+    /// Runs the master until `shutdown` completes, then releases the lease. `serve` must serve the given services at
+    /// the master's address until its token is cancelled.
     pub async fn run<S, F>(self, serve: S, shutdown: impl Future<Output = ()>) -> Result<(), RunError>
     where
         S: FnOnce(Services, CancellationToken) -> F,
@@ -264,31 +265,31 @@ impl Master {
 }
 
 fn unexpected_end() -> RunError {
-    RunError::Store(FatalError { why: "the server stopped although nobody told it to".to_owned() })
+    RunError::Store(FatalError { why: "the gRPC server stopped unexpectedly".to_owned() })
 }
 
-/// Gives up the lease while the other masters can still be reached through the server.
+/// Shuts down the store and releases the lease. Must run while the server still accepts Raft requests.
 async fn farewell(store: &ReplicatedStore) {
     if tokio::time::timeout(FAREWELL_DEADLINE, store.shutdown()).await.is_err() {
-        tracing::warn!("stopping without having given up the lease; it runs out by itself");
+        tracing::warn!("timed out releasing the lease during shutdown; the lease will expire instead");
     }
 }
 
-/// Returns what [`recover`] would do, or the reason why it would refuse. The master must not run.
+/// Returns the plan that [`recover`] would carry out, or the error that it would return. The master must be stopped.
 pub async fn plan_recovery(config: &Config) -> Result<RecoveryPlan, RunError> {
     Ok(store::plan_recovery(&recovery_options(config, &Environment::default())?).await?)
 }
 
-/// Makes a master, which must not run, the only one of its group, after a majority is lost permanently.
+/// Makes a stopped master the only member of its group, after a majority is permanently lost.
 pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let environment = Environment::default();
     let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
-    let cause = format!("{} has gone on alone, the other masters being lost", config.name);
+    let cause = format!("{} was recovered as the only master after the others were lost", config.name);
     Ok(store::recover(&options, |view| consequences(view, cause, unix_ms)).await?)
 }
 
-/// Verifies a backup and installs it in the empty directory of a master, which is then the only one of its group.
+/// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
 pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupContents, RunError> {
     let environment = Environment::default();
     let options = store_options(config, &environment)?;
@@ -334,7 +335,7 @@ fn store_options(config: &Config, environment: &Environment) -> Result<StoreOpti
     })
 }
 
-/// The services of a master, without those that masters serve to one another.
+/// Returns the gRPC services of a master, except for the Raft and group administration services.
 pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> Services {
     Services::default()
         .with(MetadataService::new(Arc::clone(leadership), Arc::clone(&group)).into_server())

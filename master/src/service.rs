@@ -1,4 +1,5 @@
-//! The gRPC services of a master: they check, ask a manager, and turn failures into refusals.
+//! The gRPC services of a master. Each handler validates its request, calls a manager, and maps errors to gRPC
+//! statuses.
 
 mod access;
 mod admin;

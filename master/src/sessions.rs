@@ -1,4 +1,4 @@
-//! Clients' registrations: opened and ended by logged commands, kept alive by heartbeats that only memory knows.
+//! Client sessions. Opening and ending a session are replicated commands; heartbeats are tracked only in memory.
 
 mod manager;
 mod session;

@@ -1,4 +1,4 @@
-//! Records read from one view of the replicated state, checked and typed.
+//! Typed, validated reads of records from a view of the replicated state.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::ids::{BlobId, ClusterId, NodeId, SegmentId, SessionId};
@@ -12,16 +12,16 @@ use crate::keys;
 use crate::records::{DeletedRecord, NumberRecord, SessionRecord, SlotRecord};
 use crate::store::{CLUSTER_KEY, LEASE_KEY, RECORD_FORMAT, View};
 
-/// A record and the index of the command that last wrote it.
+/// A record with its version.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stored<T> {
-    /// Log index of the last write.
+    /// The log index of the command that last wrote the record.
     pub version: u64,
-    /// What was written.
+    /// The record's contents.
     pub record: T,
 }
 
-/// The value that keeps `message`.
+/// Encodes `message` as a stored value: the format version byte, then the protobuf encoding.
 pub fn encode(message: &impl Message) -> Bytes {
     let mut value = BytesMut::with_capacity(1 + message.encoded_len());
     value.put_u8(RECORD_FORMAT);
@@ -29,22 +29,22 @@ pub fn encode(message: &impl Message) -> Bytes {
     value.freeze()
 }
 
-/// The message that the value at `key` keeps.
+/// Decodes a stored value. `key` is used only in the error.
 pub fn decode<M: Message + Default>(key: &[u8], value: &[u8]) -> Result<M, DamagedRecord> {
     match value.split_first() {
         Some((&RECORD_FORMAT, message)) => M::decode(message).map_err(|error| damaged(key, &error)),
-        Some((version, _)) => Err(damaged(key, &format!("format version {version} is not known to this program"))),
+        Some((version, _)) => Err(damaged(key, &format!("unsupported record format version {version}"))),
         None => Err(damaged(key, &"empty value")),
     }
 }
 
-/// The key whose entry lies at `at`.
+/// Extracts the user's key from the store key `at` of a key entry.
 pub fn key_text(at: &[u8]) -> Result<&str, DamagedRecord> {
     let text = at.strip_prefix(keys::KEYS).and_then(|text| std::str::from_utf8(text).ok());
-    text.filter(|text| Key::check(text).is_ok()).ok_or_else(|| damaged(at, &"not a key"))
+    text.filter(|text| Key::check(text).is_ok()).ok_or_else(|| damaged(at, &"the record's key is not a valid file key"))
 }
 
-/// A complaint about the record at `key`.
+/// Builds the error for a damaged record at `key`.
 pub fn damaged(key: &[u8], why: &impl ToString) -> DamagedRecord {
     DamagedRecord { key: key.escape_ascii().to_string(), why: why.to_string() }
 }
@@ -57,12 +57,12 @@ where
     T::try_from(decode::<W>(key, value)?).map_err(|refusal| damaged(key, &refusal))
 }
 
-/// Typed reads of one view.
+/// A typed reader for one view of the replicated state.
 #[derive(Clone, Copy)]
 pub struct State<'a>(pub &'a dyn View);
 
 impl State<'_> {
-    /// The message at `key`.
+    /// Reads and decodes the message at `key`.
     pub fn message<M: Message + Default>(&self, key: &[u8]) -> Result<Option<Stored<M>>, StateError> {
         let Some(found) = self.0.get(key)? else { return Ok(None) };
         Ok(Some(Stored { version: found.version, record: decode(key, &found.value)? }))
@@ -77,17 +77,18 @@ impl State<'_> {
         Ok(Some(Stored { version: found.version, record: checked::<W, T>(key, &found.value)? }))
     }
 
-    /// What a key points at.
+    /// Returns the entry of a key.
     pub fn entry(&self, key: &Key) -> Result<Option<Stored<KeyEntry>>, StateError> {
         self.record::<wire::KeyEntry, _>(&keys::key(key))
     }
 
-    /// The entry of a key with its change time.
+    /// Returns the entry of a key with its change time.
     pub fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, StateError> {
         Ok(self.record::<wire::KeyEntry, _>(&keys::key(key))?.map(|found| found.record))
     }
 
-    /// A blob. The index of its deletion is the version of the record: nothing writes it after its deletion.
+    /// Returns a blob. The deletion index of a deleted blob is set to the record's version, because the record is never
+    /// rewritten after the deletion.
     pub fn blob(&self, id: BlobId) -> Result<Option<Stored<Blob>>, StateError> {
         let mut found = self.record::<wire::Blob, Blob>(&keys::blob(id))?;
         if let Some(Stored { version, record }) = &mut found
@@ -98,73 +99,74 @@ impl State<'_> {
         Ok(found)
     }
 
-    /// A sealed segment.
+    /// Returns a sealed segment.
     pub fn segment(&self, id: SegmentId) -> Result<Option<Stored<Segment>>, StateError> {
         self.record::<wire::Segment, _>(&keys::segment(id))
     }
 
-    /// A registered node.
+    /// Returns the record of a node.
     pub fn node(&self, id: NodeId) -> Result<Option<Stored<Node>>, StateError> {
         self.record::<wire::NodeInfo, _>(&keys::node(id))
     }
 
-    /// The reply kept in the slot of a request.
+    /// Returns the stored response in the slot that request `sequence` maps to.
     pub fn slot(&self, client: SessionId, sequence: u64) -> Result<Option<Stored<SlotRecord>>, StateError> {
         self.message(&keys::slot(client, sequence))
     }
 
-    /// The cluster's id, once it has one.
+    /// Returns the cluster id, or `None` if it is not assigned yet.
     pub fn cluster(&self) -> Result<Option<ClusterId>, StateError> {
         let Some(found) = self.0.get(CLUSTER_KEY)? else { return Ok(None) };
         let id = found.value.strip_prefix(&[RECORD_FORMAT]).unwrap_or_default();
         Ok(Some(ClusterId::from_wire(id).map_err(|error| damaged(CLUSTER_KEY, &error))?))
     }
 
-    /// Who holds the lease, or held it last.
+    /// Returns the current or most recent leader lease.
     pub fn lease(&self) -> Result<Option<wire::LeaderLease>, StateError> {
         Ok(self.message(LEASE_KEY)?.map(|found| found.record))
     }
 
-    /// What belongs to the cluster and not to each master: on record before anybody serves.
+    /// Returns the cluster settings. The record is written before the first request is served, so its absence is an
+    /// error.
     pub fn cluster_settings(&self) -> Result<ClusterSettings, StateError> {
         let found = self.record::<wire::ClusterSettings, _>(keys::SETTINGS)?;
-        Ok(found.ok_or_else(|| damaged(keys::SETTINGS, &"it is missing"))?.record)
+        Ok(found.ok_or_else(|| damaged(keys::SETTINGS, &"the record is missing"))?.record)
     }
 
-    /// A number on its own.
+    /// Reads the counter at `key`.
     pub fn number(&self, key: &[u8]) -> Result<Option<Stored<u64>>, StateError> {
         let found = self.message::<NumberRecord>(key)?;
         Ok(found.map(|Stored { version, record }| Stored { version, record: record.value }))
     }
 
-    /// Log index of the last write of `key`, if there is anything.
+    /// Returns the log index of the last write to `key`, or `None` if the key is absent.
     pub fn version(&self, key: &[u8]) -> Result<Option<u64>, StateError> {
         Ok(self.0.get(key)?.map(|found| found.version))
     }
 
-    /// Whether there is anything at `key`.
+    /// Returns whether a record exists at `key`.
     pub fn exists(&self, key: &[u8]) -> Result<bool, StateError> {
         Ok(self.version(key)?.is_some())
     }
 
-    /// Up to `limit` keys and values from `start` on that begin with `prefix`.
+    /// Returns up to `limit` records under `prefix`, starting at key `start`.
     pub fn page(&self, prefix: &[u8], start: &[u8], limit: usize) -> Result<Vec<(Bytes, Stored<Bytes>)>, StateError> {
         let found = self.0.scan(start.max(prefix), &keys::end_of(prefix), limit)?;
         Ok(found.into_iter().map(|(key, at)| (key, Stored { version: at.version, record: at.value })).collect())
     }
 
-    /// Every session.
+    /// Returns all session records.
     pub fn sessions(&self) -> Result<Vec<(SessionId, SessionRecord)>, StateError> {
         let mut sessions = Vec::new();
         self.each(keys::SESSIONS, |key, found| {
-            let id = keys::number_in(keys::SESSIONS, key).ok_or_else(|| damaged(key, &"not a session's key"))?;
+            let id = keys::number_in(keys::SESSIONS, key).ok_or_else(|| damaged(key, &"the record's key has no valid session id"))?;
             sessions.push((SessionId(id), decode(key, &found.record)?));
             Ok(())
         })?;
         Ok(sessions)
     }
 
-    /// Every registered node.
+    /// Returns all node records.
     pub fn nodes(&self) -> Result<Vec<Stored<Node>>, StateError> {
         let mut nodes = Vec::new();
         self.each(keys::NODES, |key, found| {
@@ -175,7 +177,7 @@ impl State<'_> {
         Ok(nodes)
     }
 
-    /// Calls `visit` for everything under `prefix`, a page at a time.
+    /// Calls `visit` for each record under `prefix`, reading one page at a time.
     pub fn each(
         &self,
         prefix: &[u8],
@@ -196,22 +198,22 @@ impl State<'_> {
     }
 }
 
-/// The segment kept in `value`.
+/// Decodes and validates a segment record.
 pub fn decode_segment(key: &[u8], value: &[u8]) -> Result<Segment, DamagedRecord> {
     checked::<wire::Segment, _>(key, value)
 }
 
-/// The blob kept in `value`.
+/// Decodes and validates a blob record.
 pub fn decode_blob(key: &[u8], value: &[u8]) -> Result<Blob, DamagedRecord> {
     checked::<wire::Blob, _>(key, value)
 }
 
-/// The entry kept in `value`.
+/// Decodes a key entry.
 pub fn decode_entry(key: &[u8], value: &[u8]) -> Result<wire::KeyEntry, DamagedRecord> {
     decode(key, value)
 }
 
-/// The blobs that a deletion names.
+/// Decodes the blob ids in a deletion record.
 pub fn decode_deleted(key: &[u8], value: &[u8]) -> Result<Vec<BlobId>, DamagedRecord> {
     let DeletedRecord { blob, blobs } = decode(key, value)?;
     let ids = if blobs.is_empty() { vec![blob] } else { blobs };

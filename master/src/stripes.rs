@@ -1,13 +1,13 @@
-//! A fixed number of locks that any number of things share.
+//! Lock striping: a fixed set of mutexes that any number of keys share by hash.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 
 use tokio::sync::{Mutex, MutexGuard};
 
-/// Locks; two things that share one only wait for each other.
+/// Number of mutexes. A hash collision only causes unnecessary waiting.
 const STRIPES: u64 = 4096;
 
-/// Locks for things of one kind. Nobody may hold two of them.
+/// A set of mutexes selected by hash. Holding two at once can deadlock.
 pub(crate) struct Stripes {
     locks: Vec<Mutex<()>>,
     hasher: RandomState,
@@ -20,9 +20,9 @@ impl Default for Stripes {
 }
 
 impl Stripes {
-    /// Waits until nobody else holds this thing.
-    pub(crate) async fn lock(&self, thing: impl Hash) -> MutexGuard<'_, ()> {
-        let stripe = usize::try_from(self.hasher.hash_one(thing) % STRIPES).expect("below the number of stripes");
+    /// Locks the mutex that `key` hashes to.
+    pub(crate) async fn lock(&self, key: impl Hash) -> MutexGuard<'_, ()> {
+        let stripe = usize::try_from(self.hasher.hash_one(key) % STRIPES).expect("the index is below the number of mutexes");
         self.locks[stripe].lock().await
     }
 }

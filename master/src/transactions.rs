@@ -1,5 +1,7 @@
-//! Open writes. They live in memory only: what they reserve and which names they hold is told again by the clients'
-//! heartbeats after an election, and what they must never do afterwards is decided by records.
+//! Open write transactions, which exist only in memory.
+//!
+//! After an election, client heartbeats restore their space reservations and key locks. Whether a transaction may
+//! commit depends only on replicated records.
 
 mod aborting;
 mod naming;

@@ -1,4 +1,4 @@
-//! Watchers of keys: each is told the changes of the keys that match its pattern, in the order of the log.
+//! Key watches. Each watcher receives the changes of the keys that match its pattern, in log order.
 
 mod key_change;
 #[cfg(test)]

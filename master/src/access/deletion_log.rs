@@ -16,9 +16,10 @@ pub enum Cause {
     Delete,
     /// A commit replaced the contents.
     Overwrite,
-    /// A commit that its client declares to be an append. The masters do not verify that, so it is logged too.
+    /// A commit that the client declared to be an append. The masters do not verify this claim, so appends are logged
+    /// too.
     Append,
-    /// Another key was renamed over it.
+    /// Another key was renamed over the key.
     Rename,
 }
 
@@ -29,12 +30,12 @@ pub struct Removal {
     pub key: Key,
     /// The removed blob.
     pub blob: BlobId,
-    /// The operation.
+    /// The operation that removed the blob.
     pub cause: Cause,
 }
 
-/// Logs the removals of one command. Unless it `is_confirmed`, the command may still be committed by the next elected
-/// master, which would not log it.
+/// Logs the blobs that one command removed. If `is_confirmed` is false, the outcome is logged as unknown: the next
+/// elected master may still commit the command, and would not log it.
 pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[Removal], is_confirmed: bool) {
     if removals.is_empty() {
         return;
@@ -42,7 +43,7 @@ pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[Removal], is_co
     match is_enabled(ledger) {
         Ok(true) => {}
         Ok(false) => return,
-        Err(error) => tracing::error!(%error, "cannot read the setting log_deletions; logging this deletion"),
+        Err(error) => tracing::error!(%error, "cannot read the log_deletions setting; logging this deletion anyway"),
     }
     let (identity, address, by) = (by.identity(), by.address(), by.agent());
     let outcome = if is_confirmed { "done" } else { "unknown" };

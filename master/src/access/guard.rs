@@ -15,19 +15,21 @@ use crate::leadership::Leadership;
 use crate::records::SessionRecord;
 use crate::state::State;
 
-/// Holds each request against what its sender may do.
+/// Authorizes each request against the sender's role and access key.
 pub struct AccessGuard {
     leadership: Arc<Leadership>,
     takes_plaintext: bool,
 }
 
 impl AccessGuard {
-    /// `takes_plaintext`: strangers may do what everybody could before, while the cluster changes over.
+    /// Creates a guard. If `accepts_plaintext` is set, unauthenticated peers have full access, so that a running
+    /// cluster can migrate to TLS.
     pub fn new(leadership: Arc<Leadership>, takes_plaintext: bool) -> Self {
         Self { leadership, takes_plaintext }
     }
 
-    /// What the records say of a request. Only the elected master is sure to know the latest keys.
+    /// Checks a request against the session and access key records. Redirects to the elected master if needed, because
+    /// other masters may have stale access keys.
     fn check_records(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Failure> {
         if self.leadership.leader().is_err() {
             let elected = self.leadership.elected_elsewhere().unwrap_or_default();
@@ -42,8 +44,10 @@ impl AccessGuard {
         peer.access_key().map_or(Ok(()), |id| check_key(&state, id, needs, self.now_ms()))
     }
 
-    /// The initial administrator must be able to repair a group that elects no master, so this master's own copy of
-    /// the record decides. Holders of access keys always need the elected master.
+    /// Returns whether a master that is not elected may authorize `peer`.
+    ///
+    /// The initial administrator must be able to repair a group that cannot elect a master, so the local copy of its
+    /// record is used. Holders of access keys always need the elected master.
     fn is_trusted_without_election(&self, peer: Peer) -> Result<bool, Failure> {
         if peer != Peer::Administrator {
             return Ok(peer.access_key().is_none());
@@ -63,7 +67,7 @@ impl Guard for AccessGuard {
             return if self.takes_plaintext { Ok(()) } else { Err(stranger()) };
         }
         if !may_have(peer, needs.role) {
-            return Err(denied("these credentials are for something else"));
+            return Err(denied("these credentials are not valid for this kind of request"));
         }
         self.check_records(peer, needs).map_err(|failure| match failure {
             Failure::Refused(refusal) => refusal,
@@ -72,7 +76,8 @@ impl Guard for AccessGuard {
     }
 }
 
-/// Whether somebody can have a role at all. Masters show the cluster on their status page, and ask one another for it.
+/// Returns whether this kind of peer can act in `role`. Masters also act as clients, because they query the elected
+/// master for their status page.
 fn may_have(peer: Peer, role: Role) -> bool {
     match role {
         Role::Member => true,
@@ -82,18 +87,18 @@ fn may_have(peer: Peer, role: Role) -> bool {
     }
 }
 
-/// Nobody acts in the session of another: its slots tell which requests ran.
+/// Fails if another identity opened the session. A session's reply slots reveal which of its requests ran.
 fn check_session(state: &State<'_>, id: SessionId, peer: Peer) -> Result<(), Failure> {
     let Some(found) = state.message::<SessionRecord>(&keys::session(id))? else { return Ok(()) };
     let holder = found.record.holder;
-    // One that was opened before the cluster was secured has no holder.
+    // A session that was opened before the cluster enabled TLS has no holder.
     let is_own = holder.is_empty() || peer.name() == Some(holder);
-    if is_own { Ok(()) } else { Err(denied("the session is another's").into()) }
+    if is_own { Ok(()) } else { Err(denied("the session belongs to another identity").into()) }
 }
 
 fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64) -> Result<(), Failure> {
     let Some(key) = record(state, id)? else {
-        let why = format!("the masters do not know access key {id}; make one with cairn key create");
+        let why = format!("unknown access key {id}; create an access key with cairn key create");
         return Err(Refusal::NotAuthenticated { why }.into());
     };
     check_valid(id, &key, now_ms)?;
@@ -101,7 +106,7 @@ fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64)
         return Ok(());
     }
     if needs.role == Role::Administrator {
-        return Err(denied(&format!("access key {:?} is no administrator's", key.name)).into());
+        return Err(denied(&format!("access key {:?} does not have administrator rights", key.name)).into());
     }
     let read = match needs.blob {
         Some(blob) => state.blob(blob)?.map(|found| found.record.key.to_string()),
@@ -117,7 +122,7 @@ fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64)
 }
 
 fn stranger() -> Refusal {
-    let why = "this cluster asks for an access key; name its file by --access-key or CAIRN_ACCESS_KEY_FILE";
+    let why = "this cluster requires an access key; pass its file with --access-key or CAIRN_ACCESS_KEY_FILE";
     Refusal::NotAuthenticated { why: why.to_owned() }
 }
 

@@ -20,18 +20,18 @@ use crate::nodes::SegmentTokens;
 use crate::state::{State, decode, encode};
 use crate::store::StoreSession;
 
-/// Access keys that a cluster may have.
+/// Maximum number of access keys in a cluster.
 const KEYS_LIMIT: usize = 10_000;
-/// Grants of one key.
+/// Maximum number of grants per access key.
 const GRANTS_LIMIT: usize = 64;
-/// Longest name of a key.
+/// Maximum length of an access key's name.
 const NAME_LIMIT_BYTES: usize = 256;
-/// Longest pause between two searches for expired keys. It bounds the delay after a jump of the wall clock.
+/// Maximum interval between two scans for expired access keys. Bounds the delay after a jump of the wall clock.
 const EXPIRY_PAUSE_LIMIT: Duration = Duration::from_secs(30);
-/// Pause after expired keys could not be disabled.
+/// Retry delay after a failure to disable expired access keys.
 const EXPIRY_RETRY: Duration = Duration::from_secs(1);
 
-/// The access keys on record.
+/// Lists, stores and expires the cluster's access keys.
 #[derive(Clone)]
 pub struct AccessKeys {
     ledger: Ledger,
@@ -41,19 +41,21 @@ pub struct AccessKeys {
 }
 
 impl AccessKeys {
-    /// For the state of one election.
+    /// Creates the access key manager for one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, tokens: Arc<SegmentTokens>) -> Self {
         Self { ledger, clock, tokens, changed: Arc::default() }
     }
 
-    /// All of them, the oldest first.
+    /// Lists all access keys, oldest first.
     pub async fn list(&self) -> Result<wire::ListAccessKeysResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
         Ok(wire::ListAccessKeysResponse { keys: all(&State(view.as_ref()))?, now_ms: self.clock.unix_ms().max(1) })
     }
 
-    /// Records an access key durably. Changing a known one ends all segment tokens, since its holder may have fewer
-    /// rights now. Refuses to enable an expired key, or to remove the last permanent administrator.
+    /// Stores an access key durably. Updating an existing access key revokes all segment tokens, because its holder may
+    /// have lost rights.
+    ///
+    /// Refuses to enable an expired access key or to remove the last permanent administrator.
     pub async fn put(&self, key: wire::AccessKey) -> Result<wire::PutAccessKeyResponse, Failure> {
         let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
         check(id, &key)?;
@@ -66,8 +68,10 @@ impl AccessKeys {
         Ok(wire::PutAccessKeyResponse {})
     }
 
-    /// Disables access keys as they expire, until `stop`. The guard refuses them without this task. It ends their
-    /// segment tokens, and makes the expiry hold under a later master whose clock is behind.
+    /// Disables access keys as they expire, until `stop` is cancelled.
+    ///
+    /// The guard refuses expired access keys even without this task. The task revokes their segment tokens, and keeps
+    /// them invalid under a later master whose clock is behind.
     pub async fn disable_expired(self, stop: CancellationToken) {
         loop {
             let pause = self.disable_expired_now().await.unwrap_or_else(|error| {
@@ -82,14 +86,14 @@ impl AccessKeys {
         }
     }
 
-    /// Returns the pause until the next search.
+    /// Disables the access keys that have expired. Returns the delay until the next scan.
     async fn disable_expired_now(&self) -> Result<Duration, Failure> {
         let now_ms = self.clock.unix_ms();
         let mut enabled = all(&State(self.ledger.view()?.as_ref()))?;
         enabled.retain(|key| !key.disabled);
         let (expired, valid): (Vec<_>, Vec<_>) = enabled.into_iter().partition(|key| key.is_expired(now_ms));
         if !expired.is_empty() {
-            // Before the keys are disabled: after a crash in between, the next elected master repeats both steps.
+            // Revoke before disabling, so that the next elected master repeats both steps after a crash in between.
             self.tokens.revoke().await?;
         }
         for key in expired {
@@ -103,13 +107,13 @@ impl AccessKeys {
     }
 }
 
-/// Returns the record of an access key. The initial administrator has one even if none is stored.
+/// Returns the record of an access key. The initial administrator gets a default record if none is stored.
 pub(super) fn record(state: &State<'_>, id: AccessKeyId) -> Result<Option<wire::AccessKey>, StateError> {
     let stored = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record);
     Ok(stored.or_else(|| (id == Peer::ADMINISTRATOR_KEY).then(wire::AccessKey::of_initial_administrator)))
 }
 
-/// Stores `key`. Returns whether it was known.
+/// Stores `key`. Returns true if the access key already existed.
 fn plan_put(
     session: &mut StoreSession,
     id: AccessKeyId,
@@ -119,7 +123,7 @@ fn plan_put(
     let state = State(session);
     let before = record(&state, id)?;
     if before.is_none() && all(&state)?.len() >= KEYS_LIMIT {
-        return Err(invalid(format!("there are {KEYS_LIMIT} access keys, which is the limit")).into());
+        return Err(invalid(format!("the limit of {KEYS_LIMIT} access keys is reached")).into());
     }
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
@@ -144,7 +148,8 @@ fn has_other_permanent_administrator(state: &State<'_>, id: AccessKeyId) -> Resu
     let stored = all(state)?.into_iter().filter(is_permanent_administrator).map(|key| AccessKeyId::from_wire(&key.id));
     for other in stored.chain([Ok(Peer::ADMINISTRATOR_KEY)]) {
         let other = other.map_err(Refusal::from)?;
-        // Read singly, so that the command fails if this one is disabled concurrently.
+        // Unlike the scan, a point read becomes a condition of the command. So the command fails if the other
+        // administrator is disabled concurrently.
         if other != id && record(state, other)?.as_ref().is_some_and(is_permanent_administrator) {
             return Ok(true);
         }
@@ -152,14 +157,14 @@ fn has_other_permanent_administrator(state: &State<'_>, id: AccessKeyId) -> Resu
     Ok(false)
 }
 
-/// Disables an access key unless it was extended meanwhile. Returns whether it did.
+/// Disables an expired access key unless its expiry was extended concurrently. Returns true if the key was disabled.
 fn plan_expiry(session: &mut StoreSession, id: AccessKeyId, now_ms: u64) -> Result<bool, Failure> {
     let Some(key) = record(&State(session), id)?.filter(|key| key.is_expired(now_ms)) else { return Ok(false) };
     session.put(keys::access_key(id), encode(&wire::AccessKey { disabled: true, ..key }));
     Ok(true)
 }
 
-/// Returns the grants of `peer`, or `None` if it may do everything.
+/// Returns the grants of `peer`, or `None` if its access is unrestricted.
 pub fn rights(state: &State<'_>, peer: Peer) -> Result<Option<wire::Rights>, StateError> {
     let Peer::Key(id) = peer else { return Ok(None) };
     let key = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record).unwrap_or_default();
@@ -190,10 +195,10 @@ fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
         return Err(invalid("the expiry is after the year 9999; choose an earlier one".to_owned()));
     }
     if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {
-        return Err(invalid(format!("the name of an access key has 1 to {NAME_LIMIT_BYTES} bytes")));
+        return Err(invalid(format!("invalid access key name: it must be 1 to {NAME_LIMIT_BYTES} bytes long")));
     }
     if key.grants.len() > GRANTS_LIMIT || key.grants.iter().any(|grant| grant.prefix.len() > KEY_LIMIT_BYTES) {
-        let why = format!("an access key has at most {GRANTS_LIMIT} prefixes of up to {KEY_LIMIT_BYTES} bytes");
+        let why = format!("too many or too long prefixes: the limit is {GRANTS_LIMIT} prefixes of {KEY_LIMIT_BYTES} bytes each");
         return Err(invalid(why));
     }
     Ok(())

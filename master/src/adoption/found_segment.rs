@@ -9,12 +9,12 @@ use super::refused;
 use crate::blobs::CommitRequest;
 use crate::inventory::ListedChunk;
 
-/// The chunks that nodes have listed of one segment.
+/// The chunks of one segment that were found on the nodes.
 #[derive(Debug)]
 pub(super) struct FoundSegment {
     id: SegmentId,
     chunks: Vec<(ChunkPlace, ListedChunk)>,
-    /// The writer's encoded commit; empty if no chunk carries it.
+    /// The writer's encoded commit request. Empty if no chunk stores a copy.
     commit: Bytes,
 }
 
@@ -38,7 +38,7 @@ impl FoundSegment {
         &self.chunks
     }
 
-    /// Returns the writer's commit. It seals this segment, whose chunks have no places in it.
+    /// Decodes the writer's commit request, which seals this segment but holds no chunk locations.
     pub(super) fn commit(&self) -> Result<CommitRequest, Refusal> {
         if self.chunks.is_empty() {
             return Err(Refusal::ChunkNotFound { segment: self.id.to_string() });
@@ -46,18 +46,19 @@ impl FoundSegment {
         let decoded = wire::CommitBlobRequest::decode(self.commit.clone()).ok();
         let commit = decoded.and_then(|commit| CommitRequest::try_from(commit).ok());
         let seals_this = |commit: &CommitRequest| commit.sealed.as_ref().is_some_and(|(own, _)| own.id == self.id);
-        let unknown = || refused(format!("no chunk of segment {} records the file that it belongs to", self.id));
+        let unknown = || refused(format!("cannot adopt segment {}: none of its chunks records which file it belongs to", self.id));
         commit.filter(seals_this).ok_or_else(unknown)
     }
 
-    /// Returns the session that wrote the segment. Rebuilt chunks name another one.
+    /// Returns the session that wrote the segment, according to the commit. Rebuilt chunks carry a different session.
     pub(super) fn writer(&self) -> Result<SessionId, Refusal> {
         Ok(self.located(&[])?.0.transaction.session)
     }
 
-    /// Returns the segment with the places where its chunks were found, other than the `condemned` ones.
+    /// Returns the segment with the locations at which its chunks were found. Ignores the `condemned` locations, which
+    /// are queued for deletion.
     pub(super) fn located(&self, condemned: &[ChunkPlace]) -> Result<(Segment, Layout), Refusal> {
-        let (mut segment, layout) = self.commit()?.sealed.expect("`commit` returns only commits that seal");
+        let (mut segment, layout) = self.commit()?.sealed.expect("`commit` returns only requests that seal a segment");
         for index in 0..segment.chunks.len() {
             let place = self.places_of(&segment, index).find(|place| !condemned.contains(place));
             segment.chunks[index].place = place;
@@ -65,7 +66,7 @@ impl FoundSegment {
         Ok((segment, layout))
     }
 
-    /// Whether enough chunks of a recorded segment were found, or are recorded on silent nodes, to read it.
+    /// Returns whether `segment` may be readable, counting the chunks that were found and those on unresponsive nodes.
     pub(super) fn may_be_readable(&self, segment: &Segment, is_silent: impl Fn(ChunkPlace) -> bool) -> bool {
         let available = segment.chunks.iter().enumerate().filter(|(index, chunk)| {
             chunk.cells == 0 || self.places_of(segment, *index).next().is_some() || chunk.place.is_some_and(&is_silent)

@@ -1,8 +1,8 @@
 //! Plans the command that adopts one file.
 //!
-//! Nodes do not record renames and deletions. A key that has another file may have been overwritten, or that file may
-//! have been renamed first and still be wanted. So adoption replaces a file only on proof, and otherwise keeps the older
-//! of the two under a recovery key.
+//! Nodes do not record renames or deletions. If the orphan's key points at another file, the orphan may have
+//! overwritten that file, or that file may have been renamed first and still be needed. So adoption replaces a file
+//! only if it is provably obsolete. Otherwise the older of the two files is kept under a recovery key.
 
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId};
@@ -24,22 +24,23 @@ use crate::store::StoreSession;
 /// The longest file name that a mount shows.
 const NAME_LIMIT_BYTES: usize = 255;
 
-/// What the nodes have of an orphaned file.
+/// An orphaned file to adopt, as found on the nodes.
 pub(super) struct AdoptedFile {
     /// The segment that the file's commit sealed.
     pub(super) own: FoundSegment,
-    /// Segments of the file that earlier commits sealed, and that have no record either.
+    /// Segments of the file that earlier commits sealed and that also lack a record.
     pub(super) earlier: Vec<FoundSegment>,
-    /// The blob under the file's key, if it is proven unreadable.
+    /// The blob that the file's key points at, if that blob is provably unreadable.
     pub(super) unreadable: Option<BlobId>,
-    /// Whether the file gets a recovery key if its own key has a newer file.
+    /// Whether to adopt the file under a recovery key if its own key has a newer file.
     pub(super) keep_both: bool,
 }
 
-/// How an orphan relates to the file that its key has.
+/// The relation between an orphan and the file that its key currently points at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Conflict {
-    /// The current file holds nothing that the orphan lacks, or the orphan's writer replaced it by name.
+    /// The current file is obsolete: it is unreadable, the orphan contains all its segments, or the orphan's
+    /// precondition names it.
     Superseded,
     OrphanIsNewer,
     OrphanIsOlder,
@@ -50,7 +51,7 @@ impl Conflict {
         if orphan.precondition == Precondition::Blob(current.id) {
             return Self::Superseded;
         }
-        // A blob id has the writer's time of the commit. A wrong clock can only swap the two files' keys.
+        // A blob id contains the commit time by the writer's clock. A wrong clock can only swap the two files' keys.
         if current.id > orphan.blob {
             return Self::OrphanIsOlder;
         }
@@ -60,7 +61,7 @@ impl Conflict {
     }
 }
 
-/// Commits the file. Writes nothing if it is adopted already.
+/// Plans the commit of an orphaned file. Writes nothing if the file is already adopted.
 pub(super) fn plan_adoption(
     session: &mut StoreSession,
     file: &AdoptedFile,
@@ -100,7 +101,7 @@ pub(super) fn plan_adoption(
     })
 }
 
-/// Returns a segment of the file `key` with its places. Fails if it cannot be read.
+/// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
 fn located(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
     let (segment, layout) = found.located(&garbage_of(state, found.id())?)?;
     let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
@@ -113,7 +114,7 @@ fn located(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segmen
     Ok((segment, layout))
 }
 
-/// Records a segment that the file `key` shares with an earlier version which cannot be adopted itself.
+/// Records a segment that the file `key` shares with an earlier version that cannot be adopted itself.
 fn plan_earlier_segment(
     session: &mut StoreSession,
     found: &FoundSegment,
@@ -127,7 +128,7 @@ fn plan_earlier_segment(
     let lacking =
         |_| refused(format!("no responding node has segment {} of {:?}; start all nodes", found.id(), key.as_str()));
     let earlier = found.commit().map_err(lacking)?;
-    // Once its segment has a record, the other file is no longer listed as an orphan.
+    // Recording the segment would hide the other file from the orphan listing.
     if earlier.key != *key && has_other_segments(&state, &earlier, found.id())? {
         let (key, other) = (key.as_str(), earlier.key.as_str());
         return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
@@ -136,7 +137,7 @@ fn plan_earlier_segment(
     plan_unused_segment(session, &segment, &layout, context)
 }
 
-/// Whether all segments of a commit other than its `own` have records.
+/// Returns whether all segments of `commit`, except `own`, have records.
 fn has_other_segments(state: &State<'_>, commit: &CommitRequest, own: SegmentId) -> Result<bool, StateError> {
     for segment in commit.segments() {
         if segment != own && !state.exists(&keys::segment(segment))? {
@@ -146,8 +147,8 @@ fn has_other_segments(state: &State<'_>, commit: &CommitRequest, own: SegmentId)
     Ok(true)
 }
 
-/// Returns `KEY.recovered-ID`, with the random end of the blob's id. Shortens the key if the result would be too long
-/// for a key, or for a mount that shows the key itself.
+/// Returns `KEY.recovered-ID`, where `ID` is the random suffix of the blob id. Truncates `KEY` if the result would
+/// exceed the key length limit, or the file name limit that `key` itself meets.
 pub(super) fn recovery_key(key: &Key, blob: BlobId) -> Result<Key, Refusal> {
     let id = blob.to_string();
     let suffix = format!(".recovered-{}", &id[id.len() - 8..]);

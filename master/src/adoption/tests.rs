@@ -1,4 +1,4 @@
-//! Adoption of lost commits, and the review that protects them.
+//! Tests of adoption, and of the node review that protects orphans from deletion.
 
 use std::collections::BTreeSet;
 
@@ -43,7 +43,7 @@ async fn a_readable_file_under_the_key_is_kept_whatever_precondition_the_writer_
             (blob_of(&world, "a").await, blob_of(&world, &adopted.displaced_to).await),
             (new.blob.clone(), old.blob)
         );
-        assert_eq!(world.leader.adoption().adopt(segment(&new), false).await.unwrap().key, "a", "it is idempotent");
+        assert_eq!(world.leader.adoption().adopt(segment(&new), false).await.unwrap().key, "adoption must be idempotent", "it is idempotent");
     }
 }
 
@@ -104,7 +104,7 @@ async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
     for _ in 0..2 {
         world.sweep().await;
     }
-    assert_eq!(world.nodes.holders(lost), 6, "neither the revocation nor the sweep deletes it");
+    assert_eq!(world.nodes.holders(lost), 6, "neither the revocation nor the sweep may delete the orphan");
     assert_eq!(world.leader.status().await.unwrap().unreviewed_nodes, ["node-6"]);
     world.leader.accept_older_state(Some(ids([6]))).await.unwrap();
     world.sweep().await;

@@ -14,16 +14,16 @@ use crate::store::{ReadError, UnpackError, View, unpack_backup};
 /// The first millisecond of the year 10000, which RFC 3339 cannot express.
 const TIME_LIMIT_MS: u64 = 253_402_300_800_000;
 
-/// A summary of a verified backup. It holds no secret.
+/// A summary of a verified backup. Contains no secrets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BackupContents {
     /// The time of the backup in RFC 3339, by the clock of the host that wrote it.
     pub made_at: String,
-    /// The same in milliseconds since 1970.
+    /// The time of the backup in milliseconds since 1970.
     pub made_at_ms: u64,
-    /// The cluster.
+    /// The id of the cluster that was backed up.
     pub cluster: Option<ClusterId>,
-    /// Number of files.
+    /// Number of files in the backup.
     pub files: u64,
     /// The access keys that a restore enables, oldest first.
     pub enabled_access_keys: Vec<wire::AccessKey>,
@@ -41,8 +41,8 @@ impl BackupContents {
     }
 }
 
-/// Checks that `backup` restores, by unpacking it below `scratch` and reading every record. Blocks the thread, and
-/// removes the unpacked copy afterwards.
+/// Verifies `backup` by unpacking it below `scratch` and reading every record. Blocks the thread, and removes the
+/// unpacked copy afterwards.
 pub fn verify_backup(
     backup: BackupReader,
     scratch: &Path,
@@ -54,7 +54,7 @@ pub fn verify_backup(
     Ok(BackupContents::new(made_at, made_at_ms, unpacked.files, unpacked.inspected))
 }
 
-/// Formats the time of a backup in RFC 3339. Fails if no clock shows that time.
+/// Formats the time of a backup in RFC 3339. Fails if the time is after the year 9999.
 pub(crate) fn backup_time(made_at_ms: u64) -> Result<String, UnpackError> {
     if made_at_ms >= TIME_LIMIT_MS {
         return Err(UnpackError::Damaged { why: "its date is after the year 9999".to_owned() });

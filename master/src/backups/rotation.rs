@@ -6,14 +6,14 @@ use cairn_proto::ids::ClusterId;
 
 const SUFFIX: &str = ".backup";
 
-/// Returns `masters-<cluster>-20261226T094523Z.backup`. Names of one cluster sort by time, and have no colon, which
-/// some shares forbid.
+/// Returns a name such as `masters-<cluster>-20261226T094523Z.backup`. The names of one cluster sort by time. They
+/// contain no colon, which some network shares forbid.
 pub(super) fn file_name(cluster: ClusterId, time: u64) -> String {
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time)).to_string();
     format!("masters-{cluster}-{}{SUFFIX}", time.replace(['-', ':'], ""))
 }
 
-/// Returns the time in a name that [`file_name`] produces for `cluster`, and `None` for any other name.
+/// Parses the time from a name that [`file_name`] produced for `cluster`. Returns `None` for any other name.
 pub(super) fn time_of(cluster: ClusterId, name: &str) -> Option<u64> {
     let time = name.strip_prefix(&format!("masters-{cluster}-"))?.strip_suffix(SUFFIX)?;
     let (year, month, day_and_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
@@ -22,7 +22,7 @@ pub(super) fn time_of(cluster: ClusterId, name: &str) -> Option<u64> {
     (file_name(cluster, time) == name).then_some(time)
 }
 
-/// Returns the latest of `times` that is not in the future. A clock that was wrong must not postpone backups.
+/// Returns the latest of `times` that is not in the future, so that a wrong clock cannot postpone backups.
 pub(super) fn latest(times: &[u64], now: u64) -> Option<u64> {
     times.iter().copied().filter(|time| *time <= now).max()
 }
@@ -32,7 +32,7 @@ pub(super) fn until_due(latest: Option<u64>, now: u64, every: Duration) -> Durat
     latest.map_or(Duration::ZERO, |latest| every.saturating_sub(Duration::from_secs(now.saturating_sub(latest))))
 }
 
-/// Returns the backups to delete from `earlier`, so that `keep` remain with the one just written at `written`.
+/// Returns the `earlier` backups to delete so that `keep` backups remain, including the new backup `written`.
 pub(super) fn expired(earlier: &[u64], written: u64, keep: usize) -> Vec<u64> {
     let mut others: Vec<u64> = earlier.iter().copied().filter(|time| *time != written).collect();
     others.sort_unstable();

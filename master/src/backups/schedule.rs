@@ -21,9 +21,9 @@ use crate::config::BackupConfig;
 use crate::keys;
 use crate::store::{AdministrationError, ReadError, ReplicatedStore, Store, UnpackError, run_cancellable};
 
-/// Pause between two checks whether this master may write a backup.
+/// Interval between checks whether this master may write a backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after a failed backup, unless `every` is shorter.
+/// Retry delay after a failed backup. A shorter backup interval takes precedence.
 const RETRY_AFTER: Duration = Duration::from_mins(5);
 
 /// The results of this master's rotating backups, for metrics.
@@ -67,7 +67,7 @@ pub(crate) struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    /// Runs until it is dropped. Failures are logged, counted and retried.
+    /// Writes backups until the future is dropped. Failures are logged, counted and retried.
     pub(crate) async fn run(self) {
         loop {
             let pause = self.write_if_due().await.unwrap_or_else(|error| {
@@ -80,7 +80,7 @@ impl BackupSchedule {
         }
     }
 
-    /// Returns the pause before the next call.
+    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check.
     async fn write_if_due(&self) -> Result<Duration, BackupError> {
         let Some(cluster) = self.store.cluster().filter(|_| self.store.require_elected().is_ok()) else {
             return Ok(POLL_INTERVAL);
@@ -95,7 +95,7 @@ impl BackupSchedule {
         if !pause.is_zero() {
             return Ok(pause);
         }
-        // A state that may lack changes must not displace the backups that have them.
+        // Backups of an older state must not rotate out the backups that contain the missing changes.
         if self.store.view()?.get(keys::OLDER_STATE)?.is_some() {
             return Ok(POLL_INTERVAL);
         }
@@ -126,7 +126,7 @@ fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
     Ok(times)
 }
 
-/// Writes a backup, verifies it in `scratch`, and only then gives it its name.
+/// Writes a backup to a temporary file, verifies it in `scratch`, and then renames it to `path`.
 fn write(
     path: &Path,
     made_at_ms: u64,
@@ -139,7 +139,7 @@ fn write(
         file.write(&piece)?;
     }
     let written = file.read_back().map_err(UnpackError::from)?;
-    // Also removes the copy that a killed process left.
+    // Removing `scratch` below also cleans up any copy that a killed process left there.
     create_data_dir(scratch)?;
     let verified = verify_backup(written, scratch, cancel);
     fs::remove_dir_all(scratch)?;

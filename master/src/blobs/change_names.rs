@@ -7,24 +7,24 @@ use crate::failure::{Failure, StateError};
 use crate::state::State;
 use crate::store::StoreSession;
 
-/// Changes that one command makes at most.
+/// Maximum number of changes in one command.
 const CHANGES_LIMIT: usize = 256;
 
-/// One change of a name.
+/// One deletion, rename or attribute change in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameChange {
     kind: Kind,
-    /// What must be under the key, or the old one of two.
+    /// The file that the key (for a rename, the source key) must point at.
     expected: Option<ExpectedFile>,
-    /// The change time that the client already shows.
+    /// The change time that the client already reports to applications.
     changed: Option<ChangeTime>,
 }
 
-/// The file that a change was meant for when it was answered.
+/// The file that a key pointed at when the client acknowledged a deferred change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ExpectedFile {
     number: u64,
-    /// The file may only have grown since the blob of this serial.
+    /// If set, the file must only have been appended to since the blob with this serial.
     serial: Option<u64>,
 }
 
@@ -46,16 +46,16 @@ enum Kind {
 }
 
 impl NameChange {
-    /// The changes of a request.
+    /// Validates the changes of a request.
     pub fn all(changes: Vec<wire::NameChange>) -> Result<Vec<Self>, Refusal> {
         if changes.len() > CHANGES_LIMIT {
-            let why = format!("{} changes at a time, the limit is {CHANGES_LIMIT}", changes.len());
+            let why = format!("too many changes in one request: {}; the limit is {CHANGES_LIMIT}", changes.len());
             return Err(Refusal::InvalidRequest { why });
         }
         changes.into_iter().map(Self::try_from).collect()
     }
 
-    /// Whether the state is larger afterwards.
+    /// Returns whether the change makes the replicated state larger.
     fn grows(&self) -> bool {
         matches!(&self.kind, Kind::Rename(request) if request.is_longer())
     }
@@ -87,7 +87,7 @@ impl TryFrom<wire::NameChange> for NameChange {
             Some(Change::Attributes(request)) => {
                 Kind::Attributes(request.key.try_into()?, given_attributes(request.attributes)?)
             }
-            None => return Err(Refusal::InvalidRequest { why: "a change of a name without a change".to_owned() }),
+            None => return Err(Refusal::InvalidRequest { why: "a name change must specify a deletion, a rename or new attributes".to_owned() }),
         };
         let serial = (change.serial != 0).then_some(change.serial);
         let expected = (change.file != 0).then_some(ExpectedFile { number: change.file, serial });
@@ -96,12 +96,14 @@ impl TryFrom<wire::NameChange> for NameChange {
     }
 }
 
-/// The attributes of a request, which must have some.
+/// Validates the attributes of a request. Fails if they are missing.
 pub(super) fn given_attributes(attributes: Option<wire::Attributes>) -> Result<Attributes, Refusal> {
     attributes.ok_or_else(|| Refusal::InvalidRequest { why: "attributes are missing".to_owned() })?.try_into()
 }
 
-/// Makes one change after the other; one that is refused leaves no trace. `room`: why nothing may grow now.
+/// Plans `changes` in order. A refused change has no effect and is listed in the response.
+///
+/// If `free_space` is an error, changes that grow the state are refused with that error.
 pub fn plan_change_names(
     session: &mut StoreSession,
     changes: &[NameChange],
@@ -115,13 +117,13 @@ pub fn plan_change_names(
             Err(refusal) if change.grows() => Err(refusal.clone().into()),
             _ => change.plan(session, now, retired),
         };
-        // Each plan writes only once nothing can stand against it any more.
+        // Each plan function writes only after all its checks pass, so a refusal needs no rollback.
         let refusal = match planned {
             Ok(()) => continue,
             Err(Failure::Refused(refusal)) => refusal,
-            // Whoever sent all of them would send them again, and none would ever be made.
+            // Refuse only this change. If the batch failed, the client would retry it forever without progress.
             Err(Failure::State(StateError::Damaged(error))) => {
-                tracing::error!(%error, "a name cannot be changed");
+                tracing::error!(%error, "cannot apply a change to a key because a record is damaged");
                 Refusal::InvalidRequest { why: error.to_string() }
             }
             Err(failure) => return Err(failure),

@@ -18,30 +18,30 @@ use crate::records::RepairRecord;
 use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
 
-/// What a commit needs beside the request and the state.
+/// The inputs of a commit other than the request and the replicated state.
 #[derive(Debug, Clone)]
 pub struct CommitContext {
-    /// Whose request it is.
+    /// The session that sent the request.
     pub client: SessionId,
-    /// A serial that no other blob has.
+    /// The unique serial for the new blob.
     pub serial: u64,
-    /// Milliseconds since 1970, for people.
+    /// The time of the commit in milliseconds since 1970. Informational only.
     pub now_ms: u64,
-    /// Where the transaction was told to write; places that the sealed segment does not name are cleared.
+    /// The locations assigned to the transaction. Those that the sealed segment does not use become garbage.
     pub written_to: Vec<ChunkPlace>,
-    /// How many chunks of the sealed segment may be missing.
+    /// Returns how many chunks of the sealed segment may be missing.
     pub allowed_holes: fn(&Layout) -> usize,
-    /// What its sender may do.
+    /// The permissions of the sender.
     pub origin: Origin,
 }
 
-/// What the sender of a commit may do.
+/// The permissions of a commit's sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Origin {
-    /// It may not read everything: segments that were sealed before must be those of a blob that the request names. Others need
-    /// not name any, as programs of earlier versions do not.
+    /// Whether reused segments must belong to the key's current blob or to the request's `source`. Set for senders with
+    /// restricted read access. Other senders may omit `source`, as format 1 clients do.
     pub names_source: bool,
-    /// It may point a key that exists at another blob.
+    /// Whether the sender may overwrite an existing key.
     pub may_replace: bool,
 }
 
@@ -51,7 +51,7 @@ impl Default for Origin {
     }
 }
 
-/// Makes a blob visible.
+/// Plans a commit: records the blob and its sealed segment, and points the key at the blob.
 pub fn plan_commit(
     session: &mut StoreSession,
     request: &CommitRequest,
@@ -68,7 +68,7 @@ pub fn plan_commit(
         if !context.origin.may_replace {
             return Err(Refusal::KeyExists { key: request.key.to_string() }.into());
         }
-        // Read through the session: a command that overwrites applies only as long as that is allowed.
+        // Reading the policy through the session makes the overwrite conditional on the policy being unchanged.
         let overwrite = State(session).cluster_settings()?.overwrite;
         overwrite.check_commit(&State(session), &request.key, entry, request.precondition, context.client)?;
     }
@@ -112,23 +112,23 @@ pub fn plan_unused_segment(
     Ok(())
 }
 
-/// The number of the file, and since when it has only grown.
+/// Returns the file number and the `grown_since` serial for the new key entry.
 fn lineage(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Result<(u64, u64), Refusal> {
     match old {
         Some(old) if request.appends && request.precondition == Precondition::Blob(old.blob) => {
             Ok((old.file, old.grown_since))
         }
-        // Of two commits at a time, the later one may have the lower serial. No version before this one counts as its
-        // beginning.
+        // Of two concurrent commits, the later may have the lower serial. `grown_since` must exceed the serial of every
+        // earlier version, so that none is mistaken for a prefix of the new one.
         Some(old) => Ok((old.file, serial.max(old.serial + 1).max(old.grown_since))),
         None if request.file == 0 => Ok((serial, serial)),
-        // Whatever was given out before is lower than what is given out now.
+        // Serials increase, so a file number that was issued earlier is below `serial`.
         None if request.file < serial => Ok((request.file, serial)),
-        None => Err(invalid(format!("{} is no number that was given to a file", request.file))),
+        None => Err(invalid(format!("invalid file number {}: the masters have not issued it", request.file))),
     }
 }
 
-/// The reply to a request that has run, if the blob it makes is there and is the same.
+/// Returns the response to `request` if its blob is already committed. Fails if a different blob has the same id.
 pub(super) fn committed_already(
     state: &State<'_>,
     request: &CommitRequest,
@@ -139,7 +139,7 @@ pub(super) fn committed_already(
         && blob.extents == request.extents
         && blob.digest == request.digest;
     if !same {
-        return Err(invalid(format!("blob {} exists and is another", request.blob)).into());
+        return Err(invalid(format!("a different blob with id {} already exists", request.blob)).into());
     }
     let current = state.stamped_entry(&request.key)?.filter(|current| current.entry.blob == blob.id);
     let entry = current.unwrap_or(StampedEntry::from(KeyEntry {
@@ -153,7 +153,8 @@ pub(super) fn committed_already(
     Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
 }
 
-/// Refuses segments that the sender might not be allowed to read: their bytes would be under its key then.
+/// Fails unless each reused segment belongs to the key's current blob or to the request's `source`. Otherwise a sender
+/// could read any segment by committing it under its own key.
 fn check_source(state: &State<'_>, request: &CommitRequest, entry: Option<&KeyEntry>) -> Result<(), Failure> {
     let mut known: HashSet<SegmentId> = request.sealed.iter().map(|(sealed, _)| sealed.id).collect();
     for blob in entry.map(|entry| entry.blob).into_iter().chain(request.source) {
@@ -161,18 +162,18 @@ fn check_source(state: &State<'_>, request: &CommitRequest, entry: Option<&KeyEn
         known.extend(found.iter().flat_map(|found| &found.record.extents).map(|extent| extent.segment));
     }
     match request.segments().into_iter().find(|id| !known.contains(id)) {
-        Some(id) => Err(invalid(format!("segment {id} is of no blob that the request names")).into()),
+        Some(id) => Err(invalid(format!("cannot reuse segment {id}: it belongs to neither the key's current blob nor the source blob")).into()),
         None => Ok(()),
     }
 }
 
-/// Checks the extents and counts one more use for each segment that was sealed before.
+/// Validates the extents and increments `uses` of each previously sealed segment.
 fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
     let mut known: HashMap<SegmentId, Extended> = HashMap::new();
     let ids = request.segments();
     if let Some((sealed, layout)) = &request.sealed {
         if !ids.contains(&sealed.id) {
-            return Err(invalid("no extent lies in the segment to seal".to_owned()).into());
+            return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
         }
         known.insert(sealed.id, Extended { layout: *layout, length_bytes: sealed.length_bytes });
     }
@@ -192,7 +193,8 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
     Ok(())
 }
 
-/// A segment that is not there was collected with the blob that the writer started from: the key was changed.
+/// Returns the refusal for a missing segment. The segment was usually collected along with the blob that the writer
+/// started from, which means that the key has changed.
 fn gone(request: &CommitRequest, id: SegmentId) -> Refusal {
     match request.precondition {
         Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: request.key.to_string() },
@@ -200,7 +202,7 @@ fn gone(request: &CommitRequest, id: SegmentId) -> Refusal {
     }
 }
 
-/// The segment's record, the order to fill its holes, and the order to clear places that it does not name.
+/// Writes the segment record, a repair record for its holes, and a garbage record for unused chunk locations.
 fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context: &CommitContext) {
     let sealed = Segment { uses, version: 1, ..segment.clone() };
     session.put(keys::segment(segment.id), encode(&wire::Segment::from(&sealed)));

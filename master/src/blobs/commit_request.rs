@@ -3,37 +3,37 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{Attributes, EXTENTS_LIMIT, Extent, Key, Precondition, Segment, checked_layout};
 use cairn_proto::{Refusal, wire};
 
-/// A request to make a blob visible, as far as it can be checked by itself.
+/// A commit request that has passed all checks that need no state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommitRequest {
-    /// The key.
+    /// The key to point at the new blob.
     pub key: Key,
-    /// What the key must be.
+    /// The condition that the key must meet.
     pub precondition: Precondition,
-    /// The new blob.
+    /// The id of the new blob.
     pub blob: BlobId,
-    /// Where its bytes are.
+    /// The segment ranges that hold the blob's data.
     pub extents: Vec<Extent>,
-    /// The segment that this commit seals, and its layout, checked.
+    /// The segment that this commit seals, with its validated layout.
     pub sealed: Option<(Segment, Layout)>,
-    /// Length.
+    /// The size of the blob.
     pub size_bytes: u64,
-    /// Sum of its rows' digests.
+    /// The sum of the digests of the blob's rows.
     pub digest: [u8; 32],
-    /// Attributes of the file.
+    /// The file's attributes.
     pub attributes: Attributes,
-    /// Signal that killed the writer; 0 when none did.
+    /// The signal that killed the writing process, or 0 if none.
     pub writer_killed_by_signal: u32,
-    /// Number of the file if the key is not there yet; 0: the blob's serial.
+    /// The file number to use if the key is new. 0 selects the blob's serial.
     pub file: u64,
-    /// Whether the blob begins with all bytes of the one that the precondition names.
+    /// Whether the new blob is an append to the blob that the precondition names.
     pub appends: bool,
-    /// A blob that has the segments which were sealed before, unless the one that the key points at has them.
+    /// The blob that contains the reused segments. Not needed if the key's current blob contains them.
     pub source: Option<BlobId>,
 }
 
 impl CommitRequest {
-    /// Every segment that the extents name, once each.
+    /// Returns the distinct segments that the extents refer to.
     pub fn segments(&self) -> Vec<SegmentId> {
         let mut ids: Vec<SegmentId> = self.extents.iter().map(|extent| extent.segment).collect();
         ids.sort_unstable();
@@ -48,10 +48,10 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
     fn try_from(request: wire::CommitBlobRequest) -> Result<Self, Refusal> {
         let invalid = |why: String| Refusal::InvalidRequest { why };
         if request.extents.len() > EXTENTS_LIMIT {
-            return Err(invalid(format!("{} extents; at most {EXTENTS_LIMIT} are kept", request.extents.len())));
+            return Err(invalid(format!("too many extents: {}; the limit is {EXTENTS_LIMIT}", request.extents.len())));
         }
         let digest = <[u8; 32]>::try_from(request.digest.as_ref())
-            .map_err(|_| invalid(format!("a digest of {} bytes, not 32", request.digest.len())))?;
+            .map_err(|_| invalid(format!("invalid digest length {}: expected 32 bytes", request.digest.len())))?;
         let attributes = request.attributes.ok_or_else(|| invalid("attributes are missing".to_owned()))?;
         let sealed = match request.sealed {
             Some(segment) => {

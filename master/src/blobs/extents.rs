@@ -6,15 +6,15 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Extent;
 
-/// A segment that extents name.
+/// The layout and length of a segment, against which extents are validated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Extended {
     pub(crate) layout: Layout,
     pub(crate) length_bytes: u64,
 }
 
-/// Refuses unless the extents lie in their segments, in whole rows but for the last row of the blob, in one layout, and
-/// make up the blob's length.
+/// Validates the extents of a blob. They must be within their segments, share one layout, and add up to `size_bytes`.
+/// Only the last row of the blob may be partial.
 pub(crate) fn check_extents<S: BuildHasher>(
     extents: &[Extent],
     size_bytes: u64,
@@ -25,16 +25,16 @@ pub(crate) fn check_extents<S: BuildHasher>(
     for (index, extent) in extents.iter().enumerate() {
         let segment = segments
             .get(&extent.segment)
-            .ok_or_else(|| invalid(format!("extent {index} names an unknown segment {}", extent.segment)))?;
+            .ok_or_else(|| invalid(format!("extent {index} refers to unknown segment {}", extent.segment)))?;
         if *layout.get_or_insert(segment.layout) != segment.layout {
-            return Err(invalid("extents of different layouts".to_owned()));
+            return Err(invalid("the extents of a blob must all have the same layout".to_owned()));
         }
         check_extent(extent, segment, index + 1 == extents.len())
             .map_err(|why| invalid(format!("extent {index}: {why}")))?;
-        total = total.checked_add(extent.length_bytes).ok_or_else(|| invalid("lengths overflow".to_owned()))?;
+        total = total.checked_add(extent.length_bytes).ok_or_else(|| invalid("the total length of the extents overflows".to_owned()))?;
     }
     if total != size_bytes {
-        return Err(invalid(format!("extents of {total} bytes for a blob of {size_bytes}")));
+        return Err(invalid(format!("the extents' total length {total} does not match the blob size {size_bytes}")));
     }
     Ok(())
 }
@@ -42,15 +42,15 @@ pub(crate) fn check_extents<S: BuildHasher>(
 fn check_extent(extent: &Extent, segment: &Extended, last: bool) -> Result<(), &'static str> {
     let row_size = segment.layout.row_size_bytes() as u64;
     if segment.layout.row_count(extent.length_bytes) != extent.rows {
-        return Err("its rows do not hold its bytes");
+        return Err("the row count does not match the length");
     }
     if !last && !extent.length_bytes.is_multiple_of(row_size) {
-        return Err("only the last row of a blob may be part-filled");
+        return Err("ends in a partial row but is not the last extent");
     }
     let end = extent.first_row.checked_mul(row_size).and_then(|start| start.checked_add(extent.length_bytes));
     match end {
         Some(end) if end <= segment.length_bytes => Ok(()),
-        _ => Err("it lies outside its segment"),
+        _ => Err("extends beyond the end of its segment"),
     }
 }
 
@@ -93,12 +93,12 @@ mod tests {
         let (ids, known) = known(&[3 * ROW, ROW + 5]);
         let refused = |extents: &[Extent], size: u64| check_extents(extents, size, &known).is_err();
         assert!(refused(&[extent(ids[0], 0, 2, 2 * ROW)], 2 * ROW + 1), "wrong sum");
-        assert!(refused(&[extent(ids[0], 2, 2, 2 * ROW)], 2 * ROW), "behind the segment's end");
+        assert!(refused(&[extent(ids[0], 2, 2, 2 * ROW)], 2 * ROW), "beyond the end of the segment");
         assert!(refused(&[extent(ids[0], u64::MAX / 2, 2, 2 * ROW)], 2 * ROW), "overflow");
         assert!(refused(&[extent(ids[0], 0, 3, 2 * ROW)], 2 * ROW), "more rows than bytes");
         assert!(
             refused(&[extent(ids[1], 0, 2, ROW + 5), extent(ids[0], 0, 1, ROW)], 2 * ROW + 5),
-            "part in the middle"
+            "partial row in the middle"
         );
         assert!(refused(&[extent(SegmentId::generate(), 0, 1, ROW)], ROW), "unknown segment");
         assert!(refused(&[], 1), "no bytes");

@@ -8,13 +8,13 @@ use crate::failure::StateError;
 use crate::keys;
 use crate::state::{State, Stored, decode_entry, key_text};
 
-/// Keys in one answer.
+/// Maximum number of keys in one response.
 const KEYS_LIMIT: usize = 10_000;
-/// Bytes of one answer, well below what one message may have.
+/// Maximum size of one response, well below the gRPC message limit.
 const ANSWER_LIMIT_BYTES: usize = 2 << 20;
-/// Keys looked at for one answer, so that a pattern which matches little does not hold a thread for long.
+/// Maximum number of keys scanned for one response, so that a selective pattern does not occupy a thread for long.
 const SCAN_LIMIT: usize = 200_000;
-/// Keys read at a time.
+/// Number of keys read from the store at a time.
 const PAGE: usize = 1024;
 
 /// A request to list keys.
@@ -30,9 +30,9 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
 
     fn try_from(request: &wire::ListRequest) -> Result<Self, Refusal> {
         let invalid = |why: String| Refusal::InvalidRequest { why };
-        let pattern = Pattern::new(&request.pattern).map_err(|error| invalid(format!("pattern: {error}")))?;
+        let pattern = Pattern::new(&request.pattern).map_err(|error| invalid(format!("invalid pattern: {error}")))?;
         if request.start_after.len() > KEY_LIMIT_BYTES {
-            return Err(invalid("start_after is longer than any key".to_owned()));
+            return Err(invalid("start_after exceeds the maximum key length".to_owned()));
         }
         let limit = match usize::try_from(request.limit) {
             Ok(0) | Err(_) => KEYS_LIMIT,
@@ -42,8 +42,8 @@ impl TryFrom<&wire::ListRequest> for ListRequest {
     }
 }
 
-/// One page of the keys that match, in order. The page may be short or even empty and still name a key to continue
-/// after, when few of very many keys match.
+/// Lists one page of matching keys in order. If few keys match, the page may be short or empty and still have a
+/// `continue_after` cursor.
 pub fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListResponse, StateError> {
     let prefix = [keys::KEYS, request.pattern.literal_prefix().as_bytes()].concat();
     let mut start = prefix.clone();
@@ -70,7 +70,7 @@ pub fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListRespon
 
 struct KeyPage {
     answer: wire::ListResponse,
-    /// The key looked at last.
+    /// The last key scanned.
     last: String,
     size_bytes: usize,
     looked_at: usize,
@@ -144,7 +144,7 @@ mod tests {
             if page.continue_after.is_empty() {
                 return keys;
             }
-            assert!(page.continue_after > after, "a listing goes forward");
+            assert!(page.continue_after > after, "the cursor must advance");
             after = page.continue_after;
         }
     }

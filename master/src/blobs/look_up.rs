@@ -6,12 +6,12 @@ use crate::failure::Failure;
 use crate::keys;
 use crate::state::{State, damaged};
 
-/// What is looked up.
+/// The target of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookUpTarget {
     /// The blob that a key points at.
     Key(Key),
-    /// A blob that a client knows already; deleted ones are found until they are collected.
+    /// A blob by id. A deleted blob is found until it is garbage collected.
     Blob(BlobId),
 }
 
@@ -22,24 +22,24 @@ impl TryFrom<Option<wire::look_up_request::Target>> for LookUpTarget {
         match target {
             Some(wire::look_up_request::Target::Key(key)) => Ok(Self::Key(key.try_into()?)),
             Some(wire::look_up_request::Target::Blob(id)) => Ok(Self::Blob(BlobId::from_wire(&id)?)),
-            None => Err(Refusal::InvalidRequest { why: "nothing to look up".to_owned() }),
+            None => Err(Refusal::InvalidRequest { why: "the lookup specifies neither a key nor a blob".to_owned() }),
         }
     }
 }
 
-/// What was found.
+/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Found {
-    /// The entry, if a key was looked up.
+    /// The key's entry. `None` for a lookup by blob id.
     pub entry: Option<StampedEntry>,
-    /// The blob, unless only the entry was wanted.
+    /// The blob. `None` if only the entry was requested.
     pub blob: Option<Blob>,
-    /// Every segment that the blob's extents name, once each.
+    /// The distinct segments that the blob's extents refer to.
     pub segments: Vec<Segment>,
 }
 
 impl Found {
-    /// Every node that the segments name, once each.
+    /// Returns the distinct nodes that store chunks of the segments.
     pub fn nodes(&self) -> Vec<NodeId> {
         let chunks = self.segments.iter().flat_map(|segment| &segment.chunks);
         let mut nodes: Vec<NodeId> = chunks.filter_map(|chunk| chunk.place.map(|place| place.node)).collect();
@@ -49,7 +49,7 @@ impl Found {
     }
 }
 
-/// Looks up a key or a blob, all in one view.
+/// Looks up a key or a blob, reading all records from one consistent view.
 pub fn look_up(state: &State<'_>, target: &LookUpTarget, entry_only: bool) -> Result<Found, Failure> {
     let (entry, id) = match target {
         LookUpTarget::Key(key) => {

@@ -22,7 +22,7 @@ use crate::state::State;
 use crate::store::StoreSession;
 use crate::transactions::TransactionTable;
 
-/// Changes and finds keys and blobs.
+/// Handles requests that read or change keys and blobs.
 #[derive(Clone)]
 pub struct Blobs {
     ledger: Ledger,
@@ -30,12 +30,12 @@ pub struct Blobs {
     serials: Arc<Serials>,
     transactions: Arc<TransactionTable>,
     nodes: Arc<Nodes>,
-    /// Named in the log of deletions.
+    /// The identity that the audit trail attributes deletions to.
     requester: Requester,
 }
 
 impl Blobs {
-    /// For the state of one election.
+    /// Creates the blob manager for one election.
     pub(crate) fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -52,7 +52,7 @@ impl Blobs {
         Self { requester, ..self.clone() }
     }
 
-    /// Runs a command that may mark blobs deleted exactly once, and reports those blobs to the audit trail.
+    /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
     async fn transact_retiring<R: Reply>(
         &self,
         id: RequestId,
@@ -71,12 +71,12 @@ impl Blobs {
         reply
     }
 
-    /// Makes a blob visible. When this returns, a majority of masters has it on stable storage.
+    /// Commits a blob under its key. On success, the commit is durable on a majority of masters.
     pub async fn commit(&self, request: wire::CommitBlobRequest) -> Result<wire::CommitBlobResponse, Failure> {
         self.commit_from(Origin::default(), request).await
     }
 
-    /// As [`Self::commit`], for somebody who may not do everything.
+    /// Commits a blob like [`Self::commit`], for a sender with restricted permissions.
     pub async fn commit_from(
         &self,
         origin: Origin,
@@ -104,7 +104,7 @@ impl Blobs {
                 self.close_transactions(id.client, &request);
                 Ok(reply)
             }
-            // The record of the request may be gone with its session, but the blob it made can still tell.
+            // The stored response is deleted with its session, but the blob record still proves that the commit ran.
             Err(Failure::Refused(refusal @ (Refusal::OutcomeUnknown { .. } | Refusal::SessionExpired { .. }))) => {
                 let view = self.ledger.view()?;
                 committed_already(&State(view.as_ref()), &request)?.ok_or_else(|| refusal.into())
@@ -113,8 +113,9 @@ impl Blobs {
         }
     }
 
+    /// Returns the locations that were assigned to the sealed segment's transaction.
     fn written_to(&self, request: &CommitRequest) -> Vec<ChunkPlace> {
-        // Of a segment that is kept with its record, nothing was sent to the nodes it might have been written to.
+        // A segment with inline data sent nothing to its assigned nodes.
         let sealed = request.sealed.as_ref().filter(|(sealed, _)| sealed.contents.is_none());
         let Some((sealed, _)) = sealed else { return Vec::new() };
         let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
@@ -129,7 +130,7 @@ impl Blobs {
         }
     }
 
-    /// Removes a key.
+    /// Deletes a key.
     pub async fn delete(&self, request: wire::DeleteRequest) -> Result<wire::DeleteResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
@@ -138,7 +139,7 @@ impl Blobs {
         self.transact_retiring(id, now_ms, |session, retired| plan_delete(session, &key, precondition, retired)).await
     }
 
-    /// Moves a key.
+    /// Renames a key.
     pub async fn rename(&self, request: wire::RenameRequest) -> Result<wire::RenameResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let request = RenameRequest::try_from(request)?;
@@ -152,8 +153,8 @@ impl Blobs {
         self.transact_retiring(id, now_ms, plan).await
     }
 
-    /// Makes several changes of names by one command. When this returns, a majority of masters has all on stable storage
-    /// that were not refused.
+    /// Applies a batch of deletions, renames and attribute changes in one command. On success, every change that was
+    /// not refused is durable on a majority of masters.
     pub async fn change_names(&self, request: wire::ChangeNamesRequest) -> Result<wire::ChangeNamesResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let changes = NameChange::all(request.changes)?;
@@ -179,7 +180,7 @@ impl Blobs {
         self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes, now)).await
     }
 
-    /// Finds a key or a blob, with all that is needed to read it.
+    /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
         let target = LookUpTarget::try_from(request.target)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
@@ -194,7 +195,7 @@ impl Blobs {
         })
     }
 
-    /// Lists keys. The scan runs apart from the threads that serve requests.
+    /// Lists keys. The scan runs on the blocking thread pool.
     pub async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
         let checked = ListRequest::try_from(&request)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;

@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::failure::Failure;
 use crate::state::State;
 
-/// What becomes of a key that exists when a file is written under it.
+/// The policy for writing a file under an existing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overwrite {
-    /// The key is pointed at the new blob.
+    /// Replace the existing file.
     #[default]
     Replace,
-    /// Write once, read many: refused. Keys can be deleted, and what is not closed yet can be committed once more.
+    /// Write once, read many: refuse the write. Keys can still be deleted, and a session can commit its own file again.
     Worm,
 }
 
 impl Overwrite {
-    /// Refuses to open a file for writing under a key that exists, unless it goes on from what the key has. Whether
-    /// that was the client's own is seen when it commits.
+    /// Under `Worm`, refuses to open an existing key for writing unless the precondition names the key's current blob.
+    /// The commit later checks that the same session wrote that blob.
     pub fn check_opening(self, key: &Key, entry: Option<&KeyEntry>, precondition: Precondition) -> Result<(), Refusal> {
         match (self, entry) {
             (Self::Worm, Some(entry)) if precondition != Precondition::Blob(entry.blob) => Err(exists(key)),
@@ -28,7 +28,7 @@ impl Overwrite {
         }
     }
 
-    /// Refuses to point a key elsewhere, unless `client` committed what it has now and names that.
+    /// Under `Worm`, refuses an overwrite unless `client` committed the current blob and the precondition names it.
     pub(super) fn check_commit(
         self,
         state: &State<'_>,

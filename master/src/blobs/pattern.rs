@@ -1,26 +1,27 @@
 use cairn_proto::records::literal_start;
 use globset::{GlobBuilder, GlobMatcher};
 
-/// Longest pattern.
+/// Maximum length of a pattern.
 const PATTERN_LIMIT_BYTES: usize = 4096;
-/// The deepest nesting of braces. `globset` panics at about 125 levels, where its regular expression is refused.
+/// Maximum nesting depth of braces. `globset` panics at about 125 levels, where its regular expression fails to
+/// compile.
 const NESTING_LIMIT: usize = 16;
 
-/// Why a text is no pattern.
+/// An error from parsing a key pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPattern {
-    /// Longer than any useful one.
-    #[error("a pattern has at most {PATTERN_LIMIT_BYTES} bytes, this one {0}")]
+    /// The pattern exceeds the length limit.
+    #[error("the pattern is {0} bytes long; the limit is {PATTERN_LIMIT_BYTES}")]
     TooLong(usize),
     /// Braces are nested deeper than the limit.
     #[error("the pattern nests braces {0} levels deep; the limit is {NESTING_LIMIT}")]
     TooDeep(usize),
-    /// Not well formed.
+    /// The pattern has a syntax error.
     #[error("{0}")]
     Malformed(String),
 }
 
-/// A shell pattern over whole keys. A key is flat: `*` and `?` match '/' like anything else.
+/// A glob pattern that matches whole keys. The key space is flat, so `*` and `?` also match `/`.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     literal_prefix: String,
@@ -28,7 +29,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// From its text; an empty one matches every key.
+    /// Parses a pattern. An empty pattern matches every key.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
         if text.len() > PATTERN_LIMIT_BYTES {
             return Err(InvalidPattern::TooLong(text.len()));
@@ -48,12 +49,12 @@ impl Pattern {
         Ok(Self { literal_prefix: literal_start(text).to_owned(), matcher: Some(glob.compile_matcher()) })
     }
 
-    /// Every key that matches begins with this.
+    /// Returns a prefix that all matching keys share.
     pub fn literal_prefix(&self) -> &str {
         &self.literal_prefix
     }
 
-    /// Whether a key matches.
+    /// Returns whether `key` matches the pattern.
     pub fn matches(&self, key: &str) -> bool {
         self.matcher.as_ref().is_none_or(|matcher| matcher.is_match(key))
     }

@@ -11,16 +11,16 @@ use crate::store::StoreSession;
 /// A request to rename a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RenameRequest {
-    /// The key that exists.
+    /// The existing key.
     pub from: Key,
-    /// Its new name.
+    /// The new key.
     pub to: Key,
-    /// Refuse if the new name exists.
+    /// Whether to fail if the new key exists.
     pub no_replace: bool,
 }
 
 impl RenameRequest {
-    /// Whether the new name takes more room than the old one.
+    /// Returns whether the new key is longer than the old key.
     pub fn is_longer(&self) -> bool {
         self.to.as_str().len() > self.from.as_str().len()
     }
@@ -34,8 +34,8 @@ impl TryFrom<wire::RenameRequest> for RenameRequest {
     }
 }
 
-/// Moves an entry to another key; a blob that this key pointed at is marked deleted, if keys are overwritten. A key
-/// renamed to itself stays as it is; otherwise the change time is raised to at least `now`.
+/// Plans a rename, and raises the entry's change time to at least `now`. If the target key exists and may be
+/// overwritten, marks its blob deleted. Renaming a key to itself changes nothing.
 pub fn plan_rename(
     session: &mut StoreSession,
     request: &RenameRequest,
@@ -62,7 +62,8 @@ pub fn plan_rename(
     Ok(wire::RenameResponse { entry: Some(moved), applied_index: 0 })
 }
 
-/// Read through the session: the command applies only as long as it is so.
+/// Returns whether the overwrite policy allows the rename. Reading the policy through the session makes the command
+/// conditional on it.
 fn may_replace(session: &StoreSession, request: &RenameRequest) -> Result<bool, Failure> {
     Ok(request.from == request.to || State(session).cluster_settings()?.overwrite == Overwrite::Replace)
 }

@@ -17,8 +17,8 @@ pub struct Retired {
 }
 
 impl Retired {
-    /// Runs `plan`, and queues what it marks for collection under the index of the command. `now_ms`: milliseconds since 1970,
-    /// for people.
+    /// Runs `plan`, and queues the blobs that it deletes for garbage collection under the command's log index. `now_ms`
+    /// is the informational deletion time in milliseconds since 1970.
     pub fn by<R>(
         session: &mut StoreSession,
         now_ms: u64,
@@ -33,15 +33,15 @@ impl Retired {
         Ok(result)
     }
 
-    /// Returns the blobs marked so far.
+    /// Returns the blobs marked deleted so far.
     pub(super) fn removals(&self) -> &[Removal] {
         &self.removals
     }
 
-    /// Marks a blob deleted that a key stops pointing at.
+    /// Marks blob `id` deleted because `key` no longer points at it.
     ///
-    /// The index of the command is not known yet, so the record keeps 0; whoever reads it takes the version of the record,
-    /// which nothing writes again until it is dropped.
+    /// The command's log index is not known yet, so the record stores 0. Readers use the record's version instead,
+    /// which is correct because the record is not written again before it is dropped.
     pub(crate) fn add(
         &mut self,
         session: &mut StoreSession,
@@ -51,7 +51,7 @@ impl Retired {
     ) -> Result<(), Failure> {
         let found = State(session).blob(id)?;
         let Some(stored) = found.filter(|found| found.record.state == BlobState::Live) else {
-            let why = format!("it points at {id}, which is no live blob");
+            let why = format!("the key points at blob {id}, which is missing or deleted");
             return Err(Failure::State(damaged(&keys::key(key), &why).into()));
         };
         let deleted = Blob { state: BlobState::Deleted { index: 0, at_ms: self.now_ms }, ..stored.record };

@@ -11,9 +11,10 @@ use crate::keys;
 use crate::state::State;
 use crate::store::StoreSession;
 
-/// Refuses unless the segment may be sealed by this commit: no chunk missing but the few that may be, each other one on
-/// a node of its own, registered, in the life that sealed it; or none at all, the bytes being kept with the record. The
-/// commit rests on all that.
+/// Validates the segment that a commit seals.
+///
+/// Unless the segment has inline data, at most `allowed_holes` chunks may be missing. Each other chunk must be on a
+/// distinct registered node whose incarnation has not changed. The records read here become conditions of the commit.
 pub(super) fn check_sealed(
     session: &StoreSession,
     client: SessionId,
@@ -22,10 +23,12 @@ pub(super) fn check_sealed(
     allowed_holes: usize,
 ) -> Result<(), Failure> {
     if segment.transaction.session != client {
-        return Err(invalid(format!("transaction {} is not of session {client}", segment.transaction)).into());
+        return Err(invalid(format!("transaction {} does not belong to session {client}", segment.transaction)).into());
     }
     if segment.uses != 0 || segment.length_bytes == 0 || segment.length_bytes > layout.largest_length_bytes() {
-        return Err(invalid("a segment to seal has uses 0 and a length that its layout can hold".to_owned()).into());
+        let max = layout.largest_length_bytes();
+        let why = format!("cannot seal segment: `uses` must be 0 and the length between 1 and {max}");
+        return Err(invalid(why).into());
     }
     if segment.contents.is_none() {
         check_chunks(segment, layout, allowed_holes)?;
@@ -33,7 +36,7 @@ pub(super) fn check_sealed(
     let state = State(session);
     check_places(&state, segment)?;
     if state.exists(&keys::aborted(client, segment.id))? || state.exists(&keys::segment(segment.id))? {
-        return Err(invalid(format!("segment {} was aborted or is sealed already", segment.id)).into());
+        return Err(invalid(format!("cannot seal segment {}: it was aborted or is already sealed", segment.id)).into());
     }
     Ok(())
 }
@@ -50,7 +53,7 @@ fn check_chunks(segment: &Segment, layout: &Layout, allowed_holes: usize) -> Res
         return Err(Refusal::TooFewNodes {
             needed: (layout.chunks() - allowed_holes).to_string(),
             serving: (layout.chunks() - holes).to_string(),
-            missing: format!("{holes} chunks were not sealed"),
+            missing: format!("{holes} of the chunks could not be sealed"),
         });
     }
     Ok(())
@@ -60,7 +63,7 @@ fn check_places(state: &State<'_>, segment: &Segment) -> Result<(), Failure> {
     let mut nodes = HashSet::new();
     for place in segment.chunks.iter().filter_map(|chunk| chunk.place) {
         if !nodes.insert(place.node) {
-            return Err(invalid(format!("two chunks on node {}", place.node)).into());
+            return Err(invalid(format!("cannot seal segment: two of its chunks are on node {}", place.node)).into());
         }
         let node = state
             .node(place.node)?

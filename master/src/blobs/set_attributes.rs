@@ -6,7 +6,7 @@ use crate::keys;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Changes the attributes of a key that is still as wanted, and raises its change time to at least `now`.
+/// Plans an attribute change if the key meets `precondition`, and raises its change time to at least `now`.
 pub fn plan_set_attributes(
     session: &mut StoreSession,
     key: &Key,

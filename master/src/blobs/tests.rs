@@ -1,4 +1,4 @@
-//! What a commit, a deletion and a rename do to the state, and when they are refused.
+//! Tests of commit, delete and rename: their effects and their refusals.
 
 mod change_names;
 mod full_disks;
@@ -182,7 +182,7 @@ async fn bytes_of_another_key_are_taken_only_from_a_blob_that_the_request_names(
     };
     let keyed = Origin { names_source: true, may_replace: true };
     for stolen in [copy(4, &other.blob), copy(5, &BlobId::generate().to_wire())] {
-        // Also where nobody is asked who they are.
+        // The check also applies to senders with unrestricted access.
         assert!(matches!(refusal(blobs.commit(stolen).await), Refusal::InvalidRequest { .. }));
     }
     assert!(matches!(refusal(blobs.commit_from(keyed, copy(6, &Bytes::new())).await), Refusal::InvalidRequest { .. }));
@@ -190,7 +190,7 @@ async fn bytes_of_another_key_are_taken_only_from_a_blob_that_the_request_names(
     let adding = Origin { may_replace: false, ..keyed };
     let again = wire::CommitBlobRequest { precondition: None, key: "copy-7".into(), ..copy(8, &secret.blob) };
     assert_eq!(refusal(blobs.commit_from(adding, again).await), Refusal::KeyExists { key: "copy-7".into() });
-    // Programs of earlier versions name none.
+    // Format 1 clients send no source.
     blobs.commit(copy(9, &Bytes::new())).await.unwrap();
 }
 
@@ -220,7 +220,7 @@ async fn holes_are_committed_and_queued_for_repair_in_the_same_command() {
     (sealed.chunks[2].node, sealed.chunks[2].incarnation) = (Bytes::new(), Bytes::new());
     world.leader.blobs().commit(request).await.unwrap();
     assert_eq!(world.count(keys::REPAIRS), 1);
-    assert_eq!(world.count(keys::GARBAGE), 1, "the node that did not seal in time is cleared");
+    assert_eq!(world.count(keys::GARBAGE), 1, "the chunk on the node that did not seal in time must become garbage");
 }
 
 #[tokio::test(start_paused = true)]
@@ -345,7 +345,7 @@ async fn a_deletion_removes_the_key_once() {
     world.delete(session, 3, "a").await.unwrap();
     assert_eq!(refusal(world.delete(session, 4, "a").await), Refusal::KeyNotFound { key: "a".into() });
     world.put(session, 5, "a").await;
-    assert!(world.delete(session, 4, "a").await.is_err(), "a refusal stays one");
+    assert!(world.delete(session, 4, "a retry must get the stored refusal").await.is_err(), "a refusal stays one");
     assert!(world.look_up("a").await.is_ok());
 }
 
@@ -427,7 +427,7 @@ async fn eight_writers_of_one_key_leave_one_whole_version() {
     assert!(world.look_up("a").await.is_ok());
 }
 
-/// Commits an empty blob; returns what the key points at.
+/// Commits an empty blob and returns the key's new entry.
 async fn put_empty(
     world: &World,
     session: SessionId,

@@ -9,10 +9,10 @@ use crate::keys;
 use crate::state::{State, Stored};
 use crate::store::Store;
 
-/// Time between two looks for a change of the record, at least.
+/// Minimum interval between checks of the settings record.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a master's configuration names something else than the settings of its cluster.
+/// Returns the settings whose `configured` value differs from the `cluster` value.
 pub fn contradictions(
     configured: &wire::ClusterSettings,
     cluster: &wire::ClusterSettings,
@@ -26,8 +26,8 @@ pub fn contradictions(
     texts(configured).into_iter().filter_map(differs).collect()
 }
 
-/// Says in the log what a master's configuration contradicts: as soon as the settings are known here, and after each change
-/// of them. Ends only where they cannot be read.
+/// Logs a warning for each configured value that conflicts with the cluster settings, initially and after each change
+/// of the settings. Returns only if the settings cannot be read.
 pub async fn tell_contradictions(store: Arc<dyn Store>, configured: &wire::ClusterSettings) {
     let mut told = None;
     loop {
@@ -46,7 +46,7 @@ pub async fn tell_contradictions(store: Arc<dyn Store>, configured: &wire::Clust
     }
 }
 
-/// The record, and the index of the state in which it was found.
+/// Returns the applied index and the settings record of one view.
 fn look(store: &dyn Store) -> Result<(u64, Option<Stored<wire::ClusterSettings>>), StateError> {
     let view = store.view()?;
     Ok((view.applied_index(), State(view.as_ref()).message(keys::SETTINGS)?))
@@ -58,7 +58,8 @@ fn tell(configured: &wire::ClusterSettings, cluster: &wire::ClusterSettings) {
             setting = name,
             configured,
             cluster,
-            "this master's configuration contradicts the cluster's settings, which count; see `cairn settings`"
+            "this master's configuration differs from the cluster setting, which takes precedence; see `cairn \
+             settings`"
         );
     }
 }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_proto::{Refusal, wire};
 
-use super::{ClusterSettings, merged};
+use super::{ClusterSettings, describe, merged};
 use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
@@ -11,8 +11,8 @@ use crate::scheduler::CannotPlace;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Puts on record what the cluster has no setting for, as a configuration has it: everything when the cluster begins, or
-/// elects for the first time a master that keeps this record. A majority has it on stable storage when this returns.
+/// Initializes each unset cluster setting from `configured`, or else from its default. In a new or format 1 cluster,
+/// all settings are unset. On success, the record is durable on a majority of masters.
 pub async fn establish(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
@@ -33,31 +33,31 @@ pub fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateError> {
     Ok(merged(&recorded.unwrap_or_default(), &state.cluster_settings()?.into()))
 }
 
-/// Tells and changes the settings.
+/// Handles requests that read or change the cluster settings.
 pub struct SettingsManager {
     ledger: Ledger,
     nodes: Arc<Nodes>,
 }
 
 impl SettingsManager {
-    /// For the state of one election.
+    /// Creates the settings manager for one election.
     pub fn new(ledger: Ledger, nodes: Arc<Nodes>) -> Self {
         Self { ledger, nodes }
     }
 
-    /// The settings at some moment between call and answer.
+    /// Returns the settings by a linearizable read.
     pub async fn get(&self) -> Result<wire::GetSettingsResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
         Ok(wire::GetSettingsResponse { settings: Some(current(&State(view.as_ref()))?) })
     }
 
-    /// Changes what the request names.
+    /// Changes the settings that the request specifies.
     pub async fn change(&self, request: wire::ChangeSettingsRequest) -> Result<wire::ChangeSettingsResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let change = request.change.unwrap_or_default();
         self.nodes.first_round().await;
         let changed = self.ledger.transact_once(id, |session| self.plan_change(session, &change)).await?;
-        tracing::info!(settings = ?changed.settings, "the cluster's settings were changed");
+        tracing::info!(settings = describe(&changed.settings.unwrap_or_default()), "changed the cluster settings");
         Ok(changed)
     }
 
@@ -76,7 +76,7 @@ impl SettingsManager {
         Ok(wire::ChangeSettingsResponse { settings: Some(settings), applied_index: 0 })
     }
 
-    /// Refuses a layout that would not find a node for each chunk.
+    /// Fails if fewer than `needed` nodes accept writes.
     fn check_nodes(&self, needed: usize) -> Result<(), Refusal> {
         let (serving, missing) = self.nodes.candidates();
         if serving.len() >= needed {

@@ -1,8 +1,10 @@
+//! Merging and formatting of settings messages, in which every field is optional.
+
 use std::time::Duration;
 
 use cairn_proto::wire;
 
-/// What `first` names, and the rest as `second` has it.
+/// Merges two sets of settings. Values in `first` take precedence over those in `second`.
 pub fn merged(first: &wire::ClusterSettings, second: &wire::ClusterSettings) -> wire::ClusterSettings {
     wire::ClusterSettings {
         data: first.data.or(second.data),
@@ -16,7 +18,8 @@ pub fn merged(first: &wire::ClusterSettings, second: &wire::ClusterSettings) -> 
     }
 }
 
-/// The settings that are named, as a configuration has them: exactly what is there, so that equal texts are equal settings.
+/// Formats the settings that are present as name and value pairs, in configuration syntax. Values are not rounded, so
+/// equal texts mean equal settings.
 pub fn texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, String)> {
     let layout = settings.data.zip(settings.code).map(|(data, code)| format!("{data}+{code}"));
     let overwrite = settings.overwrite.map(|_| match settings.overwrite() {
@@ -36,7 +39,13 @@ pub fn texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, String)> {
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
 }
 
-/// In the largest unit that leaves no rest.
+/// Formats the settings that are present as `name=value, ...`, for log lines.
+pub fn describe(settings: &wire::ClusterSettings) -> String {
+    let pairs: Vec<String> = texts(settings).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+    pairs.join(", ")
+}
+
+/// Formats a size in the largest unit that divides it exactly.
 fn size_text(bytes: u64) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let whole = units.into_iter().find(|(unit, _)| bytes > 0 && bytes.is_multiple_of(*unit));

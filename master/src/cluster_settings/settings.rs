@@ -6,16 +6,16 @@ use cairn_proto::{Refusal, wire};
 
 use crate::blobs::Overwrite;
 
-/// The settings of a cluster, all of them.
+/// The validated cluster settings, with every value present.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// Of blobs that name no layout.
+    /// The default layout of new blobs.
     pub layout: Layout,
-    /// What becomes of a key that exists when a file is written under it.
+    /// The policy for writing a file under an existing key.
     pub overwrite: Overwrite,
-    /// How long a deleted blob stays, at least.
+    /// Minimum time that a deleted blob is kept.
     pub collection_grace: Duration,
-    /// How long a dead node may be away before its chunks are rebuilt, while any is to spare.
+    /// Time to wait for a dead node before rebuilding its chunks. Segments without a spare chunk do not wait.
     pub repair_grace: Duration,
 }
 
@@ -34,7 +34,7 @@ impl TryFrom<wire::ClusterSettings> for ClusterSettings {
     type Error = Refusal;
 
     fn try_from(settings: wire::ClusterSettings) -> Result<Self, Refusal> {
-        let missing = || Refusal::InvalidRequest { why: "a setting of the cluster is missing".to_owned() };
+        let missing = || Refusal::InvalidRequest { why: "a cluster setting is missing or has an unknown value".to_owned() };
         let layout = wire::Layout {
             data: settings.data.ok_or_else(missing)?,
             code: settings.code.ok_or_else(missing)?,
@@ -80,7 +80,7 @@ impl From<Overwrite> for wire::OverwritePolicy {
     }
 }
 
-/// A time as the settings have it.
+/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
 pub(crate) fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

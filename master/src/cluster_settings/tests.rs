@@ -13,7 +13,7 @@ use crate::store::{Command, CommitError, Epoch, Store, StoreSession};
 const WORM: i32 = wire::OverwritePolicy::Worm as i32;
 const REPLACE: i32 = wire::OverwritePolicy::Replace as i32;
 
-/// A master whose configuration names only this.
+/// Returns master settings with the given cluster settings configured.
 fn configured(cluster: wire::ClusterSettings) -> Settings {
     Settings { cluster, ..settings() }
 }
@@ -72,7 +72,7 @@ async fn a_cluster_of_an_earlier_version_takes_its_settings_from_the_first_maste
     let world = world.elect_another(configured(wire::ClusterSettings { overwrite: Some(WORM), ..layout(2, 1) }));
     let first = found(&world).await;
     assert_eq!((first.data, first.code, first.overwrite), (Some(2), Some(1), Some(WORM)));
-    assert_eq!(first.repair_grace_ms, Some(600_000), "what is not configured has its default");
+    assert_eq!(first.repair_grace_ms, Some(600_000), "an unconfigured setting must get its default");
     let world = world.elect_another(settings());
     assert_eq!(found(&world).await, first);
     assert_eq!(world.look_up("a").await.unwrap().segments[0].layout.unwrap().data, 4);
@@ -87,12 +87,12 @@ async fn a_change_counts_for_what_is_written_from_then_on_and_after_an_election(
     let late = world.written(session, 2, "a", &opened, 9000);
     let wanted = wire::ClusterSettings { overwrite: Some(WORM), repair_grace_ms: Some(1000), ..layout(2, 1) };
     let changed = change(&world, session, 3, wanted).await.unwrap();
-    assert_eq!((changed.data, changed.cell_size_bytes), (Some(2), Some(4096)), "what is not named stays");
+    assert_eq!((changed.data, changed.cell_size_bytes), (Some(2), Some(4096)), "unspecified settings must not change");
     assert_eq!(refusal(world.leader.blobs().commit(late).await), Refusal::KeyExists { key: "a".to_owned() });
     assert_eq!(layout_of_a_new_file(&world, session, 4).await, (2, 1));
     let beat = wire::HeartbeatRequest { session: session.0, ..wire::HeartbeatRequest::default() };
     let beat = world.leader.heartbeat(beat).unwrap();
-    assert_eq!((beat.write_once, beat.default_layout.unwrap().data), (Some(true), 2), "mounts are told");
+    assert_eq!((beat.write_once, beat.default_layout.unwrap().data), (Some(true), 2), "heartbeat responses must carry the new settings");
     let kept = world.look_up("a").await.unwrap();
     assert_eq!((kept.entry.unwrap().blob, kept.segments[0].layout.unwrap().data), (before.blob, 4));
     let world = world.elect_again().await;
@@ -105,7 +105,7 @@ async fn a_copy_of_a_change_that_arrives_late_changes_nothing() {
     let session = world.session().await;
     let first = change(&world, session, 1, layout(2, 1)).await.unwrap();
     let second = change(&world, session, 2, layout(3, 2)).await.unwrap();
-    assert_eq!(change(&world, session, 1, layout(2, 1)).await.unwrap(), first, "it is answered as before");
+    assert_eq!(change(&world, session, 1, layout(2, 1)).await.unwrap(), first, "a retry must get the stored response");
     assert_eq!(found(&world).await, second);
 }
 
@@ -145,7 +145,7 @@ async fn a_layout_without_nodes_for_it_is_refused_and_so_is_one_that_is_none() {
         world.nodes.with(node, |node| node.refusing_writes = "its disk is full".to_owned());
     }
     world.hear_nodes().await;
-    change(&world, session, 3, layout(2, 1)).await.expect("one that needs fewer nodes than before is no loss");
+    change(&world, session, 3, layout(2, 1)).await.expect("a layout that needs fewer nodes is always accepted");
 }
 
 #[test]

@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use super::InvalidConfig;
 
-/// File names have a resolution of one second.
+/// Minimum backup interval. File names have a resolution of one second.
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
-/// A master sleeps this long at most.
+/// Maximum backup interval.
 const LONGEST_INTERVAL: Duration = Duration::from_hours(365 * 24);
 
 /// Rotating backups of the masters' state.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BackupConfig {
-    /// Directory to which this master writes verified backups while it is elected; preferably a share that all masters
-    /// use. Without it, no backups are written.
+    /// Directory to which this master writes verified backups while it is elected. Prefer a network share that all
+    /// masters use. If omitted, no backups are written.
     pub dir: Option<PathBuf>,
-    /// Time between two backups.
+    /// Interval between backups, from `1s` to `365d`.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub every: Duration,
@@ -34,7 +34,7 @@ impl Default for BackupConfig {
 }
 
 impl BackupConfig {
-    /// Fails for values that cannot work. `data_dir` is the master's own directory.
+    /// Validates the backup settings. `data_dir` is the master's data directory.
     pub(crate) fn check(&self, data_dir: &Path) -> Result<(), InvalidConfig> {
         if !(SHORTEST_INTERVAL..=LONGEST_INTERVAL).contains(&self.every) {
             return Err(InvalidConfig::Backup("every must be between 1s and 365d"));
@@ -44,7 +44,7 @@ impl BackupConfig {
         }
         match &self.dir {
             Some(dir) if dir.as_os_str().is_empty() => {
-                Err(InvalidConfig::Backup("dir is empty; name a directory, or remove the setting"))
+                Err(InvalidConfig::Backup("dir is empty; specify a directory or remove the setting"))
             }
             Some(dir) if dir.starts_with(data_dir) => Err(InvalidConfig::Backup(
                 "dir is inside the master's own directory and would be lost with it; use another disk",

@@ -2,43 +2,44 @@ use cairn_codec::InvalidLayout;
 
 use super::{KEEP_ENTRIES_LIMIT, SNAPSHOT_EVERY_ENTRIES};
 
-/// What is wrong with a configuration.
+/// An error in a master's configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidConfig {
-    /// The layout is none.
+    /// The layout, cell size or stripe size is invalid.
     #[error("layout: {0}")]
     Layout(#[from] InvalidLayout),
-    /// The address cannot be listened at.
+    /// The listen address cannot be resolved.
     #[error("listen = {listen:?}: {why}")]
     Listen {
-        /// As written.
+        /// The configured address.
         listen: String,
-        /// What is wrong.
+        /// The resolver's error message.
         why: String,
     },
-    /// The address is outside loopback.
+    /// The listen address is not a loopback address, and neither TLS nor `insecure` is enabled.
     #[error(
-        "listen = {listen:?} is reachable from other machines, and without credentials anybody who reaches the port can \
-         read and delete everything. Give the master credentials (cairn security init), listen at 127.0.0.1, or set \
-         insecure = true (--insecure) on a network that you trust"
+        "listen = {listen:?} is reachable from other machines, and without credentials anyone who reaches the \
+         port can read and delete all data. Create credentials (cairn security init), listen on 127.0.0.1, or \
+         set insecure = true (--insecure) on a trusted network"
     )]
     NotLoopback {
-        /// As written.
+        /// The configured address.
         listen: String,
     },
-    /// The group makes no sense.
+    /// The `members`, `join` or `address` settings are inconsistent.
     #[error("members: {0}")]
     Members(String),
-    /// Bounds of the log that cannot work.
+    /// The `[log]` settings are out of range.
     #[error(
-        "log: snapshot_every_entries must be from {} to {}, keep_entries not less than it and at most {KEEP_ENTRIES_LIMIT}",
+        "log: snapshot_every_entries must be between {} and {}, and keep_entries between \
+         snapshot_every_entries and {KEEP_ENTRIES_LIMIT}",
         SNAPSHOT_EVERY_ENTRIES.start(), SNAPSHOT_EVERY_ENTRIES.end()
     )]
     Log,
-    /// Times that cannot work together.
+    /// The `[timing]` settings are inconsistent.
     #[error("timing: {0}")]
     Timing(&'static str),
-    /// Settings of rotating backups that cannot work.
+    /// The `[backup]` settings are invalid.
     #[error("backup: {0}")]
     Backup(&'static str),
 }

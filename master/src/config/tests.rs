@@ -14,7 +14,7 @@ fn config(lines: &str) -> Config {
 fn a_short_file_has_the_defaults() {
     let config = config("listen = \"127.0.0.1:7001\"");
     let settings = config.settings().unwrap();
-    assert_eq!(settings.cluster, wire::ClusterSettings::default(), "what is not named contradicts nothing");
+    assert_eq!(settings.cluster, wire::ClusterSettings::default(), "omitted cluster settings must stay unset");
     assert_eq!(settings.session_timeout, Duration::from_secs(30));
     assert_eq!(settings.open_file_timeout, Duration::from_mins(10));
     assert_eq!(config.own_member().unwrap().address, "127.0.0.1:7001");
@@ -76,7 +76,7 @@ fn times_of_the_lease_that_no_store_opens_with_are_refused_by_name() {
         ("lease_extension = \"0s\"", "lease_extension"),
         ("lease_buffer = \"0s\"", "lease_buffer"),
     ] {
-        let why = refused(timing).unwrap_or_else(|| panic!("{timing} is taken"));
+        let why = refused(timing).unwrap_or_else(|| panic!("{timing} was accepted"));
         assert!(why.contains(&format!("timing: {name} must be above 0")), "{timing}: {why}");
     }
 }

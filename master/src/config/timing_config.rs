@@ -4,55 +4,60 @@ use cairn_proto::values::field;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Times of everything that waits.
+/// Timeouts and intervals of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TimingConfig {
-    /// How long a lease lasts without an extension.
+    /// Time for which the elected master's lease stays valid without renewal.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_period: Duration,
-    /// How often the lease is extended.
+    /// Interval at which the elected master renews its lease. At most half of `lease_period`.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_extension: Duration,
-    /// How much longer than the period a contender waits.
+    /// Extra time that another master waits after `lease_period` before it takes over the lease. Allows for clock
+    /// drift.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub lease_buffer: Duration,
-    /// Time from one heartbeat of a session to the next.
+    /// Interval between a client's session heartbeats.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub session_heartbeat: Duration,
-    /// Silence after which a session ends. That of a mount then keeps only its open files, until `open_file_timeout`.
+    /// Time without a heartbeat after which a client's session expires. A mount keeps its open files until
+    /// `open_file_timeout`.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub session_timeout: Duration,
-    /// Silence after which a paused or disconnected mount loses its open files; `session_timeout` if that is longer.
+    /// Time without a heartbeat after which a paused or disconnected mount loses its open files. A value below
+    /// `session_timeout` is raised to it.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub open_file_timeout: Duration,
-    /// Time from one heartbeat of a node to the next.
+    /// Interval at which the elected master polls each node.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_heartbeat: Duration,
-    /// Silence after which nothing new is placed on a node.
+    /// Time without a response after which a node is suspect and receives no new chunks.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_suspect: Duration,
-    /// Silence after which a node's chunks count as missing.
+    /// Time without a response after which a node is dead and its chunks are considered missing.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub node_dead: Duration,
-    /// How long a deleted blob stays, at least. Belongs to the cluster, as the next one.
+    /// Minimum time that a deleted file's data is kept (default: `30s`). Initializes the cluster setting; change it
+    /// later with `cairn settings set`.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "Option<String>")]
     pub collection_grace: Option<Duration>,
-    /// How long a dead node may be away before its chunks are rebuilt elsewhere.
+    /// Time to wait for a dead node to return before its chunks are rebuilt on other nodes (default: `10m`).
+    /// Initializes the cluster setting; change it later with `cairn settings set`.
     #[serde(deserialize_with = "field::duration", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "Option<String>")]
     pub repair_grace: Option<Duration>,
-    /// In which the inventory of every node is looked through for chunks that nothing names.
+    /// Interval at which each node is scanned for orphans, which are chunks that no metadata refers to.
     #[serde(deserialize_with = "field::period", serialize_with = "humantime_serde::serialize")]
     #[schemars(with = "String")]
     pub orphan_sweep_period: Duration,

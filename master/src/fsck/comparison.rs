@@ -1,5 +1,4 @@
-//! What records and inventories say of the same chunks: what does not agree at first sight, and what is left of it at a
-//! second look.
+//! Comparison of segment records with the nodes' chunk listings, and confirmation of the mismatches.
 
 use std::collections::HashMap;
 
@@ -11,24 +10,24 @@ use super::merge::{Merged, merge};
 use crate::inventory::{Claim, ListedChunk};
 use crate::nodes::PlaceState;
 
-/// Something that does not agree at first sight.
+/// An unconfirmed mismatch between a segment record and a node's listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Suspicion {
     pub(super) segment: SegmentId,
-    /// Which chunk the record means; `None` where a node lists one that no record names.
+    /// The chunk's index in the record. `None` if the node lists a chunk that no record refers to.
     pub(super) chunk: Option<usize>,
-    /// Where it is, or is not; `None` for a chunk that is at no node.
+    /// The location of the mismatch. `None` for a hole.
     pub(super) place: Option<ChunkPlace>,
 }
 
-/// Where the chunks of some segments are to be looked for.
+/// The recorded chunk locations of a range of segments.
 #[derive(Debug, Default)]
 pub(super) struct Expectations<'a> {
-    /// At each node that lists what it has.
+    /// The chunks expected on each responding node.
     listed: HashMap<ChunkPlace, Vec<ExpectedChunk<'a>>>,
-    /// At nodes that do not list what they have, with the state of each.
+    /// The chunks on unresponsive nodes, with the state of each location.
     pub(super) unlisted: Vec<(SegmentId, ChunkPlace, PlaceState)>,
-    /// At no node, or at a place that is gone.
+    /// Holes, and chunks whose location is permanently lost.
     pub(super) lost: Vec<Suspicion>,
 }
 
@@ -40,7 +39,7 @@ struct ExpectedChunk<'a> {
 }
 
 impl<'a> Expectations<'a> {
-    /// Of segments in id order.
+    /// Groups the chunks of `segments`, which must be sorted by id, by location.
     pub(super) fn of(
         segments: &'a [Segment],
         is_listed: impl Fn(ChunkPlace) -> bool,
@@ -66,7 +65,8 @@ impl<'a> Expectations<'a> {
         expectations
     }
 
-    /// What does not agree with the inventory of a place, both complete for the same segments.
+    /// Returns the mismatches between the expected and the `listed` chunks at `place`. Both must cover the same range
+    /// of segments.
     pub(super) fn compare(&mut self, place: ChunkPlace, listed: Vec<ListedChunk>) -> Vec<Suspicion> {
         let expected = self.listed.remove(&place).unwrap_or_default();
         let suspicion = |segment, chunk| Some(Suspicion { segment, chunk, place: Some(place) });
@@ -87,9 +87,10 @@ fn agrees(chunk: usize, record: &Chunk, listed: &ListedChunk) -> bool {
         && listed.digest == record.digest
 }
 
-/// What a suspicion is at a second look: given the segment's record of a state opened after the node listed again, what
-/// it listed, the state of the place, and who claims a chunk that the record does not name. `None`: all is well, or
-/// changing.
+/// Rechecks a mismatch. Returns `None` if it has disappeared or the chunk is being moved.
+///
+/// `listed` comes from a second listing of the node, and `segment` from a view opened after that listing. `claim`
+/// identifies what accounts for a chunk that the segment record does not refer to.
 pub(super) fn confirm(
     suspicion: &Suspicion,
     segment: Option<&Segment>,
@@ -99,17 +100,17 @@ pub(super) fn confirm(
 ) -> Option<(FsckProblemKind, String)> {
     let Some(chunk) = suspicion.chunk else {
         let is_orphan = listed.is_some() && claim == Some(Claim::Orphan);
-        return is_orphan.then(|| (FsckProblemKind::Orphan, "a chunk that no segment names".to_owned()));
+        return is_orphan.then(|| (FsckProblemKind::Orphan, "no segment refers to this chunk".to_owned()));
     };
     let record = segment?.chunks.get(chunk).filter(|record| record.place == suspicion.place && record.cells > 0)?;
     match (record.place, place_state) {
-        (None, _) => Some((FsckProblemKind::Hole, "at no node".to_owned())),
+        (None, _) => Some((FsckProblemKind::Hole, "the chunk is not stored on any node".to_owned())),
         (Some(_), Some(PlaceState::Gone)) => {
-            let why = "its node is removed, dead for long, or has lost that life of its data";
+            let why = "the chunk's node was removed or wiped, or has been dead for longer than repair_grace";
             Some((FsckProblemKind::MissingChunk, why.to_owned()))
         }
         (Some(_), _) => match listed {
-            None => Some((FsckProblemKind::MissingChunk, "its node does not have it".to_owned())),
+            None => Some((FsckProblemKind::MissingChunk, "the node does not have the chunk".to_owned())),
             Some(listed) if agrees(chunk, record, listed) => None,
             Some(listed) => Some((FsckProblemKind::DifferentChunk, difference(chunk, record, listed))),
         },
@@ -118,11 +119,11 @@ pub(super) fn confirm(
 
 fn difference(chunk: usize, record: &Chunk, listed: &ListedChunk) -> String {
     if listed.chunk_index as usize != chunk {
-        return format!("its node has chunk {} of the segment", listed.chunk_index);
+        return format!("the node has chunk {} of the segment instead", listed.chunk_index);
     }
     let (there, wanted) = ((listed.cells, listed.length_bytes), (record.cells, record.length_bytes));
     if there == wanted {
-        return "its node has other cells".to_owned();
+        return "the chunk's digest on the node differs from the recorded digest".to_owned();
     }
-    format!("its node has {} cells of {} bytes instead of {} of {}", there.0, there.1, wanted.0, wanted.1)
+    format!("the chunk on the node has cell count {} and length {}; expected {} and {}", there.0, there.1, wanted.0, wanted.1)
 }

@@ -24,11 +24,12 @@ use crate::records::GarbageRecord;
 use crate::state::{State, damaged, decode, decode_deleted};
 use crate::store::{ReadError, View};
 
-/// Inspections of one election at a time: each reads every record and every inventory.
+/// Maximum number of concurrent checks. Each check reads every record and lists every node.
 const INSPECTIONS: usize = 1;
-/// Messages that wait to be taken.
+/// Capacity of the channel that carries fsck responses to the client.
 pub const MESSAGES: usize = 4;
-/// Blobs that are not under the key they were committed under, and are looked for among all keys together.
+/// Maximum number of blobs to look for in one scan of all keys. The scan is needed for blobs that are no longer under
+/// the key they were committed under.
 const ELSEWHERE_LIMIT: usize = 1 << 18;
 
 /// Why an inspection ends early.
@@ -52,18 +53,18 @@ impl From<ReadError> for Stop {
     }
 }
 
-/// Lets inspections begin, one at a time.
+/// Starts consistency checks, one at a time.
 pub struct Inspector {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     reconstruction: Arc<Reconstruction>,
-    /// Told at the end: what nobody names goes now.
+    /// Notified after a check, so that the orphan sweep deletes orphans promptly.
     sweep_wanted: Arc<Notify>,
     places: Arc<Semaphore>,
 }
 
-/// One look at everything.
+/// One run of the consistency check.
 pub struct Inspection {
     inspector: Arc<Inspector>,
     _place: OwnedSemaphorePermit,
@@ -76,7 +77,7 @@ pub(super) async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
 }
 
 impl Inspector {
-    /// Of one election.
+    /// Creates the fsck runner for one election.
     pub fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -88,25 +89,26 @@ impl Inspector {
         Self { ledger, clock, nodes, reconstruction, sweep_wanted, places }
     }
 
-    /// Admits an inspection, unless another one is under way.
+    /// Starts a check. Fails with `NotReady` if another check is running.
     pub fn begin(self: &Arc<Self>) -> Result<Inspection, Refusal> {
         let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| Refusal::NotReady { why: "another inspection is under way".to_owned() })?;
+        let place = place.map_err(|_| Refusal::NotReady { why: "another fsck is running; wait for it to finish".to_owned() })?;
         Ok(Inspection { inspector: Arc::clone(self), _place: place })
     }
 }
 
 impl Inspection {
-    /// Looks at everything, and tells what it finds and how far it is, until nobody listens any more.
+    /// Checks all records and nodes, and streams problems and progress to `messages`. Stops early if the client
+    /// disconnects.
     pub async fn run(self, messages: mpsc::Sender<Result<wire::FsckResponse, Status>>) {
         let mut reporter = Reporter::new(messages);
         match self.look(&mut reporter).await {
             Ok(()) => {
                 self.inspector.sweep_wanted.notify_one();
-                // Whoever is gone now has heard all but the end.
+                // A client that disconnects now misses only the final message.
                 let _ = reporter.finish().await;
             }
-            Err(Stop::Unheard(_)) => tracing::debug!("nobody waits for the inspection any more"),
+            Err(Stop::Unheard(_)) => tracing::debug!("fsck cancelled because the client disconnected"),
             Err(Stop::Failed(failure)) => reporter.fail(failure.into_status(None)).await,
         }
     }
@@ -129,7 +131,8 @@ impl Inspection {
     }
 }
 
-/// Checks all records under a prefix; answers the blobs that are elsewhere than they say, with their keys.
+/// Runs `check` on every page of records under `prefix`. Returns the live blobs that are no longer under their original
+/// key, with that key.
 async fn check_all(
     view: &Arc<dyn View>,
     prefix: &'static [u8],
@@ -155,7 +158,7 @@ async fn check_all(
     Ok(elsewhere)
 }
 
-/// Tells of the blobs among these that no key points at.
+/// Scans all keys, and reports each of `blobs` that no key points at.
 async fn tell_unnamed(
     view: &Arc<dyn View>,
     mut blobs: HashMap<BlobId, String>,
@@ -174,13 +177,13 @@ async fn tell_unnamed(
         reporter.tell([]).await?;
     }
     let problem = |(blob, key): (BlobId, String)| {
-        let why = format!("live, committed as {key:?}, and no key points at it");
+        let why = format!("no key points at this live blob, which was committed as {key:?}");
         Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob, None, why)
     };
     Ok(reporter.tell(blobs.into_iter().map(problem)).await?)
 }
 
-/// Counts what waits to be dropped and deleted, and tells of what waits for nodes that do not answer.
+/// Counts the deleted blobs and chunks that await garbage collection, and reports garbage on unresponsive nodes.
 async fn count_waiting(
     view: &Arc<dyn View>,
     silent: &HashMap<NodeId, String>,
@@ -192,7 +195,7 @@ async fn count_waiting(
     for (node, chunks) in garbage {
         reporter.progress.garbage_chunks += chunks;
         if let Some(name) = silent.get(&node) {
-            let why = format!("{chunks} chunks wait for the node, to be deleted");
+            let why = format!("chunks to delete when the node returns: {chunks}");
             let problem = Problem { node: Some(name.clone()), ..Problem::new(FsckProblemKind::Garbage, why) };
             reporter.tell([problem]).await?;
         }
@@ -200,7 +203,7 @@ async fn count_waiting(
     Ok(())
 }
 
-/// Blobs that wait to be dropped, and chunks to be deleted of each node.
+/// Returns the number of deleted blobs that await collection, and the number of garbage chunks on each node.
 fn count_garbage(state: &State<'_>) -> Result<(u64, HashMap<NodeId, u64>), StateError> {
     let (mut deleted, mut garbage) = (0, HashMap::new());
     state.each(keys::DELETED, |key, found| {

@@ -7,18 +7,18 @@ use super::paged_list::{OfSegment, PagedList};
 use crate::inventory::{ListedChunk, before, list_page, list_range};
 use crate::nodes::{Nodes, Orders};
 
-/// Chunks of one page of one node: as much is in memory for each node.
+/// Number of chunks per listing request. At most one page per node is buffered.
 const CHUNKS_PER_PAGE: u32 = 512;
 
-/// What the nodes list, as far as it is in memory.
+/// The paginated chunk listings of all registered nodes.
 pub(super) struct Inventories {
     orders: Orders,
     pub(super) nodes: Vec<Inventory>,
-    /// Nodes that do not list what they have: all that were asked and failed, and all that do not answer anyway.
+    /// Nodes that were unresponsive at the start, or whose listing failed.
     pub(super) silent: Vec<Node>,
 }
 
-/// One node's.
+/// The paginated chunk listing of one node.
 pub(super) struct Inventory {
     pub(super) node: Node,
     pub(super) list: PagedList<ListedChunk>,
@@ -47,7 +47,7 @@ impl Inventory {
                 true
             }
             Err(error) => {
-                tracing::warn!(node = %self.node.name, %error, "the node does not list its chunks");
+                tracing::warn!(node = %self.node.name, %error, "fsck cannot list the chunks of a node; skipping the node");
                 false
             }
         }
@@ -64,7 +64,7 @@ impl Inventories {
         Self { orders: nodes.orders().clone(), nodes: answering.into_iter().map(inventory).collect(), silent }
     }
 
-    /// Has the next page of each node of which nothing is in memory. One that fails is silent from then on.
+    /// Fetches the next page from each node whose buffer is empty. A node that fails is skipped from then on.
     pub(super) async fn fill(&mut self) {
         let orders = &self.orders;
         let filled = join_all(self.nodes.iter_mut().map(|inventory| inventory.fill(orders))).await;
@@ -73,7 +73,7 @@ impl Inventories {
         self.silent.extend(failed.map(|inventory| inventory.node));
     }
 
-    /// What a node lists now of segments from `first` to `last`. `None`: it does not answer.
+    /// Lists a node's chunks of the segments `first` to `last` again. Returns `None` if the node does not respond.
     pub(super) async fn list_again(&self, node: &Node, first: SegmentId, last: SegmentId) -> Option<Vec<ListedChunk>> {
         list_range(&self.orders, node, before(first), Some(last), CHUNKS_PER_PAGE).await.ok()
     }

@@ -1,4 +1,4 @@
-//! Whether keys, blobs and segments of one view name each other as they should. A page at a time.
+//! Checks of the references between keys, blobs and segments, one page of records at a time.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,17 +13,17 @@ use crate::failure::StateError;
 use crate::keys;
 use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, key_text};
 
-/// Records of one page.
+/// Number of records read at a time.
 pub(super) const RECORDS_PER_PAGE: usize = 1_024;
 
-/// What a page of records came to.
+/// The result of checking one page of records.
 #[derive(Debug, Default)]
 pub(super) struct CheckedPage {
     pub(super) problems: Vec<Problem>,
     pub(super) records: u64,
-    /// Where the next page starts; `None` at the end.
+    /// The start key of the next page, or `None` after the last page.
     pub(super) next: Option<Bytes>,
-    /// Live blobs that are not what the key points at which they were committed under: renamed, or without a key.
+    /// Live blobs that their original key no longer points at. Each was either renamed or has lost its key.
     pub(super) elsewhere: Vec<(BlobId, String)>,
 }
 
@@ -33,7 +33,7 @@ impl CheckedPage {
         Self { records: page.len() as u64, next: last.map(|(last, _)| keys::successor(last)), ..Self::default() }
     }
 
-    /// A record that makes no sense is told of, and holds up nothing.
+    /// Records a damaged record as a problem, so that the check continues. Propagates other errors.
     fn note(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
         match outcome {
             Err(StateError::Damaged(damaged)) => self.problems.push(damaged.into()),
@@ -71,7 +71,7 @@ fn blob_of(at: &[u8], value: &[u8]) -> Result<BlobId, StateError> {
     Ok(BlobId::from_wire(&entry.blob).map_err(|error| crate::state::damaged(at, &error))?)
 }
 
-/// Checks that the extents of each blob lie in segments and add up, and that a key or an order to drop it names it.
+/// Checks that each blob has valid extents, and that a key or a deletion record refers to it.
 pub(super) fn check_blobs(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
@@ -92,7 +92,7 @@ fn check_blob(
     let mut key = None;
     if let BlobState::Deleted { .. } = blob.state {
         if !dropped_at(state, found.version)?.contains(&blob.id) {
-            let why = "marked deleted, and nothing orders it to be dropped";
+            let why = "the blob is marked deleted but is not queued for garbage collection";
             checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
         }
     } else if points_at(state, &blob)? {
@@ -104,7 +104,8 @@ fn check_blob(
     Ok(())
 }
 
-/// The blobs that the deletion at a log index is to drop: nothing writes a deleted blob's record after it was marked.
+/// Returns the blobs in the deletion record at log `index`. A deleted blob's record is never rewritten, so its version
+/// is that index.
 fn dropped_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateError> {
     let at = keys::deleted(index);
     let Some(found) = state.0.get(&at)? else { return Ok(Vec::new()) };
@@ -125,7 +126,7 @@ fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Resu
                 FsckProblemKind::BlobWithoutSegment,
                 blob.id,
                 key.clone(),
-                "the blob names a segment without a record",
+                "the blob refers to a segment that has no record",
             );
             problems.push(Problem { segment: Some(id), ..problem });
             continue;
@@ -145,7 +146,7 @@ fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Resu
     Ok(problems)
 }
 
-/// Takes out the blobs that keys of one page point at; answers where the next page starts.
+/// Removes from `blobs` the blobs that one page of keys points at. Returns the start key of the next page.
 pub(super) fn forget_named(
     state: &State<'_>,
     start: &[u8],
@@ -153,7 +154,7 @@ pub(super) fn forget_named(
 ) -> Result<Option<Bytes>, StateError> {
     let page = state.page(keys::KEYS, start, RECORDS_PER_PAGE)?;
     for (at, found) in &page {
-        // One that cannot be read was told of with the keys.
+        // `check_keys` has already reported damaged entries.
         if let Ok(blob) = blob_of(at, &found.record) {
             blobs.remove(&blob);
         }
@@ -161,7 +162,7 @@ pub(super) fn forget_named(
     Ok(CheckedPage::of(&page).next)
 }
 
-/// The key of a blob, if it is still the one it was committed under.
+/// Returns the blob's original key, if that key still points at the blob.
 pub(super) fn key_of(state: &State<'_>, blob: &Blob) -> Result<Option<Key>, StateError> {
     let is_named = blob.state == BlobState::Live && points_at(state, blob)?;
     Ok(is_named.then(|| blob.key.clone()))

@@ -1,17 +1,17 @@
 use std::cmp::Ordering;
 
-/// An item of one of two sorted lists, or one of each with the same key.
+/// An item of a merge join of two sorted lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Merged<L, R> {
-    /// Only the first has it.
+    /// The key occurs only in the left list.
     Left(L),
-    /// Only the second has it.
+    /// The key occurs only in the right list.
     Right(R),
-    /// Both have it.
+    /// The key occurs in both lists.
     Both(L, R),
 }
 
-/// Goes through two lists, each sorted by rising keys, side by side.
+/// Merge-joins two lists that are sorted by ascending key.
 pub(super) fn merge<L, R, K: Ord>(
     left: impl IntoIterator<Item = L>,
     right: impl IntoIterator<Item = R>,
@@ -53,7 +53,7 @@ mod tests {
         }
     }
 
-    /// The pages of a sorted list, none of them empty.
+    /// A sorted list that is delivered in non-empty pages.
     struct Pages {
         rest: Vec<Item>,
         size: usize,

@@ -2,12 +2,12 @@ use std::collections::VecDeque;
 
 use cairn_proto::ids::SegmentId;
 
-/// Something of a segment, in lists that are sorted by segment.
+/// An item that belongs to a segment, and is sorted by the segment's id.
 pub(super) trait OfSegment {
     fn segment(&self) -> SegmentId;
 }
 
-/// A sorted list that comes in pages: what of it is in memory, and whether there is more.
+/// A buffer over a sorted, paginated list.
 #[derive(Debug)]
 pub(super) struct PagedList<T> {
     buffered: VecDeque<T>,
@@ -21,23 +21,23 @@ impl<T> Default for PagedList<T> {
 }
 
 impl<T: OfSegment> PagedList<T> {
-    /// Whether nothing is in memory and there may be more.
+    /// Returns whether the buffer is empty and more pages may follow.
     pub(super) fn needs_page(&self) -> bool {
         self.buffered.is_empty() && self.more
     }
 
-    /// The next page, which begins behind all that came before.
+    /// Appends the next page. Its items must sort after all previous items.
     pub(super) fn add(&mut self, page: impl IntoIterator<Item = T>, more: bool) {
         self.buffered.extend(page);
         self.more = more;
     }
 
-    /// The segment up to which all is in memory; `None` if all of the rest is.
+    /// Returns the last buffered segment id, or `None` if the rest of the list is fully buffered.
     pub(super) fn complete_through(&self) -> Option<SegmentId> {
         self.buffered.back().filter(|_| self.more).map(T::segment)
     }
 
-    /// Takes what is of segments up to `bound`, or all.
+    /// Removes and returns the items up to and including segment `bound`, or all items if `bound` is `None`.
     pub(super) fn take_through(&mut self, bound: Option<SegmentId>) -> Vec<T> {
         let count = bound.map_or(self.buffered.len(), |bound| {
             self.buffered.iter().take_while(|item| item.segment() <= bound).count()
@@ -45,13 +45,13 @@ impl<T: OfSegment> PagedList<T> {
         self.buffered.drain(..count).collect()
     }
 
-    /// Whether all was taken.
+    /// Returns whether the whole list has been consumed.
     pub(super) fn is_done(&self) -> bool {
         self.buffered.is_empty() && !self.more
     }
 }
 
-/// The segment up to which every list is in memory, given what each says of itself; `None` if all of the rest is.
+/// Returns the highest segment id up to which all lists are buffered, or `None` if all are fully buffered.
 pub(super) fn bound(complete_through: impl IntoIterator<Item = Option<SegmentId>>) -> Option<SegmentId> {
     complete_through.into_iter().flatten().min()
 }

@@ -3,7 +3,7 @@ use cairn_proto::wire::{self, FsckProblemKind};
 
 use crate::failure::DamagedRecord;
 
-/// Something that does not agree.
+/// An inconsistency that fsck found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) kind: FsckProblemKind,
@@ -13,7 +13,7 @@ pub(super) struct Problem {
     pub(super) chunk: Option<usize>,
     /// Name of the node.
     pub(super) node: Option<String>,
-    /// For people.
+    /// A human-readable description.
     pub(super) detail: String,
 }
 

@@ -7,17 +7,17 @@ use tonic::Status;
 
 use super::problem::Problem;
 
-/// Problems of one message.
+/// Maximum number of problems per response message.
 const PROBLEMS_PER_MESSAGE: usize = 256;
-/// How often whoever asked hears how far it is.
+/// Interval between progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Nobody listens any more.
+/// The client closed the response stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("nobody waits for it any more")]
+#[error("the fsck client disconnected")]
 pub(super) struct Unheard;
 
-/// Tells whoever asked what was found, a bounded message at a time; waits while they are slow to take it.
+/// Streams problems and progress to the client in bounded messages. Blocks while the client is slow to read them.
 pub(super) struct Reporter {
     messages: mpsc::Sender<Result<wire::FsckResponse, Status>>,
     problems: Vec<wire::FsckProblem>,
@@ -44,14 +44,14 @@ impl Reporter {
         Ok(())
     }
 
-    /// The last message.
+    /// Sends the final message.
     pub(super) async fn finish(mut self) -> Result<(), Unheard> {
         self.progress.finished = true;
         self.send().await
     }
 
     pub(super) async fn fail(self, status: Status) {
-        // Nobody may be there to hear it.
+        // The client may have disconnected.
         let _ = self.messages.send(Err(status)).await;
     }
 

@@ -22,14 +22,14 @@ use crate::nodes::{DamagedChunk, PlaceState};
 use crate::state::{State, decode_segment};
 use crate::store::View;
 
-/// Segments of one page.
+/// Number of segment records read at a time.
 const SEGMENTS_PER_PAGE: usize = 1_024;
-/// Segments whose uses are counted together: each batch takes a look at every blob.
+/// Number of segments whose use counts are verified together. Each batch needs a scan of all blobs.
 const SEGMENTS_PER_BATCH: usize = 1 << 18;
-/// Problems that wait for the end of their batch, to be told with a key.
+/// Maximum number of problems held until the end of a batch, when their keys are known.
 const HELD_LIMIT: usize = 16_384;
 
-/// Compares every segment with what its nodes list, both in id order, and with the blobs that name it.
+/// The fsck pass that compares each segment record with the nodes' listings and with the blobs that use it.
 pub(super) struct SegmentPass<'a> {
     ledger: &'a Ledger,
     reconstruction: &'a Reconstruction,
@@ -49,7 +49,7 @@ impl OfSegment for Segment {
     }
 }
 
-/// What the nodes list at a second look, by node and segment. Nodes that do not answer then are not in it.
+/// The results of a second listing, by location and segment. Nodes that did not respond are absent.
 type ListedAgain = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
 
 impl<'a> SegmentPass<'a> {
@@ -74,7 +74,7 @@ impl<'a> SegmentPass<'a> {
         }
     }
 
-    /// Goes through all; answers the names of the nodes whose chunks were not looked at.
+    /// Checks all segments. Returns the names of the nodes whose chunks could not be checked.
     pub(super) async fn run(mut self, reporter: &mut Reporter) -> Result<HashMap<NodeId, String>, Stop> {
         loop {
             self.fill(reporter).await?;
@@ -91,14 +91,14 @@ impl<'a> SegmentPass<'a> {
             self.inventories.silent.iter().map(|node| (node.id, node.name.clone())).collect();
         for (id, name) in &silent {
             let count = self.unchecked.get(id).copied().unwrap_or_default();
-            let why = format!("the node does not answer: {count} chunks were not looked at");
+            let why = format!("the node does not respond; unchecked chunks: {count}");
             let problem = Problem { node: Some(name.clone()), ..Problem::new(FsckProblemKind::UnreachableNode, why) };
             reporter.tell([problem]).await?;
         }
         Ok(silent.into_iter().collect())
     }
 
-    /// Has something in memory of each list that is not at its end.
+    /// Fetches the next page of each exhausted buffer, for both segment records and node listings.
     async fn fill(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
         while self.records.needs_page() {
             let (view, start) = (Arc::clone(&self.view), self.next.clone());
@@ -115,7 +115,7 @@ impl<'a> SegmentPass<'a> {
         Ok(())
     }
 
-    /// Compares what is in memory of all lists.
+    /// Compares the range of segments that is buffered for all lists.
     async fn step(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
         let nodes = self.inventories.nodes.iter().map(|node| node.list.complete_through());
         let bound = bound(nodes.chain([self.records.complete_through()]));
@@ -141,8 +141,8 @@ impl<'a> SegmentPass<'a> {
         self.hold(problems, reporter).await
     }
 
-    /// What is left of suspicions when nodes list again and the records are read after that, and what cannot be read
-    /// for all that is absent.
+    /// Rechecks `suspicions` against new listings and a newer view. Returns the confirmed problems, and the segments
+    /// that have too many absent chunks to be read.
     async fn look_again(
         &self,
         suspicions: &[Suspicion],
@@ -178,7 +178,7 @@ impl<'a> SegmentPass<'a> {
             suspicion.place.filter(|place| self.inventories.nodes.iter().any(|node| node.place() == *place));
         let again = is_listed.map(|place| listed.get(&place));
         if again == Some(None) {
-            // It answered before, and does not any more: nothing can be said.
+            // The node stopped responding after the first listing, so the mismatch cannot be confirmed.
             return Ok(None);
         }
         let again = again.flatten().and_then(|listed| listed.get(&suspicion.segment));
@@ -194,7 +194,7 @@ impl<'a> SegmentPass<'a> {
         }))
     }
 
-    /// A chunk that its node does not have is made there again.
+    /// Queues a repair in place if the chunk is missing from a responding node.
     fn have_made(&self, suspicion: &Suspicion, kind: Option<FsckProblemKind>, place_state: Option<PlaceState>) {
         if kind == Some(FsckProblemKind::MissingChunk)
             && place_state.is_some_and(PlaceState::is_readable)
@@ -224,7 +224,7 @@ impl<'a> SegmentPass<'a> {
         again
     }
 
-    /// Keeps problems until keys are known, as many as there is room for.
+    /// Holds problems until their keys are known. Problems beyond `HELD_LIMIT` are reported immediately without a key.
     async fn hold(&mut self, problems: Vec<Problem>, reporter: &mut Reporter) -> Result<(), Stop> {
         let room = HELD_LIMIT.saturating_sub(self.held.len()).min(problems.len());
         let mut problems = problems.into_iter();
@@ -232,11 +232,11 @@ impl<'a> SegmentPass<'a> {
         Ok(reporter.tell(problems).await?)
     }
 
-    /// Counts how often the segments of the batch are used, and tells what was held.
+    /// Verifies the use counts of the current batch, and reports the held problems with their keys.
     async fn settle(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
         let mut uses = std::mem::take(&mut self.uses);
         for problem in &self.held {
-            uses.want_key(problem.segment.expect("all that is held is of a segment"));
+            uses.want_key(problem.segment.expect("every held problem has a segment"));
         }
         let mut next = Some(Bytes::from_static(keys::BLOBS));
         while let Some(start) = next {
@@ -272,11 +272,11 @@ fn page(state: &State<'_>, start: &[u8]) -> Result<SegmentsPage, StateError> {
     Ok((segments, damaged, last.map(|(last, _)| keys::successor(last))))
 }
 
-/// Whether too few chunks of a segment are left to read it.
+/// Returns a problem if segment `id` is unreadable without its `absent` chunks.
 fn unreadable(state: &State<'_>, id: SegmentId, absent: usize) -> Result<Option<Problem>, StateError> {
     let Some(segment) = state.segment(id)?.map(|found| found.record) else { return Ok(None) };
     let there = segment.chunks.len().saturating_sub(absent);
     let needed = segment.layout.data as usize;
-    let why = || format!("{there} of its {} chunks are there, and reading takes {needed}", segment.chunks.len());
+    let why = || format!("only {there} of {} chunks available; reading needs {needed}", segment.chunks.len());
     Ok((there < needed).then(|| Problem::of_segment(FsckProblemKind::LostSegment, id, why())))
 }

@@ -1,4 +1,4 @@
-//! What is told of a cluster that is well, and of every kind of damage.
+//! Tests of fsck on a healthy cluster and on each kind of damage.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::keys;
 use crate::state::{State, encode};
 use crate::store::{Command, Epoch, Store};
 
-/// All that an inspection tells.
+/// Runs fsck, and returns its problems and final progress.
 async fn look(world: &World) -> (Vec<FsckProblem>, wire::FsckProgress) {
     let inspection = world.leader.inspector().begin().unwrap();
     let (sender, mut messages) = mpsc::channel(MESSAGES);
@@ -41,7 +41,7 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
     SegmentId::from_wire(&request.sealed.as_ref().unwrap().id).unwrap()
 }
 
-/// The number of the node that keeps a chunk.
+/// Returns the number of the node that stores a chunk.
 fn keeper(request: &wire::CommitBlobRequest, chunk: usize) -> u8 {
     request.sealed.as_ref().unwrap().chunks[chunk].node[0]
 }
@@ -105,7 +105,7 @@ async fn chunks_that_are_missing_different_or_named_by_nothing_are_told_with_the
     ]);
     assert_eq!(told, expected);
     world.leader.reconstruction().round().await.unwrap();
-    assert!(!kinds(&look(&world).await.0).contains(&FsckProblemKind::MissingChunk), "what was told is made again");
+    assert!(!kinds(&look(&world).await.0).contains(&FsckProblemKind::MissingChunk), "the missing chunk must be rebuilt");
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +159,7 @@ async fn nodes_that_do_not_answer_are_told_with_what_was_not_looked_at() {
     let (problems, progress) = look(&world).await;
     assert_eq!(kinds(&problems), [FsckProblemKind::UnreachableNode]);
     assert_eq!((problems[0].node.as_str(), progress.unchecked_chunks), ("node-3", 2));
-    // What is to be deleted there waits for it.
+    // Garbage on the unresponsive node cannot be deleted yet.
     let mut job = world.leader.collection();
     for _ in 0..3 {
         let _late = world.heartbeat(session);
@@ -194,7 +194,7 @@ async fn records_that_do_not_name_each_other_are_told() {
     .await;
     let (problems, _) = look(&world).await;
     let expected = [
-        // The segment of the blob that is gone, and the one that was changed.
+        // One for the segment of the removed blob, and one for the segment whose count was changed.
         FsckProblemKind::WrongUses,
         FsckProblemKind::WrongUses,
         FsckProblemKind::KeyWithoutBlob,

@@ -11,11 +11,11 @@ use crate::failure::StateError;
 use crate::keys;
 use crate::state::{State, decode_blob};
 
-/// How often the segments of a batch are used: as their records say, and as the blobs say that name them.
+/// The recorded and the actual use counts of a batch of segments.
 #[derive(Debug, Default)]
 pub(super) struct Uses {
     counts: HashMap<SegmentId, Count>,
-    /// Keys of blobs that name segments which are told of.
+    /// For each segment with a problem, the key of a blob that uses it.
     keys: HashMap<SegmentId, Option<String>>,
 }
 
@@ -26,31 +26,31 @@ struct Count {
 }
 
 impl Uses {
-    /// One more segment of the batch.
+    /// Adds a segment to the batch.
     pub(super) fn expect(&mut self, segment: &Segment) {
         self.counts.insert(segment.id, Count { recorded: segment.uses, found: 0 });
     }
 
-    /// Segments in the batch.
+    /// Returns the number of segments in the batch.
     pub(super) fn len(&self) -> usize {
         self.counts.len()
     }
 
-    /// A segment whose key is wanted.
+    /// Requests that the blob scan finds a key for `segment`.
     pub(super) fn want_key(&mut self, segment: SegmentId) {
         self.keys.insert(segment, None);
     }
 
-    /// A key of the segment, if one is known.
+    /// Returns the key of a blob that uses `segment`, if the scan found one.
     pub(super) fn key(&self, segment: SegmentId) -> Option<String> {
         self.keys.get(&segment).cloned().flatten()
     }
 
-    /// Counts the uses by a page of blobs; answers where the next page starts.
+    /// Counts the segment uses in one page of blobs. Returns the start key of the next page.
     pub(super) fn count_page(&mut self, state: &State<'_>, start: &[u8]) -> Result<Option<Bytes>, StateError> {
         let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
         for (at, found) in &page {
-            // One that cannot be read was told of with the blobs.
+            // `check_blobs` has already reported damaged blob records.
             let Ok(blob) = decode_blob(at, &found.record) else { continue };
             let segments: HashSet<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
             for id in segments {
@@ -66,11 +66,11 @@ impl Uses {
         Ok(last.map(|(last, _)| keys::successor(last)))
     }
 
-    /// The segments whose records are wrong, in id order.
+    /// Returns a problem for each segment whose recorded use count is wrong, sorted by segment id.
     pub(super) fn wrong(&self) -> Vec<Problem> {
         let wrong = self.counts.iter().filter(|(_, count)| count.recorded != count.found);
         let problem = |(id, count): (&SegmentId, &Count)| {
-            let why = format!("{} blobs name it, and its record says {}", count.found, count.recorded);
+            let why = format!("the segment's actual use count is {}, but its record says {}", count.found, count.recorded);
             Problem::of_segment(FsckProblemKind::WrongUses, *id, why)
         };
         let mut problems: Vec<Problem> = wrong.map(problem).collect();

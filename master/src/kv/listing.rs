@@ -1,4 +1,4 @@
-//! Pages of key-value entries.
+//! Paginated listing of key-value entries.
 
 use cairn_proto::wire;
 
@@ -6,11 +6,11 @@ use crate::failure::Failure;
 use crate::keys;
 use crate::store::View;
 
-/// Most entries in a page.
+/// Maximum number of entries in a page.
 const PAGE_ENTRIES: usize = 1000;
-/// A page ends with the entry that reaches this size, so it stays below the message limit.
+/// Size at which a page ends. The last entry may exceed it, but the page stays below the gRPC message limit.
 const PAGE_BYTES: usize = 1 << 20;
-/// Entries read from the store at a time. Each may have 1 MiB.
+/// Number of entries read from the store at a time. Small because each value may be 1 MiB.
 const SCAN_ENTRIES: usize = 8;
 
 /// Returns the entries under `request.prefix` that follow `request.start_after`, up to the limits of a page.
@@ -27,7 +27,7 @@ pub(super) fn list_page(
         let Some((last, _)) = found.last() else { break };
         start = keys::successor(last);
         for (place, stored) in found {
-            // Only checked keys are stored, so the conversion loses nothing.
+            // Only validated UTF-8 keys are stored, so the conversion is lossless.
             let key = String::from_utf8_lossy(&place[keys::VALUES.len()..]).into_owned();
             size_bytes += key.len() + stored.value.len();
             page.values.push(wire::ListedValue { key: key.clone(), value: stored.value });

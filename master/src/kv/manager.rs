@@ -8,21 +8,21 @@ use crate::keys;
 use crate::ledger::{Ledger, RequestId};
 use crate::store::{Expected, StoreSession};
 
-/// Reads and changes values.
+/// Handles requests of the key-value service.
 ///
-/// Changes are blind: a command writes or appends without looking at the value, so those of one key are ordered by the
-/// log alone and none is planned again because of another.
+/// Writes are blind: they do not depend on the previous value. So only the Raft log orders concurrent writes to one
+/// key, and they do not force each other to be replanned.
 pub struct Values {
     ledger: Ledger,
 }
 
 impl Values {
-    /// For the state of one election.
+    /// Creates the key-value manager for one election.
     pub fn new(ledger: Ledger) -> Self {
         Self { ledger }
     }
 
-    /// The value of a key at some moment between call and answer.
+    /// Returns the value of a key by a linearizable read.
     pub async fn get(&self, request: wire::GetValueRequest) -> Result<wire::GetValueResponse, Failure> {
         let key = checked(request.key)?;
         let view = self.ledger.linearizable_view().await?;
@@ -30,7 +30,7 @@ impl Values {
         Ok(wire::GetValueResponse { value, applied_index: view.applied_index() })
     }
 
-    /// Lists one page of the entries under a prefix, as of some moment between call and response.
+    /// Lists one page of the entries under a prefix by a linearizable read.
     pub async fn list(&self, request: wire::ListValuesRequest) -> Result<wire::ListValuesResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
         let page = tokio::task::spawn_blocking(move || list_page(view.as_ref(), &request)).await;
@@ -45,7 +45,7 @@ impl Values {
         let plan = |session: &mut StoreSession| {
             let place = keys::value(&key);
             if let Err(full) = self.ledger.check_room() {
-                // Nothing deletes a value, so a shorter one is what gives room back.
+                // Values cannot be deleted, so writing a shorter value is the only way to free space.
                 let found = session.view().get(&place)?;
                 if found.is_none_or(|found| request.value.len() > found.value.len()) {
                     return Err(full.into());
@@ -57,7 +57,7 @@ impl Values {
         self.ledger.transact_once(id, plan).await
     }
 
-    /// Adds to the end of the value of a key.
+    /// Appends to the value of a key.
     pub async fn append(&self, request: wire::AppendValueRequest) -> Result<wire::AppendValueResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let key = checked(request.key)?;
@@ -70,8 +70,8 @@ impl Values {
     }
 }
 
-/// The length is checked on the view to refuse for good, and again where the command applies, since others append
-/// meanwhile.
+/// Plans an append. The length limit is checked on the view, which gives a final refusal, and again when the command
+/// applies, because other clients may append concurrently.
 fn plan_append(session: &mut StoreSession, key: &Key, suffix: &Bytes) -> Result<wire::AppendValueResponse, Failure> {
     let place = keys::value(key);
     let length = session.view().get(&place)?.map_or(0, |found| found.value.len());

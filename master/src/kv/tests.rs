@@ -1,4 +1,4 @@
-//! What the key-value service promises.
+//! Tests of the key-value service's guarantees.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ async fn a_value_that_would_grow_too_long_is_refused_for_good() {
     assert!(matches!(refused, Refusal::ValueTooLong { .. }), "{refused}");
     service.values.put(service.put_request(3, b"")).await.unwrap();
     let refused = refusal(service.values.append(service.append_request(2, b"xy")).await);
-    assert!(matches!(refused, Refusal::ValueTooLong { .. }), "a copy that came late ran: {refused}");
+    assert!(matches!(refused, Refusal::ValueTooLong { .. }), "a late retry must get the stored refusal: {refused}");
     assert_eq!(service.get("a").await.unwrap(), "");
 }
 

@@ -1,4 +1,4 @@
-//! Changes that clients ask for, exactly once: the reply is written by the same command that does the work.
+//! Exactly-once execution of client mutations. The command that applies a mutation also stores its response.
 
 use std::cmp::Ordering;
 
@@ -15,26 +15,26 @@ use crate::records::{Outcome, RefusalRecord, SlotRecord};
 use crate::state::{State, Stored, damaged, encode};
 use crate::store::{Expected, StoreSession};
 
-/// A reply to a mutation.
+/// A response to a mutation, which can be stored for retries.
 pub trait Reply: Message + Default {
-    /// Fills in the index at which the mutation was applied: not known when the reply is written.
+    /// Sets the log index at which the mutation was applied. The index is unknown when the response is stored.
     fn set_applied_index(&mut self, index: u64);
 }
 
-/// What a request comes to.
+/// The outcome of planning a client request.
 enum RequestReply<R> {
-    /// What it was answered when it came before, with the index of then.
+    /// The stored response to an earlier attempt, with that attempt's log index.
     Kept(Result<R, Refusal>),
-    /// What its commit decides.
+    /// A new response, which is valid once its command commits.
     New(Result<R, Refusal>),
 }
 
 impl Ledger {
-    /// As [`Self::transact`] for a client's request, or answers what it was answered before. Without a record of the
-    /// client's session it does not run, now or later; whether it ran before, only a client that sent it once knows to be
-    /// certain.
+    /// Runs a client request like [`Self::transact`], but at most once. A retry gets the stored response. On success,
+    /// the effect and the response are durable together.
     ///
-    /// When this returns, reply and effect are durable together.
+    /// Fails with `SessionExpired` if the session has no record. The request can then never run, but an earlier attempt
+    /// may already have run.
     pub async fn transact_once<R: Reply>(
         &self,
         id: RequestId,
@@ -53,7 +53,7 @@ impl Ledger {
         }
     }
 
-    /// Forgets what a client told whose session ended.
+    /// Drops the in-memory request tracking of an ended session.
     pub fn forget(&self, client: SessionId) {
         self.answered_below.lock().remove(&client);
     }
@@ -63,7 +63,7 @@ impl Ledger {
         let below = answered_below.entry(id.client).or_default();
         *below = (*below).max(id.lowest_unanswered);
         if id.sequence < *below {
-            return Err(Refusal::OutcomeUnknown { why: format!("request {} was answered already", id.sequence) });
+            return Err(Refusal::OutcomeUnknown { why: format!("the client has already acknowledged the response to request {}", id.sequence) });
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Ledger {
             match found.record.sequence.cmp(&id.sequence) {
                 Ordering::Equal => return Ok(RequestReply::Kept(replay(id, &found)?)),
                 Ordering::Greater => {
-                    let why = format!("the reply to request {} is not kept any more", id.sequence);
+                    let why = format!("the response to request {} is no longer stored", id.sequence);
                     return Err(Refusal::OutcomeUnknown { why }.into());
                 }
                 Ordering::Less => {}
@@ -104,7 +104,7 @@ impl Ledger {
     }
 }
 
-/// Whether a refusal is the answer, and not a reason to ask again.
+/// Returns whether a refusal is final, and so must be stored. Other refusals are retryable.
 fn is_final(refusal: &Refusal) -> bool {
     !matches!(
         refusal,
@@ -142,9 +142,9 @@ fn replay<R: Reply>(id: RequestId, slot: &Stored<SlotRecord>) -> Result<Result<R
         }
         Some(Outcome::Refusal(kept)) => {
             let status = Status::with_details(Code::from_i32(kept.code), &kept.message, kept.details.clone());
-            Refusal::from_status(&status).map(Err).ok_or_else(|| broken("a refusal without details"))
+            Refusal::from_status(&status).map(Err).ok_or_else(|| broken("the stored refusal has no details"))
         }
-        None => Err(broken("no outcome")),
+        None => Err(broken("the slot holds neither a response nor a refusal")),
     }
 }
 

@@ -3,14 +3,14 @@ use cairn_proto::{Refusal, wire};
 
 use crate::keys::SLOTS_PER_CLIENT;
 
-/// Names one mutation of one client.
+/// The id of one mutation of one client, used to deduplicate retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestId {
-    /// The session of the client.
+    /// The client's session.
     pub client: SessionId,
-    /// Counted up by the client.
+    /// The sequence number, which the client increments for each mutation.
     pub sequence: u64,
-    /// Every lower sequence has been answered.
+    /// The lowest sequence number for which the client has not received a response.
     pub lowest_unanswered: u64,
 }
 
@@ -21,10 +21,10 @@ impl TryFrom<Option<wire::RequestId>> for RequestId {
         let invalid = |why: String| Refusal::InvalidRequest { why };
         let id = id.ok_or_else(|| invalid("request id is missing".to_owned()))?;
         if id.sequence < id.lowest_unanswered {
-            return Err(Refusal::OutcomeUnknown { why: format!("request {} was answered already", id.sequence) });
+            return Err(Refusal::OutcomeUnknown { why: format!("the client has already acknowledged the response to request {}", id.sequence) });
         }
         if id.sequence - id.lowest_unanswered >= SLOTS_PER_CLIENT {
-            return Err(invalid(format!("more than {SLOTS_PER_CLIENT} requests are unanswered")));
+            return Err(invalid(format!("too many requests in flight; the limit is {SLOTS_PER_CLIENT} per session")));
         }
         Ok(Self { client: SessionId(id.client), sequence: id.sequence, lowest_unanswered: id.lowest_unanswered })
     }

@@ -15,7 +15,7 @@ use crate::store::{
     View,
 };
 
-/// A store in memory that lets others run before a command applies, and counts the commands.
+/// An in-memory store that yields before applying each command, and counts commands.
 struct BusyStore {
     inner: MemoryStore,
     commands: AtomicU64,

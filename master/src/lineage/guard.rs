@@ -19,24 +19,24 @@ use crate::records::{ElectionRecord, LineageRecord, NumberRecord};
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// How soon a record that was not written is tried again.
+/// Retry delay after a failure to write the lineage records.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Compares what nodes were told with the state of one election.
+/// Detects a rolled-back state by comparing it with the state marks that nodes report.
 ///
 /// ```text
-///  sound --a node was told of what this state does not go on from--> older --an administrator accepts it--> sound
+/// current --a node reports a mark outside the lineage--> older --an administrator accepts it--> current
 /// ```
 ///
-/// That it is older is on record, since an election later nodes may know no more of it; so is the decision, as one life more of the
-/// cluster: what nodes were told in an earlier one does not count.
+/// The detection is stored, because nodes may no longer have the evidence after another election. Acceptance raises the
+/// cluster epoch, and marks from earlier cluster epochs are ignored.
 pub struct StateGuard {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     own: ElectionRecord,
     is_own_recorded: AtomicBool,
     cluster_epoch: AtomicU64,
-    /// The highest that a node was told.
+    /// The highest cluster epoch that any node has reported.
     told_cluster_epoch: AtomicU64,
     lineage: Lineage,
     older: Mutex<Option<Noticed>>,
@@ -50,7 +50,7 @@ struct Noticed {
 }
 
 impl StateGuard {
-    /// Of the state that an election found.
+    /// Loads the lineage from the replicated state, and generates an id for this election.
     pub fn load(ledger: Ledger, clock: Arc<dyn Clock>) -> Result<Self, StateError> {
         let view = ledger.view()?;
         let state = State(view.as_ref());
@@ -78,13 +78,15 @@ impl StateGuard {
         })
     }
 
-    /// Which life of the cluster this is.
+    /// Returns the cluster epoch, which increases whenever an older state is accepted.
     pub fn cluster_epoch(&self) -> u64 {
         self.cluster_epoch.load(Ordering::SeqCst)
     }
 
-    /// What a node is to remember of the state now. Nothing before this election is on record, since the next one could not tell
-    /// it from one of another copy, and nothing while it is to be decided whether the state counts.
+    /// Returns the mark of the current state, for nodes to remember.
+    ///
+    /// Returns `None` until this election is stored, because the next master would not find the mark in its lineage.
+    /// Also returns `None` while an older state awaits acceptance.
     pub fn mark(&self) -> Option<StateMark> {
         let may_tell = self.is_own_recorded.load(Ordering::SeqCst) && !self.is_older();
         may_tell.then(|| StateMark {
@@ -95,7 +97,8 @@ impl StateGuard {
         })
     }
 
-    /// Takes note of what a node was told, if it says so.
+    /// Checks the state mark that `node` reported, if any, and flags this state as older if the mark is not in its
+    /// lineage.
     pub fn compare(&self, node: &str, told: Option<&StateMark>) {
         let Some(told) = told else { return };
         self.told_cluster_epoch.fetch_max(told.cluster_epoch, Ordering::SeqCst);
@@ -109,7 +112,8 @@ impl StateGuard {
         }
     }
 
-    /// A node told of a state that this one does not go on from. Of an older program only that is known.
+    /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a format 1 node, which
+    /// reports no mark.
     pub fn notice(&self, node: &str, told_index: u64) {
         let mut older = self.older.lock();
         if older.is_none() {
@@ -121,22 +125,22 @@ impl StateGuard {
         }
     }
 
-    /// Whether it is to be decided if this state counts.
+    /// Returns whether this state is flagged as older and awaits an administrator's decision.
     pub fn is_older(&self) -> bool {
         self.older.lock().is_some()
     }
 
-    /// What was noticed, until it is decided.
+    /// Returns the evidence that this state is older, until an administrator accepts the state.
     pub fn older(&self) -> Option<OlderState> {
         self.older.lock().as_ref().map(|noticed| noticed.what.clone())
     }
 
-    /// Writes down this election, and what is noticed, until told to stop.
+    /// Stores this election and any detected rollback, retrying on failure, until `stop` is cancelled.
     pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
         loop {
             let written = self.write_records().await;
             if let Err(error) = &written {
-                tracing::warn!(%error, "the lineage of the state is recorded in the next round");
+                tracing::warn!(%error, "cannot store the election history; retrying");
             }
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -155,7 +159,7 @@ impl StateGuard {
         let unrecorded = self.older.lock().clone().filter(|noticed| !noticed.is_recorded);
         if let Some(Noticed { what, .. }) = unrecorded {
             let plan = |session: &mut StoreSession| {
-                // It may have been accepted just now.
+                // An administrator may have accepted the state concurrently.
                 if recorded_cluster_epoch(&State(session))? == cluster_epoch {
                     session.put(keys::OLDER_STATE, encode(&what));
                 }
@@ -166,7 +170,8 @@ impl StateGuard {
                 node = what.node,
                 told_index = what.told_index,
                 index = what.index,
-                "the masters' state is older than what a node was told; nothing is deleted before `cairn master accept-older-state`"
+                "the masters' state is older than a state that this node has seen; no chunks are deleted \
+                 until you run `cairn master accept-older-state`"
             );
             if let Some(noticed) = self.older.lock().as_mut() {
                 noticed.is_recorded = true;
@@ -175,8 +180,8 @@ impl StateGuard {
         Ok(())
     }
 
-    /// Accepts this state although nodes know a newer one, and gives up the orphans of the `reviewed` nodes. If the
-    /// state is accepted already, only adds those nodes. The decision is on record when this returns.
+    /// Accepts this state although nodes have seen a newer one, and allows deleting the orphans on the `reviewed`
+    /// nodes. If the state is already accepted, only adds those nodes. On success, the decision is durable.
     pub async fn accept(&self, reviewed: &BTreeSet<NodeId>) -> Result<(), Failure> {
         if !self.is_older() {
             self.ledger.transact(|session| Ok(add_reviewed(session, reviewed)?)).await?;

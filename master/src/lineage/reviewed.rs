@@ -1,8 +1,8 @@
 //! The record of reviewed nodes.
 //!
-//! Accepting an older state gives up the orphans that the administrator has seen, and no others. So the masters record
-//! which nodes were listed. Any other node may have files that can still be adopted, including a node that joined after
-//! the backup and that the state has never heard of.
+//! Accepting an older state permits deleting only the orphans that the administrator has seen, so the masters record
+//! which nodes were listed. Any other node may hold files that can still be adopted. This includes a node that joined
+//! after the backup and is unknown to the restored state.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ pub fn reviewed_nodes(state: &State<'_>) -> Result<Option<BTreeSet<NodeId>>, Sta
     Ok(Some(nodes.map_err(|error| damaged(keys::REVIEWED_NODES, &error))?))
 }
 
-/// Adds nodes to the record, if there is one.
+/// Adds nodes to the reviewed set. Does nothing if no older state was ever accepted.
 pub fn add_reviewed(session: &mut StoreSession, nodes: &BTreeSet<NodeId>) -> Result<(), StateError> {
     if let Some(reviewed) = reviewed_nodes(&State(session))?.filter(|reviewed| !reviewed.is_superset(nodes)) {
         set_reviewed(session, &(&reviewed | nodes));
@@ -29,7 +29,7 @@ pub fn add_reviewed(session: &mut StoreSession, nodes: &BTreeSet<NodeId>) -> Res
     Ok(())
 }
 
-/// Replaces the record.
+/// Replaces the set of reviewed nodes.
 pub(super) fn set_reviewed(session: &mut StoreSession, nodes: &BTreeSet<NodeId>) {
     let record = ReviewedNodesRecord { nodes: nodes.iter().map(|id| id.to_wire()).collect() };
     session.put(keys::REVIEWED_NODES, encode(&record));

@@ -33,13 +33,13 @@ fn a_state_goes_on_from_all_that_its_elections_have_told() {
 
 #[test]
 fn a_state_that_was_put_back_is_older_whatever_it_counts_anew() {
-    // A copy of the first election's state, at index 400; then two more elections, and more commands than before.
+    // A copy from index 400 of the first election, followed by two new elections and more commands than were lost.
     let state = lineage(&[(1, 1, 10), (2, 8, 400), (3, 9, 9000)]);
     assert!(state.includes(&mark(1, 1, 400)));
     for told in [mark(1, 1, 401), mark(2, 2, 500), mark(3, 3, 700), mark(4, 4, 901)] {
         assert!(!state.includes(&told), "{told:?}");
     }
-    assert!(!Lineage::default().includes(&mark(1, 1, 1)), "a copy from before elections were on record");
+    assert!(!Lineage::default().includes(&mark(1, 1, 1)), "a state without an election history includes no mark");
 }
 
 #[test]
@@ -50,10 +50,10 @@ fn elections_of_long_ago_are_told_by_their_epochs() {
     }
     assert_eq!(state.to_record().elections.len(), ELECTIONS_LIMIT);
     assert!(state.includes(&mark(1, 7, 250)));
-    assert!(!state.includes(&mark(1, 7, 301)), "the first that is kept found less");
+    assert!(!state.includes(&mark(1, 7, 301)), "the oldest retained election started at a lower index");
 }
 
-/// Two heartbeats: a node says first what it was told, and hears then.
+/// Runs two heartbeat rounds. A node reports its previous mark before it stores the new one.
 async fn tell(world: &World) {
     world.leader.state_guard().write_records().await.unwrap();
     world.hear_nodes().await;
@@ -92,7 +92,7 @@ async fn masters_that_were_put_back_delete_and_write_nothing_until_that_is_accep
     assert!(noticed.told_index == told.clone().unwrap().index && noticed.node.starts_with("node-"), "{noticed:?}");
     older.leader.state_guard().write_records().await.unwrap();
     let older = older.elect_again_unheard();
-    assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the next master knows it at once");
+    assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the flag must survive an election");
     tell(&older).await;
     older.sweep().await;
     assert_eq!((older.nodes.holders(segment), older.nodes.with(1, |node| node.told.clone())), (6, told));
@@ -107,7 +107,7 @@ async fn masters_that_were_put_back_delete_and_write_nothing_until_that_is_accep
     let mut sweep = older.leader.orphan_sweep().unwrap();
     while sweep.round().await.unwrap() {}
     older.leader.collection().round().await.unwrap();
-    assert_eq!(older.nodes.holders(segment), 0, "what it does not know is deleted");
+    assert_eq!(older.nodes.holders(segment), 0, "the orphan must be deleted");
     tell(&older).await;
     assert_eq!(older.nodes.with(1, |node| node.told.clone().unwrap().cluster_epoch), 2);
     assert_eq!(older.elect_again().await.leader.status().await.unwrap().older_state, None);

@@ -1,4 +1,4 @@
-//! One thread for the Raft group and few connections, and a second one for the rest.
+//! Two-thread serving: the Raft thread serves the first connections, and a second thread serves the rest.
 
 use std::io;
 use std::sync::Arc;
@@ -14,13 +14,14 @@ use super::placed_socket::PlacedSocket;
 use super::serving_thread::ServingThread;
 use super::{DRAIN_DEADLINE, RunError, STREAMS_PER_CONNECTION};
 
-/// Connections served on the thread of the Raft group. With few, handing each request over to another thread and back would
-/// cost its sender more than the other thread gains; the other masters' are among them as a rule, since they connect early.
+/// Maximum number of connections served on the Raft thread. With few connections, a thread handoff per request adds
+/// more latency than the second thread saves. Other masters connect early, so they usually get one of these slots.
 pub(super) const CONNECTIONS_BESIDE_RAFT: usize = 32;
-/// Connections on their way to the other thread.
+/// Capacity of the channel that passes connections to the second thread.
 const HANDED_OVER_LIMIT: usize = 16;
 
-/// Serves over TCP by this thread and a second one until told to stop, then lets requests under way end for a moment.
+/// Serves over TCP on this thread and a second thread until `stop` is cancelled, then briefly drains in-flight
+/// requests.
 pub(super) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
     let stop_thread = stop.child_token();
     let _stopped_with_this = stop_thread.clone().drop_guard();
@@ -32,7 +33,8 @@ pub(super) async fn serve(services: Services, listener: TcpListener, stop: Cance
     Ok(())
 }
 
-/// The connections that come in while there is a place for them; the others are handed over. Ends when nobody takes these.
+/// Yields incoming connections while this thread has a free slot, and sends the others to `handed_over`. Ends when that
+/// channel closes.
 fn kept_here(
     incoming: TcpIncoming,
     handed_over: mpsc::Sender<std::net::TcpStream>,

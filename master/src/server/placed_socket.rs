@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// A connection that has one of a thread's places until it is closed.
+/// A TCP connection that holds one of the Raft thread's connection slots until it is closed.
 pub(super) struct PlacedSocket {
     socket: TcpStream,
     _place: OwnedSemaphorePermit,

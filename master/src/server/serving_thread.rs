@@ -10,13 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{DRAIN_DEADLINE, RunError, STREAMS_PER_CONNECTION};
 
-/// A thread with a runtime of its own that serves the connections handed to it.
+/// A thread with its own runtime that serves connections received through a channel.
 pub(super) struct ServingThread {
     end: oneshot::Receiver<()>,
 }
 
 impl ServingThread {
-    /// Serves until told to stop, then lets requests under way end for a moment.
+    /// Starts the thread. It serves until `stop` is cancelled, then briefly drains in-flight requests.
     pub(super) fn start(
         services: Services,
         connections: mpsc::Receiver<std::net::TcpStream>,
@@ -27,16 +27,16 @@ impl ServingThread {
         let work = move || {
             run(runtime, services, connections, stop);
             if ended.send(()).is_err() {
-                tracing::debug!("nobody waits for the end of the thread that serves");
+                tracing::debug!("the serving thread ended after its owner was dropped");
             }
         };
         thread::Builder::new().name("serving".to_owned()).spawn(work).map_err(RunError::ServingThread)?;
         Ok(Self { end })
     }
 
-    /// Returns when it serves no longer, for whatever reason. No task of it runs then any more.
+    /// Waits until the thread and all its tasks have ended. Fails if the thread panicked.
     pub(super) async fn ended(self) -> Result<(), RunError> {
-        let panicked = |_| RunError::ServingThread(io::Error::other("it panicked"));
+        let panicked = |_| RunError::ServingThread(io::Error::other("the thread panicked"));
         self.end.await.map_err(panicked)
     }
 }
@@ -49,7 +49,8 @@ fn run(
 ) {
     let incoming = ReceiverStream::new(connections).map(TcpStream::from_std);
     runtime.block_on(transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE));
-    // Returns when work that requests handed to other threads is done: it may use the store, which ends scans when it stops.
+    // Dropping the runtime waits for blocking tasks, which may use the store. The store cancels their scans at
+    // shutdown.
     drop(runtime);
 }
 
@@ -73,7 +74,7 @@ mod tests {
         let (ended, end) = oneshot::channel();
         let panicking = std::thread::spawn(move || {
             let _ended = ended;
-            panic!("on purpose");
+            panic!("deliberate test panic");
         });
         assert!(panicking.join().is_err());
         ServingThread { end }.ended().await.unwrap_err();

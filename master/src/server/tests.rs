@@ -1,4 +1,4 @@
-//! A master over gRPC, from its first session to the collection of its first blob.
+//! End-to-end tests of a master over gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,10 +71,10 @@ async fn channel(master: &Running) -> Channel {
 
 fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> Refusal {
     let status = answer.unwrap_err();
-    Refusal::from_status(&status).unwrap_or_else(|| panic!("no refusal: {status}"))
+    Refusal::from_status(&status).unwrap_or_else(|| panic!("expected a refusal, got {status}"))
 }
 
-/// Asks again while the master says that it is not ready.
+/// Retries a request while the master is not ready or not elected.
 async fn ready<T, W: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -> W) -> T {
     let asking = async {
         loop {
@@ -87,7 +87,7 @@ async fn ready<T, W: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.expect("the master gets ready")
+    tokio::time::timeout(PATIENCE, asking).await.expect("the master becomes ready in time")
 }
 
 async fn join_six(master: &Running, nodes: &FakeNodes) {
@@ -103,7 +103,7 @@ async fn join_six(master: &Running, nodes: &FakeNodes) {
     }
 }
 
-/// Waits until every node has answered a heartbeat.
+/// Waits until every node has responded to a heartbeat.
 async fn nodes_heard(client: &MetadataClient) {
     let heard = async {
         loop {
@@ -113,10 +113,10 @@ async fn nodes_heard(client: &MetadataClient) {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, heard).await.expect("six nodes are heard");
+    tokio::time::timeout(PATIENCE, heard).await.expect("all six nodes respond in time");
 }
 
-/// The status once it counts so many keys: it may be as old as counting is slow.
+/// Polls the status until it shows `keys` keys. The counts in a status may be stale.
 async fn status_with(client: &MetadataClient, keys: u64) -> wire::GetStatusResponse {
     let counted = async {
         loop {
@@ -138,7 +138,7 @@ async fn open(client: &mut MetadataClient, session: u64, sequence: u64) -> wire:
     client.open_transaction(request).await.unwrap().into_inner()
 }
 
-/// The life of one blob, on any store with one master.
+/// Writes, reads, deletes and collects one blob through a single master.
 async fn the_life_of_a_blob(master: &Running) {
     let nodes = FakeNodes::default();
     join_six(master, &nodes).await;
@@ -199,7 +199,7 @@ async fn a_blob_lives_on_a_store_in_memory() {
     the_life_of_a_blob(&start(elected_store().await, settings).await).await;
 }
 
-/// A whole master of a group of one, on a directory.
+/// Runs a complete single-master group on `dir`.
 async fn run_alone(dir: &std::path::Path) -> (Running, tokio::task::JoinHandle<Result<(), RunError>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -223,10 +223,10 @@ async fn a_blob_lives_on_a_replicated_store() {
     let (master, running) = run_alone(dir.path()).await;
     the_life_of_a_blob(&master).await;
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("it stops").unwrap().unwrap();
+    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
-/// A master of one thread, which keeps the first connections and has another thread serve what follows.
+/// Idle connections fill the Raft thread's slots, so the second thread serves the test's requests.
 #[tokio::test]
 async fn a_blob_lives_on_a_master_of_one_thread_whoever_serves_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -237,7 +237,7 @@ async fn a_blob_lives_on_a_master_of_one_thread_whoever_serves_it() {
     }
     the_life_of_a_blob(&master).await;
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("it stops").unwrap().unwrap();
+    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -260,7 +260,7 @@ async fn a_master_comes_back_with_its_sessions_and_keys() {
     };
     let first = client.clone().commit_blob(request.clone()).await.unwrap().into_inner();
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("it stops").unwrap().unwrap();
+    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
 
     let (master, running) = run_alone(dir.path()).await;
     let client = MetadataClient::new(channel(&master).await);
@@ -268,7 +268,7 @@ async fn a_master_comes_back_with_its_sessions_and_keys() {
         let (mut client, request) = (client.clone(), request.clone());
         async move { client.commit_blob(request).await }
     };
-    assert_eq!(ready(commit).await.into_inner(), first, "the reply is kept with the session");
+    assert_eq!(ready(commit).await.into_inner(), first, "the stored response must survive a restart");
     let leader = client.clone().get_leader(wire::GetLeaderRequest {}).await.unwrap().into_inner();
     assert_eq!((leader.address.as_str(), leader.lease.unwrap().master), (master.address.as_str(), 1));
     let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
@@ -276,7 +276,7 @@ async fn a_master_comes_back_with_its_sessions_and_keys() {
     assert!(status.masters[0].elected && status.masters[0].raft_leader);
     assert_eq!(status.masters[0].state(), wire::MasterState::Active);
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("it stops").unwrap().unwrap();
+    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -340,7 +340,7 @@ async fn a_watcher_is_told_over_the_wire_what_changes_and_at_the_end_who_is_elec
             }
         }
     };
-    let ended = tokio::time::timeout(PATIENCE, ended).await.expect("it ends");
+    let ended = tokio::time::timeout(PATIENCE, ended).await.expect("the watch ends in time");
     assert_eq!(ended, Some(Refusal::NotElected { elected: "127.0.0.1:7002".into() }));
 }
 
@@ -367,5 +367,5 @@ async fn a_peer_that_connects_and_says_nothing_does_not_hold_up_the_stop() {
     let serving = tokio::spawn(serve(services(&leadership, Arc::new(Alone)), listener, stop.clone()));
     let _silent = tokio::net::TcpStream::connect(address).await.unwrap();
     stop.cancel();
-    tokio::time::timeout(Duration::from_secs(5), serving).await.expect("it stops").unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(5), serving).await.expect("the master stops in time").unwrap().unwrap();
 }

@@ -11,16 +11,16 @@ use crate::access::time_text;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
-/// Who may do what with which keys.
+/// The gRPC service that manages access keys.
 pub struct AccessService(RequestGate);
 
 impl AccessService {
-    /// Served by whoever is elected.
+    /// Creates the service. Requests succeed only while this master is elected.
     pub fn new(leadership: Arc<Leadership>) -> Self {
         Self(RequestGate::new(leadership))
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> AccessServer<Self> {
         AccessServer::new(self)
     }
@@ -51,11 +51,19 @@ impl Access for AccessService {
 /// Describes an access key and its rights for the audit trail.
 fn describe(key: &wire::AccessKey) -> String {
     let id = AccessKeyId::from_wire(&key.id).map_or_else(|_| "invalid id".to_owned(), |id| id.to_string());
-    let rights = if key.administrator { "administrator".to_owned() } else { format!("{:?}", key.grants) };
+    let grants: Vec<String> = key.grants.iter().map(describe_grant).collect();
+    let rights = if key.administrator { "administrator".to_owned() } else { format!("[{}]", grants.join("; ")) };
     let expiry = match key.expires_at_ms {
         None => String::new(),
         Some(0) => ", never expires".to_owned(),
         Some(at_ms) => format!(", expires at {}", time_text(at_ms)),
     };
     format!("{} ({id}): {rights}{expiry}", key.name)
+}
+
+/// Formats a grant as its rights and prefix, for example `read,list 'photos/'`.
+fn describe_grant(grant: &wire::Grant) -> String {
+    let rights = [(grant.read, "read"), (grant.write, "write"), (grant.delete, "delete"), (grant.list, "list")];
+    let granted: Vec<&str> = rights.into_iter().filter_map(|(is_granted, name)| is_granted.then_some(name)).collect();
+    format!("{} '{}'", granted.join(","), grant.prefix.escape_debug())
 }

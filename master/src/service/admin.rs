@@ -11,26 +11,26 @@ use tonic::{Request, Response, Status, async_trait};
 use super::command_log::Caller;
 use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
 
-/// How long one call may take; what it started goes on, and asking again tells how it ended.
+/// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.
 const CALL_DEADLINE: Duration = Duration::from_secs(8);
 
-/// What an administrator asks of the masters.
+/// The gRPC service for administering the group of masters.
 pub struct AdminService {
     store: Arc<ReplicatedStore>,
 }
 
 impl AdminService {
-    /// On the store of one master.
+    /// Creates the service for this master's store.
     pub fn new(store: Arc<ReplicatedStore>) -> Self {
         Self { store }
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> AdminServer<Self> {
         AdminServer::new(self)
     }
 
-    /// The work goes on to its end even if the caller hangs up: a change of the group is not left half made.
+    /// Runs `work` in its own task, so that a client disconnect does not leave a membership change half done.
     async fn run<T, W>(&self, work: impl FnOnce(Arc<ReplicatedStore>) -> W) -> Result<T, Status>
     where
         T: Send + 'static,
@@ -40,7 +40,7 @@ impl AdminService {
         match timeout(CALL_DEADLINE, running).await {
             Ok(Ok(answer)) => Ok(answer.map_err(refusal)?),
             Ok(Err(panic)) => Err(Status::internal(panic.to_string())),
-            Err(_) => Err(Refusal::NotReady { why: "the change is not finished; ask again".to_owned() }.into()),
+            Err(_) => Err(Refusal::NotReady { why: "the change is still in progress; retry to get its result".to_owned() }.into()),
         }
     }
 }
@@ -93,7 +93,7 @@ impl Admin for AdminService {
     async fn backup(&self, request: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
         Caller::of(&request).commands("back up", "masters");
         self.store.require_elected().map_err(refusal)?;
-        // Verifying a large state outlasts a client's wait for a response, so it is part of the stream.
+        // Verifying a large state takes longer than the client's response timeout, so it runs inside the stream.
         let store = Arc::clone(&self.store);
         let verified = async move {
             let pieces = store.backup().await.map_err(|error| {

@@ -12,7 +12,7 @@ impl Caller {
         Self(Requester::of(request))
     }
 
-    /// Writes a command to the audit trail before it runs. The transport adds a line if it fails.
+    /// Writes a command to the audit trail before it runs. The transport logs another line if the command fails.
     pub(super) fn commands(&self, command: &str, what: impl Display) {
         let (identity, address, by, what) = (self.0.identity(), self.0.address(), self.0.agent(), what.to_string());
         tracing::info!(target: AUDIT_TARGET, identity, address, by, command, what, "an administrator's command");

@@ -3,9 +3,9 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
 
-/// Work that runs with whoever waits for it, and goes on by itself once nobody does.
+/// A future that is polled in place, but continues as a spawned task if it is dropped before completion.
 pub(super) struct DetachOnDrop<W: Future<Output: Send> + Send + 'static> {
-    /// None while it is polled, so that one that panicked is not taken up again, and afterwards.
+    /// `None` after completion, and during a poll, so that a future that panicked is not spawned.
     work: Option<Pin<Box<W>>>,
 }
 
@@ -19,7 +19,7 @@ impl<W: Future<Output: Send> + Send + 'static> Future for DetachOnDrop<W> {
     type Output = W::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<W::Output> {
-        let mut work = self.work.take().expect("it is not polled after its end");
+        let mut work = self.work.take().expect("future polled after completion");
         let polled = work.as_mut().poll(context);
         if polled.is_pending() {
             self.work = Some(work);
@@ -31,9 +31,9 @@ impl<W: Future<Output: Send> + Send + 'static> Future for DetachOnDrop<W> {
 impl<W: Future<Output: Send> + Send + 'static> Drop for DetachOnDrop<W> {
     fn drop(&mut self) {
         let Some(work) = self.work.take() else { return };
-        // Without a runtime the process is at its end.
+        // The runtime is absent only during process shutdown.
         if let Ok(runtime) = Handle::try_current() {
-            // Without its type: tokio's tasks are compiled once for each.
+            // Erase the future's type, so that tokio's task code is not compiled again for each type.
             let rest: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move { drop(work.await) });
             runtime.spawn(rest);
         }

@@ -14,12 +14,12 @@ pub struct KeyValueService {
 }
 
 impl KeyValueService {
-    /// Served by whoever is elected.
+    /// Creates the service. Requests succeed only while this master is elected.
     pub fn new(leadership: Arc<Leadership>) -> Self {
         Self { gate: RequestGate::new(leadership) }
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> KeyValueServer<Self> {
         KeyValueServer::new(self)
     }

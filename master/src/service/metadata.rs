@@ -24,19 +24,19 @@ use crate::state::State;
 use crate::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
 use crate::watching::{WatchRequest, Watcher};
 
-/// What clients ask of the masters.
+/// The gRPC service for clients: sessions, transactions, keys and cluster status.
 pub struct MetadataService {
     gate: RequestGate,
     group: Arc<dyn Group>,
 }
 
 impl MetadataService {
-    /// Served by whoever is elected; the group tells how the other masters are.
+    /// Creates the service. `group` supplies the status and addresses of the masters.
     pub fn new(leadership: Arc<Leadership>, group: Arc<dyn Group>) -> Self {
         Self { gate: RequestGate::new(leadership), group }
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> MetadataServer<Self> {
         MetadataServer::new(self)
     }
@@ -49,17 +49,18 @@ impl MetadataService {
     }
 }
 
-/// Who sent a request; a stranger where nobody is asked.
+/// Returns the sender of a request, or `Peer::Stranger` if authentication is disabled.
 fn peer_of<T>(request: &Request<T>) -> Peer {
     request.extensions().get::<Caller>().map_or(Peer::Stranger, Caller::peer)
 }
 
-/// Whether the sender of a request has a right on a key; everybody has where nobody is asked.
+/// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
 fn may<T>(request: &Request<T>, right: Right, key: &str) -> bool {
     request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
 }
 
-/// Returns a function that logs a `KeyExists` failure as the refusal of an overwrite, if `is_denied`.
+/// Returns a callback that audits a `KeyExists` failure as a denied overwrite. The callback does nothing unless
+/// `is_denied` is set.
 fn overwrite_audit<T>(request: &Request<T>, call: &'static str, is_denied: bool) -> impl FnOnce(&Failure) + use<T> {
     let caller = request.extensions().get::<Caller>().filter(|_| is_denied);
     let denied = caller.map(|caller| (caller.clone(), Requester::of(request)));
@@ -155,7 +156,7 @@ impl Metadata for MetadataService {
         let start = literal_start(&request.pattern).to_owned();
         let request = WatchRequest::try_from(request)?;
         let watcher = self.gate.read(|leader| async move { Ok(leader.watchers().admit(request)?) }).await?.into_inner();
-        // An access key may be disabled meanwhile.
+        // Recheck for each message, because the access key may be disabled during the watch.
         let may_go_on = move || caller.as_ref().is_none_or(|caller| caller.may(Right::List, &start));
         let messages = messages(watcher, self.gate.clone()).take_while(move |_| ready(may_go_on()));
         Ok(Response::new(messages.boxed()))
@@ -199,7 +200,7 @@ impl Metadata for MetadataService {
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status().await?;
             if has_key {
-                // Its holder may know of some keys alone.
+                // The access key may not be allowed to list these keys.
                 status.lost_keys.clear();
             }
             Ok(wire::GetStatusResponse { masters, ..status })
@@ -260,7 +261,7 @@ impl Metadata for MetadataService {
     }
 }
 
-/// What a watcher is told, up to and with the reason why it ends.
+/// Returns the stream of a watcher's responses. The last item is the error that ended the watch.
 fn messages(watcher: Watcher, gate: RequestGate) -> BoxStream<'static, Result<wire::WatchResponse, Status>> {
     let next = |(watcher, gate): (Option<Watcher>, RequestGate)| async move {
         let mut watcher = watcher?;

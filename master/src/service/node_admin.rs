@@ -11,16 +11,16 @@ use super::request_gate::RequestGate;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
-/// What an administrator asks of the masters about storage nodes.
+/// The gRPC service for administering storage nodes.
 pub struct NodeAdminService(RequestGate);
 
 impl NodeAdminService {
-    /// Served by whoever is elected.
+    /// Creates the service. Requests succeed only while this master is elected.
     pub fn new(leadership: Arc<Leadership>) -> Self {
         Self(RequestGate::new(leadership))
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> NodeAdminServer<Self> {
         NodeAdminServer::new(self)
     }
@@ -30,7 +30,7 @@ fn node(id: &[u8]) -> Result<NodeId, Refusal> {
     Ok(NodeId::from_wire(id)?)
 }
 
-/// How people call a node.
+/// Returns a node's name, or its id if the node is unknown.
 fn name_of(leader: &LeaderState, id: NodeId) -> String {
     leader.nodes().info(id).map_or_else(|| id.to_string(), |node| node.name)
 }

@@ -16,14 +16,14 @@ use crate::store::{
     Admission, Group, Introduction, ReceiveError, RequestError, SnapshotFiles, SnapshotReceiver, run_cancellable,
 };
 
-/// How long the sender of a snapshot may pause.
+/// Timeout for receiving the next piece of a snapshot.
 const PIECE_DEADLINE: Duration = Duration::from_secs(10);
-/// Snapshots received at a time.
+/// Maximum number of snapshots received concurrently.
 const SNAPSHOT_LIMIT: usize = 1;
 
 type AppendAnswers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
 
-/// What masters say to one another.
+/// The gRPC service for Raft traffic between masters.
 pub struct RaftService {
     own: Introduction,
     group: Group,
@@ -38,7 +38,7 @@ impl RaftService {
         Self { own, group, admission, incoming, snapshots: Semaphore::new(SNAPSHOT_LIMIT) }
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type, with the larger size limit for bulk messages.
     pub fn into_server(self) -> RaftServer<Self> {
         RaftServer::new(self).message_limit(BULK_MESSAGE_LIMIT_BYTES)
     }
@@ -46,7 +46,7 @@ impl RaftService {
     async fn receive(&self, pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Received, Status> {
         let first = next_piece(pieces).await?.and_then(|piece| piece.piece);
         let Some(Piece::Header(header)) = first else {
-            return Err(invalid("a snapshot begins with its header"));
+            return Err(invalid("the snapshot stream does not start with a header"));
         };
         self.admission.check(header.header.as_ref())?;
         let _one_at_a_time = self
@@ -83,7 +83,7 @@ impl Raft for RaftService {
 
     type StreamAppendStream = AppendAnswers;
 
-    /// Ends with this master's part in the group: an open stream would hold the stop of the server up.
+    /// Ends the stream when Raft stops, because an open stream would delay the server's shutdown.
     async fn stream_append(
         &self,
         request: Request<MessageStream<wire::AppendEntriesRequest>>,
@@ -147,7 +147,7 @@ impl Raft for RaftService {
 
 async fn next_piece(pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Option<wire::SnapshotPiece>, Status> {
     let next = tokio::time::timeout(PIECE_DEADLINE, pieces.message()).await;
-    next.map_err(|_| Status::deadline_exceeded("the sender of the snapshot paused for too long"))?
+    next.map_err(|_| Status::deadline_exceeded("timed out waiting for the next piece of the snapshot"))?
 }
 
 async fn blocking<T: Send + 'static>(

@@ -11,19 +11,19 @@ use crate::group::{Group, addresses};
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
-/// What storage nodes ask of the masters.
+/// The gRPC service through which storage nodes join, leave and locate each other.
 pub struct RegistryService {
     gate: RequestGate,
     group: Arc<dyn Group>,
 }
 
 impl RegistryService {
-    /// Served by whoever is elected; the group tells where the other masters are.
+    /// Creates the service. `group` supplies the addresses of the masters.
     pub fn new(leadership: Arc<Leadership>, group: Arc<dyn Group>) -> Self {
         Self { gate: RequestGate::new(leadership), group }
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> RegistryServer<Self> {
         RegistryServer::new(self)
     }
@@ -34,7 +34,7 @@ impl Registry for RegistryService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
         let request = request.into_inner();
         let cluster = ClusterId::from_wire_opt(&request.cluster).map_err(Refusal::from)?;
-        let missing = || Refusal::InvalidRequest { why: "node is missing".to_owned() };
+        let missing = || Refusal::InvalidRequest { why: "the join request does not describe a node".to_owned() };
         let node = request.node.ok_or_else(missing)?;
         let masters = addresses(self.group.as_ref());
         let change = |leader: Arc<LeaderState>| async move {

@@ -12,21 +12,21 @@ use crate::failure::Failure;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
-/// Longest time that any request takes here; what it started goes on.
+/// Timeout for any request. A mutation that times out continues in the background.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Bytes of changes that one service has in memory at a time; further ones are refused until some are through. About what
-/// a disk takes in the 2 s that a client waits for one attempt: what stays longer is sent again anyway.
+/// Memory budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
+/// during a client's 2 s attempt timeout, after which the client resends the request anyway.
 const CHANGES_LIMIT_BYTES: usize = 128 << 20;
-/// What a change is taken to need besides a value that it brings: message, plan, command and task. Enough for the commit of
-/// a file of 4 KiB that is kept with its record.
+/// Estimated memory of one mutation, excluding its value: message, plan, command and task. Covers a commit with 4 KiB
+/// of inline data.
 const CHANGE_BYTES: usize = 16 << 10;
 
-/// Where requests come in: only inside the lease, never for ever, and changes only as far as there is room for them.
+/// Admission control for requests. Enforces the lease, the request timeout and the memory budget for mutations.
 #[derive(Clone)]
 pub(super) struct RequestGate {
     leadership: Arc<Leadership>,
-    /// Bytes that are free for changes.
+    /// The unused part of the memory budget, in bytes.
     room: Arc<Semaphore>,
 }
 
@@ -39,8 +39,8 @@ impl RequestGate {
         &self.leadership
     }
 
-    /// Answers from what is there. The leadership is checked again afterwards: what was read may be older than the next
-    /// master's first command otherwise.
+    /// Runs a read. Checks the lease again afterwards, because otherwise the result could miss the next elected
+    /// master's writes.
     pub(super) async fn read<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
     where
         W: Future<Output = Result<T, Failure>>,
@@ -51,7 +51,8 @@ impl RequestGate {
         Ok(answer)
     }
 
-    /// Changes something. The work goes on to its end even if the client hangs up, so that memory and records agree.
+    /// Runs a mutation. It completes even if the client disconnects, so that in-memory state and records stay
+    /// consistent.
     pub(super) async fn change<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
     where
         T: Send + 'static,
@@ -60,7 +61,7 @@ impl RequestGate {
         self.change_with(0, work).await
     }
 
-    /// As [`Self::change`], with a value of so many bytes in the request.
+    /// Runs a mutation like [`Self::change`], and charges an extra `value_bytes` to the memory budget.
     pub(super) async fn change_with<T, W>(
         &self,
         value_bytes: usize,
@@ -72,7 +73,7 @@ impl RequestGate {
     {
         let work = work(self.leadership.leader()?);
         let room = self.take_room(value_bytes)?;
-        // Given back by the work and not by the request: a client that hangs up and sends it again leaves both in memory.
+        // The mutation, not the request, holds the permit: after a disconnect and a retry, both attempts use memory.
         let running = DetachOnDrop::new(work.map(move |answer| {
             drop(room);
             answer
@@ -80,7 +81,7 @@ impl RequestGate {
         self.answer(running).await
     }
 
-    /// What work comes to, within the deadline.
+    /// Awaits `work` under the request timeout, and converts its result into a gRPC response.
     async fn answer<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
         match timeout(REQUEST_DEADLINE, work).await {
             Ok(answer) => answer.map(Response::new).map_err(|failure| self.status(failure)),
@@ -88,22 +89,23 @@ impl RequestGate {
         }
     }
 
-    /// Nobody waits for room: who did would take it up already.
+    /// Reserves memory for a mutation. Fails instead of waiting, because a waiting request would already use the
+    /// memory.
     fn take_room(&self, value_bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
         let bytes = u32::try_from(CHANGE_BYTES + value_bytes).unwrap_or(u32::MAX);
         Arc::clone(&self.room).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
-            why: format!("changes of {} MiB are under way, which is the limit", CHANGES_LIMIT_BYTES >> 20),
+            why: format!("the master is overloaded: in-flight changes have reached the limit of {} MiB", CHANGES_LIMIT_BYTES >> 20),
         })
     }
 
-    /// What the client is told of a failure.
+    /// Converts a failure into the gRPC status for the client.
     pub(super) fn status(&self, failure: Failure) -> Status {
         failure.into_status(self.leadership.elected_elsewhere())
     }
 }
 
 fn too_slow() -> Refusal {
-    Refusal::NotReady { why: format!("no answer within {REQUEST_DEADLINE:?}; ask again") }
+    Refusal::NotReady { why: format!("the request timed out after {REQUEST_DEADLINE:?}; try again") }
 }
 
 #[cfg(test)]
@@ -144,11 +146,11 @@ mod tests {
         let mut large = Box::pin(gate.change_with(CHANGES_LIMIT_BYTES - 2 * CHANGE_BYTES, work));
         assert!(large.as_mut().now_or_never().is_none());
         drop(large);
-        gate.change(|_| async { Ok(()) }).await.expect("there is room for a small one");
+        gate.change(|_| async { Ok(()) }).await.expect("a small mutation fits in the remaining budget");
         let refused = gate.change_with(1, |_| async { Ok(()) }).await.unwrap_err();
         assert!(matches!(Refusal::from_status(&refused), Some(Refusal::NotReady { .. })), "{refused}");
         finish.send(()).unwrap();
         drop(gate.room.acquire_many(u32::try_from(CHANGES_LIMIT_BYTES).unwrap()).await.unwrap());
-        gate.change_with(1, |_| async { Ok(()) }).await.expect("all room is free again");
+        gate.change_with(1, |_| async { Ok(()) }).await.expect("the whole budget is available again");
     }
 }

@@ -6,19 +6,20 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log::Caller;
 use super::request_gate::RequestGate;
+use crate::cluster_settings::describe;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
-/// What belongs to the cluster and not to each master.
+/// The gRPC service for the cluster settings.
 pub struct SettingsService(RequestGate);
 
 impl SettingsService {
-    /// Served by whoever is elected.
+    /// Creates the service. Requests succeed only while this master is elected.
     pub fn new(leadership: Arc<Leadership>) -> Self {
         Self(RequestGate::new(leadership))
     }
 
-    /// As a service for a server, with the limits of its messages set.
+    /// Wraps the service in its gRPC server type.
     pub fn into_server(self) -> SettingsServer<Self> {
         SettingsServer::new(self)
     }
@@ -38,7 +39,7 @@ impl Settings for SettingsService {
     ) -> Answer<wire::ChangeSettingsResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let change = |leader: Arc<LeaderState>| async move {
-            caller.commands("change settings", format_args!("{:?}", request.change.unwrap_or_default()));
+            caller.commands("change settings", describe(&request.change.unwrap_or_default()));
             leader.cluster_settings().change(request).await
         };
         self.0.change(change).await

@@ -13,24 +13,25 @@ use crate::records::{RevocationRecord, SessionRecord};
 use crate::state::encode;
 use crate::store::{Command, CommitError, Expected};
 
-/// Sessions that may be registered at a time.
+/// Maximum number of open sessions.
 const SESSIONS_LIMIT: usize = 100_000;
-/// Longest text for people in a registration.
+/// Maximum length of a session's host and purpose strings.
 const PURPOSE_LIMIT_BYTES: usize = 1024;
-/// Sessions whose end is proposed in one step of the watch.
+/// Maximum number of sessions ended per expiry check.
 const EXPIRY_BATCH: usize = 64;
 
-/// Opens, hears and ends sessions.
+/// Opens and ends sessions, and handles their heartbeats.
 pub struct Sessions {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     table: SessionTable,
-    /// Of sessions that are opened now.
+    /// The timeout for new sessions.
     timeout: Duration,
 }
 
 impl Sessions {
-    /// The sessions that an election found. Each keeps the timeout that its client was told; `timeout` is that of new ones.
+    /// Creates the manager with the sessions `found` in the replicated state. Each keeps its recorded timeout;
+    /// `timeout` applies to new sessions.
     pub fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -49,18 +50,18 @@ impl Sessions {
         Self { ledger, clock, table, timeout }
     }
 
-    /// The live sessions.
+    /// Returns the table of live sessions.
     pub fn table(&self) -> &SessionTable {
         &self.table
     }
 
-    /// How long a session may be silent.
+    /// Returns the timeout for new sessions.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Registers a client. Its number is the index of the command, so no number is ever used twice.
-    /// If `open_file_timeout` is longer than the session timeout, the session ends only after that silence.
+    /// Opens a session. Its id is the log index of the command, so ids are never reused. If `open_file_timeout` exceeds
+    /// the session timeout, the session ends only after that long without a heartbeat.
     pub async fn open(
         &self,
         host: String,
@@ -69,11 +70,11 @@ impl Sessions {
         open_file_timeout: Duration,
     ) -> Result<SessionId, Failure> {
         if host.len() > PURPOSE_LIMIT_BYTES || purpose.len() > PURPOSE_LIMIT_BYTES {
-            let why = format!("host and purpose of a session have at most {PURPOSE_LIMIT_BYTES} bytes");
+            let why = format!("the session's host or purpose is too long; the limit is {PURPOSE_LIMIT_BYTES} bytes each");
             return Err(Refusal::InvalidRequest { why }.into());
         }
         if self.table.len() >= SESSIONS_LIMIT {
-            let why = format!("{SESSIONS_LIMIT} sessions are open, which is the limit");
+            let why = format!("the limit of {SESSIONS_LIMIT} open sessions is reached");
             return Err(Refusal::NotReady { why }.into());
         }
         let [timeout_ms, open_file_timeout_ms] =
@@ -93,12 +94,12 @@ impl Sessions {
         Ok(id)
     }
 
-    /// Takes a heartbeat.
+    /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
     pub fn hear(&self, id: SessionId, report: Report) -> Result<(), Refusal> {
         self.table.hear(id, self.clock.now(), report)
     }
 
-    /// Ends a session because its client asks; one that is gone already is a success.
+    /// Closes a session at its client's request. Succeeds if the session has already ended.
     pub async fn close(&self, id: SessionId) -> Result<(), Failure> {
         if !self.table.begin_ending(id, |_| true) {
             return Ok(());
@@ -106,12 +107,12 @@ impl Sessions {
         self.end(id, false).await
     }
 
-    /// Ends sessions that were silent for too long. `forget` is called for each as soon as its record is gone: whether
-    /// the next one can be ended does not matter to it.
+    /// Ends the sessions that have timed out. Calls `forget` for each as soon as its record is deleted, even if ending
+    /// a later session fails.
     pub async fn expire(&self, forget: impl Fn(SessionId)) -> Result<(), Failure> {
         let now = self.clock.now();
         for id in self.table.expired(now, EXPIRY_BATCH) {
-            // A heartbeat that came in between wins.
+            // Check again, because a heartbeat may have arrived in the meantime.
             if self.table.begin_ending(id, |session| session.is_expired(now)) {
                 self.end(id, true).await?;
                 tracing::info!(session = %id, "session timed out");
@@ -121,8 +122,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// One command removes the record and every reply kept for it, and leaves the order to tell the nodes. From its
-    /// index on, no command of the session can apply: each requires the record.
+    /// Deletes the session's record and stored responses, and queues its revocation on the nodes, in one command. No
+    /// later command of the session can apply, because each requires the record.
     async fn end(&self, id: SessionId, timed_out: bool) -> Result<(), Failure> {
         let record = RevocationRecord { ended_at_ms: self.clock.unix_ms(), timed_out };
         let mut command = Command::new();

@@ -4,34 +4,35 @@ use std::time::Duration;
 use cairn_proto::ids::{SegmentId, SessionId};
 use tokio::time::Instant;
 
-/// What a heartbeat says of the segments a client may still read.
+/// A heartbeat's report of the segments that the client may still read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The report is complete up to this index.
+    /// The log index up to which the report is complete.
     pub as_of_index: u64,
     /// Segments that open handles may still read.
     pub open_segments: HashSet<SegmentId>,
 }
 
-/// A live session, as the elected master remembers it.
+/// The elected master's in-memory state of a live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// The silence after which it is overdue: what its client was told, whoever is elected since.
+    /// The timeout that the client was given when it opened the session. Elections do not change it.
     timeout: Duration,
-    /// If longer than `timeout`, an overdue session keeps its open files and ends only after this silence.
+    /// If longer than `timeout`, an overdue session keeps its open files and ends only after this long without a
+    /// heartbeat.
     open_file_timeout: Duration,
-    /// When it was last heard, or the election if that was later.
+    /// The time of the last heartbeat, or of the election if that was later.
     last_heard: Instant,
-    /// A command that ends it is under way; nothing revives it any more.
+    /// Whether a command that ends the session is in flight. Heartbeats are then refused.
     ending: bool,
     report: Report,
-    /// An earlier master opened it, and it has not sent a heartbeat to this one yet.
+    /// Whether the session predates this election and has not sent a heartbeat since.
     is_unreported: bool,
 }
 
 impl Session {
-    /// A session that counts as heard at `now`. A client cannot have seen a blob that was deleted before the client
-    /// registered, so it counts as having reported, with nothing open, up to its own index.
+    /// Creates a session whose timeout starts at `now`. A client cannot have seen blobs that were deleted before it
+    /// registered, so the session starts with an empty report as of its own log index.
     pub fn new(id: SessionId, timeout: Duration, now: Instant) -> Self {
         let report = Report { as_of_index: id.0, open_segments: HashSet::new() };
         Self {
@@ -44,12 +45,12 @@ impl Session {
         }
     }
 
-    /// A session that an election found at `now`.
+    /// Creates a session that was loaded from its record at an election.
     pub fn found(id: SessionId, timeout: Duration, now: Instant) -> Self {
         Self { is_unreported: true, ..Self::new(id, timeout, now) }
     }
 
-    /// Lets the session keep its open files for a silence of `open_file_timeout`.
+    /// Lets the session keep its open files for `open_file_timeout` without a heartbeat.
     #[must_use]
     pub fn keeping_open_files(self, open_file_timeout: Duration) -> Self {
         Self { open_file_timeout, ..self }
@@ -60,17 +61,17 @@ impl Session {
         self.open_file_timeout > self.timeout && self.is_overdue(now)
     }
 
-    /// Returns whether the session has been silent for so long that it must end.
+    /// Returns whether both the session timeout and the open file timeout have passed.
     pub fn is_expired(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last_heard) >= self.timeout.max(self.open_file_timeout)
     }
 
-    /// Returns whether the first heartbeat since the election is still expected, which it is for `period`.
+    /// Returns whether the session has sent no heartbeat since the election, and `period` has not yet passed.
     pub fn is_awaited(&self, now: Instant, period: Duration) -> bool {
         self.is_unreported && now.saturating_duration_since(self.last_heard) < period
     }
 
-    /// Takes a heartbeat. `false`: it is too late. Reports that were overtaken by a newer one are not taken back.
+    /// Records a heartbeat, and its report unless a newer report is known. Returns false if the session is ending.
     pub fn hear(&mut self, now: Instant, report: Report) -> bool {
         if self.ending {
             return false;
@@ -83,27 +84,27 @@ impl Session {
         true
     }
 
-    /// Whether it has been silent for its whole timeout.
+    /// Returns whether the session timeout has passed since the last heartbeat.
     pub fn is_overdue(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last_heard) >= self.timeout
     }
 
-    /// Whether a command that ends it is under way.
+    /// Returns whether a command that ends the session is in flight.
     pub fn is_ending(&self) -> bool {
         self.ending
     }
 
-    /// Marks that a command which ends it is under way, or has failed and is not.
+    /// Sets whether a command that ends the session is in flight.
     pub fn set_ending(&mut self, ending: bool) {
         self.ending = ending;
     }
 
-    /// Whether a blob deleted at `index` may lose these segments as far as this client is concerned.
+    /// Returns whether the client has seen the deletion at log `index` and reads none of `segments`.
     pub fn is_past(&self, index: u64, segments: &[SegmentId]) -> bool {
         self.report.as_of_index >= index && !self.reads_any(segments)
     }
 
-    /// Returns whether the latest report names one of the segments.
+    /// Returns whether the latest report lists any of `segments`.
     pub fn reads_any(&self, segments: &[SegmentId]) -> bool {
         segments.iter().any(|segment| self.report.open_segments.contains(segment))
     }
@@ -152,6 +153,6 @@ mod tests {
         session.hear(now, report(7, &[]));
         assert!(session.is_past(6, &[segment]));
         session.hear(now, report(6, &[segment]));
-        assert!(session.is_past(6, &[segment]), "an overtaken report is not taken back");
+        assert!(session.is_past(6, &[segment]), "an older report must not replace a newer one");
     }
 }

@@ -8,27 +8,27 @@ use tokio::time::Instant;
 
 use super::session::{Report, Session};
 
-/// The live sessions of one election. As large as the `session/` records.
+/// The in-memory table of live sessions, with one entry per `session/` record.
 #[derive(Debug, Default)]
 pub struct SessionTable(Mutex<BTreeMap<SessionId, Session>>);
 
 impl SessionTable {
-    /// The sessions found at an election.
+    /// Creates the table from the sessions loaded at an election.
     pub fn new(sessions: impl IntoIterator<Item = (SessionId, Session)>) -> Self {
         Self(Mutex::new(sessions.into_iter().collect()))
     }
 
-    /// Adds a session just registered.
+    /// Adds a newly opened session.
     pub fn insert(&self, id: SessionId, session: Session) {
         self.0.lock().insert(id, session);
     }
 
-    /// Forgets a session whose record is gone.
+    /// Removes a session whose record was deleted.
     pub fn remove(&self, id: SessionId) {
         self.0.lock().remove(&id);
     }
 
-    /// Refuses unless the session lives and nothing is ending it.
+    /// Fails with `SessionExpired` if the session has ended or is ending.
     pub fn check(&self, id: SessionId) -> Result<(), Refusal> {
         match self.0.lock().get(&id) {
             Some(session) if !session.is_ending() => Ok(()),
@@ -36,24 +36,24 @@ impl SessionTable {
         }
     }
 
-    /// Takes a heartbeat.
+    /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
     pub fn hear(&self, id: SessionId, now: Instant, report: Report) -> Result<(), Refusal> {
         let heard = self.0.lock().get_mut(&id).is_some_and(|session| session.hear(now, report));
         if heard { Ok(()) } else { Err(expired(id)) }
     }
 
-    /// Sessions that have been silent for too long and that nothing is ending yet.
+    /// Returns up to `limit` expired sessions that are not already ending.
     pub fn expired(&self, now: Instant, limit: usize) -> Vec<SessionId> {
         let table = self.0.lock();
         let expired = table.iter().filter(|(_, session)| !session.is_ending() && session.is_expired(now));
         expired.map(|(id, _)| *id).take(limit).collect()
     }
 
-    /// Marks that a command which ends the session is under way, if the session is still as `because` wants it.
-    /// `false`: it is not, or it is ending already.
-    pub fn begin_ending(&self, id: SessionId, because: impl FnOnce(&Session) -> bool) -> bool {
+    /// Marks the session as ending if `condition` holds for it. Returns false if the condition fails, or if the session
+    /// is unknown or already ending.
+    pub fn begin_ending(&self, id: SessionId, condition: impl FnOnce(&Session) -> bool) -> bool {
         match self.0.lock().get_mut(&id) {
-            Some(session) if !session.is_ending() && because(session) => {
+            Some(session) if !session.is_ending() && condition(session) => {
                 session.set_ending(true);
                 true
             }
@@ -61,14 +61,14 @@ impl SessionTable {
         }
     }
 
-    /// Takes back [`Self::begin_ending`]: the command did not run.
+    /// Undoes [`Self::begin_ending`] after the command failed.
     pub fn keep(&self, id: SessionId) {
         if let Some(session) = self.0.lock().get_mut(&id) {
             session.set_ending(false);
         }
     }
 
-    /// Whether a blob deleted at `index` may lose these segments as far as every live client is concerned.
+    /// Returns whether every session has seen the deletion at log `index` and reads none of `segments`.
     ///
     /// A dormant session protects only the segments that it last reported. Otherwise one silent mount would stop the
     /// garbage collection of the whole cluster for as long as it keeps its open files.
@@ -79,22 +79,22 @@ impl SessionTable {
         self.0.lock().values().all(is_past)
     }
 
-    /// Returns whether a session has been silent for its timeout, or has ended.
+    /// Returns whether a session is overdue or has ended.
     pub fn is_silent(&self, id: SessionId, now: Instant) -> bool {
         self.0.lock().get(&id).is_none_or(|session| session.is_overdue(now))
     }
 
-    /// Counts the sessions whose first heartbeat is still expected, which it is for `period` after the election.
+    /// Counts the sessions that have sent no heartbeat since the election. Returns 0 once `period` has passed.
     pub fn count_awaited(&self, now: Instant, period: Duration) -> usize {
         self.0.lock().values().filter(|session| session.is_awaited(now, period)).count()
     }
 
-    /// Sessions in the table.
+    /// Returns the number of sessions.
     pub fn len(&self) -> usize {
         self.0.lock().len()
     }
 
-    /// Whether there is no session.
+    /// Returns whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

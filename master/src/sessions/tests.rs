@@ -1,4 +1,4 @@
-//! How long sessions live.
+//! Tests of session lifetime and expiry.
 
 use std::time::Duration;
 

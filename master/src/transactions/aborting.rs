@@ -15,17 +15,17 @@ use crate::sessions::Sessions;
 use crate::state::{State, encode};
 use crate::store::{Expected, StoreSession};
 
-/// Nodes that one segment can have been written to, replacements included.
+/// Maximum number of nodes that one segment can have been written to, including replacements.
 pub(super) const NODES_LIMIT: usize = 1024;
 
 /// A request to abort a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AbortRequest {
-    /// The transaction.
+    /// The transaction to abort.
     pub transaction: TransactionId,
-    /// The segment it wrote.
+    /// The segment that the transaction wrote.
     pub segment: SegmentId,
-    /// Nodes it wrote to.
+    /// The nodes that the transaction wrote to.
     pub nodes: Vec<NodeId>,
 }
 
@@ -35,10 +35,10 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
     fn try_from(request: wire::AbortTransactionRequest) -> Result<Self, Refusal> {
         let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
         if request.nodes.len() > NODES_LIMIT {
-            return Err(invalid("too many nodes"));
+            return Err(invalid("the abort request lists too many nodes"));
         }
         Ok(Self {
-            transaction: request.transaction.ok_or_else(|| invalid("transaction is missing"))?.into(),
+            transaction: request.transaction.ok_or_else(|| invalid("the transaction id is missing"))?.into(),
             segment: SegmentId::from_wire(&request.segment)?,
             nodes: request
                 .nodes
@@ -50,7 +50,7 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
     }
 }
 
-/// Aborts transactions: one command makes sure that the segment can never be committed, and orders its cells deleted.
+/// Aborts transactions. One command both prevents the segment's commit and queues its chunks for deletion.
 pub struct Aborter {
     ledger: Ledger,
     sessions: Arc<Sessions>,
@@ -59,17 +59,17 @@ pub struct Aborter {
 }
 
 impl Aborter {
-    /// For the transactions of one election.
+    /// Creates the aborter for one election.
     pub fn new(ledger: Ledger, sessions: Arc<Sessions>, nodes: Arc<Nodes>, table: Arc<TransactionTable>) -> Self {
         Self { ledger, sessions, nodes, table }
     }
 
-    /// Aborts a transaction; one that is aborted or committed already is a success.
+    /// Aborts a transaction. Succeeds without effect if the transaction is already aborted or committed.
     pub async fn abort(&self, request: AbortRequest) -> Result<(), Failure> {
         self.sessions.table().check(request.transaction.session)?;
         let open = self.table.get(request.transaction);
         if open.as_ref().is_some_and(|open| open.segment != request.segment) {
-            let why = format!("transaction {} writes another segment", request.transaction);
+            let why = format!("transaction {} belongs to a different segment", request.transaction);
             return Err(Refusal::InvalidRequest { why }.into());
         }
         let mut places = open.map(|open| open.places).unwrap_or_default();
@@ -85,7 +85,7 @@ impl Aborter {
     }
 }
 
-/// Marks the segment aborted and its chunks garbage; nothing if it is committed or aborted already.
+/// Marks the segment as aborted and its chunks as garbage. Does nothing if it is already committed or aborted.
 fn plan_abort(session: &mut StoreSession, request: &AbortRequest, places: &[ChunkPlace]) -> Result<(), Failure> {
     let client = request.transaction.session;
     let registration = keys::session(client);
@@ -100,7 +100,7 @@ fn plan_abort(session: &mut StoreSession, request: &AbortRequest, places: &[Chun
     session.require(registration, Expected::Present);
     session.put(mark, encode(&GarbageRecord::default()));
     if !places.is_empty() {
-        // A record may exist: the abort can arrive after the segment was committed, deleted and dropped.
+        // Merge with any existing garbage record: the abort can arrive after the segment was committed and collected.
         add_garbage(session, request.segment, places.iter().copied())?;
     }
     Ok(())

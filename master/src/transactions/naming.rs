@@ -13,13 +13,13 @@ use crate::ledger::Ledger;
 use crate::nodes::Nodes;
 use crate::state::State;
 
-/// How long an open transaction may go unnamed by the heartbeats of its session before its room and name are given
-/// back: longer than an answer to the client can be under way.
+/// Time after which a transaction that heartbeats do not report loses its space reservation and key lock. Longer than
+/// the response to its open request can be in flight.
 const UNNAMED_GRACE: Duration = Duration::from_secs(5);
-/// Transactions that one heartbeat may name.
+/// Maximum number of transactions in one heartbeat.
 const NAMED_LIMIT: usize = 16_384;
 
-/// What a client says of one of its open transactions.
+/// A client's report of one open transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedTransaction {
     pub(super) id: TransactionId,
@@ -32,14 +32,14 @@ pub struct NamedTransaction {
 }
 
 impl NamedTransaction {
-    /// The transactions that a heartbeat names, checked.
+    /// Validates the transactions in a heartbeat of `session`.
     pub fn all(session: SessionId, named: Vec<wire::OpenTransactionState>) -> Result<Vec<Self>, Refusal> {
         if named.len() > NAMED_LIMIT {
-            return Err(Refusal::InvalidRequest { why: "too many open transactions".to_owned() });
+            return Err(Refusal::InvalidRequest { why: "the heartbeat reports too many open transactions".to_owned() });
         }
         let named = named.into_iter().map(Self::try_from).collect::<Result<Vec<_>, _>>()?;
         match named.iter().find(|named| named.id.session != session) {
-            Some(other) => Err(Refusal::InvalidRequest { why: format!("{} is not of this session", other.id) }),
+            Some(other) => Err(Refusal::InvalidRequest { why: format!("transaction {} belongs to another session", other.id) }),
             None => Ok(named),
         }
     }
@@ -49,7 +49,7 @@ impl TryFrom<wire::OpenTransactionState> for NamedTransaction {
     type Error = Refusal;
 
     fn try_from(named: wire::OpenTransactionState) -> Result<Self, Refusal> {
-        let missing = || Refusal::InvalidRequest { why: "transaction is missing".to_owned() };
+        let missing = || Refusal::InvalidRequest { why: "the transaction id is missing".to_owned() };
         let nodes = named.nodes.iter().filter(|id| !id.is_empty()).map(|id| NodeId::from_wire(id));
         Ok(Self {
             id: named.transaction.ok_or_else(missing)?.into(),
@@ -63,7 +63,7 @@ impl TryFrom<wire::OpenTransactionState> for NamedTransaction {
     }
 }
 
-/// Keeps the table in step with what clients say: after an election it is how the table fills again.
+/// Updates the transaction table from client reports. This also rebuilds the table after an election.
 pub struct Namer {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -72,12 +72,12 @@ pub struct Namer {
 }
 
 impl Namer {
-    /// For the transactions of one election.
+    /// Creates the tracker for one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, table: Arc<TransactionTable>) -> Self {
         Self { ledger, clock, nodes, table }
     }
 
-    /// Takes what a live session says of its open transactions.
+    /// Applies a heartbeat's reports, and drops the session's transactions that have gone unreported for too long.
     pub fn name(&self, session: SessionId, named: &[NamedTransaction]) -> Result<(), Failure> {
         let now = self.clock.now();
         for named in named {
@@ -87,7 +87,7 @@ impl Namer {
         Ok(())
     }
 
-    /// Takes what a live session says of one of its open transactions.
+    /// Applies the report of one transaction. Restores the transaction if it is missing from the table but still open.
     pub fn note(&self, named: &NamedTransaction) -> Result<(), Failure> {
         let now = self.clock.now();
         if self.table.named(named.id, named.segment, named.sent_bytes, now) {
@@ -98,7 +98,8 @@ impl Namer {
         Ok(())
     }
 
-    /// Whether nothing on record has ended the transaction: a heartbeat may be older than its commit.
+    /// Returns whether the records show no end of the transaction. A delayed heartbeat may report a committed
+    /// transaction.
     fn is_open(&self, named: &NamedTransaction) -> Result<bool, Failure> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());

@@ -21,31 +21,31 @@ use crate::sessions::Sessions;
 use crate::state::State;
 use crate::stripes::Stripes;
 
-/// How often a segment is placed anew because a node chosen for it does not admit the session.
+/// Maximum number of placement attempts when chosen nodes fail to admit the session.
 pub(super) const PLACEMENT_TRIES: usize = 4;
-/// Nodes that a client may ask to avoid.
+/// Maximum number of nodes that a client may ask to avoid.
 pub(super) const AVOIDED_LIMIT: usize = 255;
-/// Labels of a client.
+/// Maximum number of locality labels of a client.
 const LABELS_LIMIT: usize = 64;
-/// Further transactions that one request may open.
+/// Maximum number of additional transactions that one request may open in advance.
 const FURTHER_LIMIT: u32 = 16;
 
-/// A request to open a transaction, as far as it can be checked by itself.
+/// A request to open a transaction that has passed all checks that need no state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OpenRequest {
-    /// The transaction.
+    /// The transaction id, chosen by the client.
     pub transaction: TransactionId,
-    /// The key it will commit under.
+    /// The key that the transaction will commit under.
     pub key: Key,
-    /// What the key must be.
+    /// The condition that the key must meet.
     pub precondition: Precondition,
-    /// The layout wanted; `None`: the cluster's default.
+    /// The requested layout, or `None` for the cluster's default.
     pub layout: Option<Layout>,
-    /// Nodes that just failed this client.
+    /// Nodes on which this client's requests recently failed.
     pub avoid: Vec<NodeId>,
-    /// Transactions to open besides, for keys that the client has not named yet.
+    /// Number of additional transactions to open in advance, for keys that are not known yet.
     pub further: u32,
-    /// Where the client is: labels, widest failure domain first.
+    /// The client's locality labels, widest failure domain first.
     pub locality: Vec<(String, String)>,
 }
 
@@ -55,16 +55,16 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
     fn try_from(request: wire::OpenTransactionRequest) -> Result<Self, Refusal> {
         let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
         if request.avoid_nodes.len() > AVOIDED_LIMIT {
-            return Err(invalid("too many nodes to avoid"));
+            return Err(invalid("the request lists too many nodes to avoid"));
         }
         if request.further > FURTHER_LIMIT {
-            return Err(invalid("too many further transactions"));
+            return Err(invalid("the request opens too many transactions in advance"));
         }
         if request.locality.len() > LABELS_LIMIT {
-            return Err(invalid("too many labels"));
+            return Err(invalid("the request has too many locality labels"));
         }
         Ok(Self {
-            transaction: request.transaction.ok_or_else(|| invalid("transaction is missing"))?.into(),
+            transaction: request.transaction.ok_or_else(|| invalid("the transaction id is missing"))?.into(),
             key: request.key.try_into()?,
             precondition: request.precondition.try_into()?,
             layout: request.layout.as_ref().map(checked_layout).transpose()?,
@@ -75,8 +75,10 @@ impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
     }
 }
 
-/// Opens transactions: precondition, name, placement, reservation, admission. Nothing is logged but serials that are set
-/// aside, some ten thousand at a time.
+/// Opens transactions and replaces their lost nodes.
+///
+/// Opening checks the precondition, locks the key, places the chunks, reserves space and has the nodes admit the
+/// session. It writes to the Raft log only when a new range of serials is needed.
 pub struct Opener {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -90,7 +92,7 @@ pub struct Opener {
 }
 
 impl Opener {
-    /// For the nodes, sessions and transactions of one election.
+    /// Creates the opener for one election.
     pub(crate) fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -105,7 +107,7 @@ impl Opener {
         Self { ledger, clock, serials, sessions, nodes, table, score, datacenter_labels, opening }
     }
 
-    /// Opens a transaction. Asked again it answers the same, as long as it is open.
+    /// Opens a transaction. A retry gets the same response while the transaction is open.
     pub async fn open(&self, request: OpenRequest) -> Result<wire::OpenTransactionResponse, Failure> {
         let id = request.transaction;
         self.sessions.table().check(id.session)?;
@@ -116,7 +118,7 @@ impl Opener {
             Begun::New(claim) => claim,
         };
         self.ledger.check_room()?;
-        // The name is held from here on, so a key that is not there now cannot come from another exclusive writer.
+        // The key is locked from here on, so no other exclusive writer can create it after this check.
         let cluster = self.check_precondition(&request)?;
         self.nodes.first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
@@ -130,13 +132,13 @@ impl Opener {
             answer: Some(answer.clone()),
             ..self.opened(&request.key, &layout, &placed)?
         });
-        // A session that ended meanwhile has had its transactions forgotten before these were added.
+        // If the session ended concurrently, its cleanup ran before these transactions were added.
         self.sessions.table().check(id.session).inspect_err(|_| self.table.remove_session(id.session))?;
         Ok(answer)
     }
 
-    /// Opens transactions for keys that are not known yet: as many as were asked for, or as can be. One that its
-    /// client does not use goes unnamed by heartbeats, and is forgotten for that.
+    /// Opens up to `request.further` transactions in advance, stopping at the first failure. Unused ones are dropped
+    /// later, because heartbeats do not report them.
     async fn open_further(&self, request: &OpenRequest, layout: &Layout) -> Vec<wire::OpenedSegment> {
         let mut further = Vec::new();
         let TransactionId { session, sequence } = request.transaction;
@@ -145,7 +147,7 @@ impl Opener {
             match self.open_one_further(id, request, layout).await {
                 Ok(opened) => further.push(opened),
                 Err(error) => {
-                    tracing::debug!(transaction = %id, ?error, "not opened ahead");
+                    tracing::debug!(transaction = %id, %error, "cannot open a transaction in advance");
                     break;
                 }
             }
@@ -160,14 +162,14 @@ impl Opener {
         layout: &Layout,
     ) -> Result<wire::OpenedSegment, Failure> {
         let Begun::New(claim) = self.table.begin(id, &request.key, false)? else {
-            return Err(Refusal::InvalidRequest { why: format!("transaction {id} is open already") }.into());
+            return Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }.into());
         };
         let placed = self.placed(request, layout).await?;
         claim.opened(self.opened(&request.key, layout, &placed)?);
         Ok(placed)
     }
 
-    /// A new segment on nodes that have admitted the session.
+    /// Places a new segment on nodes that have admitted the session.
     async fn placed(&self, request: &OpenRequest, layout: &Layout) -> Result<wire::OpenedSegment, Failure> {
         let targets = self.targets(request, layout).await?;
         let targets = targets.iter().map(|target| self.target_info(*target)).collect::<Result<Vec<_>, _>>()?;
@@ -176,7 +178,8 @@ impl Opener {
         Ok(wire::OpenedSegment { segment: SegmentId::generate().to_wire(), targets, relayed, file })
     }
 
-    /// The transfer plan. Only copies can be passed on: other chunks are each made by the client.
+    /// Returns the transfer plan. Only replicas can be relayed between nodes; the client must send each erasure-coded
+    /// chunk itself.
     fn relayed(&self, request: &OpenRequest, layout: &Layout, targets: &[wire::NodeInfo]) -> Vec<wire::RelayedChunk> {
         if layout.data() > 1 {
             return Vec::new();
@@ -193,7 +196,7 @@ impl Opener {
             .collect()
     }
 
-    /// Answers the cluster's settings, by which it was decided.
+    /// Checks the precondition and the overwrite policy. Returns the cluster settings that were used.
     fn check_precondition(&self, request: &OpenRequest) -> Result<ClusterSettings, Failure> {
         let view = self.ledger.view()?;
         let entry = State(view.as_ref()).entry(&request.key)?.map(|found| found.record);
@@ -203,7 +206,7 @@ impl Opener {
         Ok(cluster)
     }
 
-    /// A node for each chunk, each of which has admitted the session.
+    /// Chooses a node for each chunk and has it admit the session. Repeats the placement without the nodes that fail.
     async fn targets(&self, request: &OpenRequest, layout: &Layout) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
         let mut failed: HashSet<NodeId> = HashSet::new();
         for _ in 0..PLACEMENT_TRIES {
@@ -214,7 +217,7 @@ impl Opener {
             }
             failed.extend(admitted.into_iter().filter_map(Result::err));
         }
-        Err(Refusal::NotReady { why: "nodes keep failing while files are opened".to_owned() }.into())
+        Err(Refusal::NotReady { why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned() }.into())
     }
 
     async fn admit(&self, id: TransactionId, chunk: Option<NodeId>) -> Result<Option<(NodeId, BootId)>, NodeId> {
@@ -223,7 +226,7 @@ impl Opener {
         Ok(Some((node, boot)))
     }
 
-    /// Places the chunks on nodes that have not failed, and on none that the client wants avoided if it can do without.
+    /// Places the chunks on nodes outside `failed`. Uses nodes in `request.avoid` only if placement fails without them.
     fn place(
         &self,
         request: &OpenRequest,
@@ -244,7 +247,7 @@ impl Opener {
 
     pub(super) fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
         let Some((node, boot)) = target else { return Ok(wire::NodeInfo::default()) };
-        let info = self.nodes.info(node).ok_or_else(|| Refusal::NotReady { why: format!("node {node} is gone") })?;
+        let info = self.nodes.info(node).ok_or_else(|| Refusal::NotReady { why: format!("node {node} is no longer registered") })?;
         Ok(wire::NodeInfo { boot: boot.to_wire(), ..info })
     }
 
@@ -275,6 +278,6 @@ fn answered_before(
 ) -> Result<wire::OpenTransactionResponse, Refusal> {
     match open.answer {
         Some(answer) if open.key == *key => Ok(answer),
-        _ => Err(Refusal::InvalidRequest { why: format!("transaction {id} is open already") }),
+        _ => Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }),
     }
 }

@@ -1,4 +1,5 @@
-//! Finds open segments that lack a chunk. Only the client can restore one, since only it knows the unsealed rows.
+//! Detection of open segments that lack a chunk. Only the client can restore the chunk, because only the client has the
+//! unsealed rows.
 
 use std::cell::OnceCell;
 
@@ -10,7 +11,7 @@ use super::TransactionTable;
 use crate::nodes::{Member, Nodes};
 use crate::scheduler::Candidate;
 
-/// The nodes of an open segment, as its client reported them or as they were placed.
+/// The nodes of an open segment, from its placement or from the client's latest report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentNodes {
     chunks: usize,
@@ -24,30 +25,30 @@ struct UsedNode {
     role: NodeRole,
 }
 
-/// The current state of a node. `boot` is `None` until this master has received a response from the process.
+/// The current state of a node. `boot` is `None` until the node has responded to this master.
 #[derive(Debug, Clone, Copy)]
 struct NodeStatus {
     boot: Option<BootId>,
     state: NodeState,
 }
 
-/// What an open segment lacks.
+/// The failures that affect an open segment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Deficit {
     ended_boots: Vec<BootId>,
     dead_boots: Vec<BootId>,
     has_free_node: bool,
     is_filling: bool,
-    /// One of its nodes is suspect: within seconds it is either back or dead.
+    /// Whether one of the segment's nodes is suspect. Within seconds, that node will be either active or dead.
     has_late_node: bool,
 }
 
 /// Counts of open writes that lack a chunk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DegradedWrites {
-    /// Their clients are about to restore it.
+    /// Writes whose client is expected to restore the chunk soon.
     pub restoring: u64,
-    /// No node is free, or the client is silent.
+    /// Writes for which no node is free, or whose client is unresponsive.
     pub stuck: u64,
 }
 
@@ -68,7 +69,7 @@ impl SegmentNodes {
         Ok(Some(Self { chunks: state.chunks as usize, used: used.collect::<Result<_, Refusal>>()? }))
     }
 
-    /// The nodes of a segment that was just placed. A target without an id is a hole.
+    /// Builds the node list of a newly placed segment. A target without an id is a hole.
     pub(super) fn placed(targets: &[wire::NodeInfo]) -> Result<Self, Refusal> {
         let used = targets.iter().filter(|target| !target.id.is_empty()).map(|target| {
             let (node, boot) = (NodeId::from_wire(&target.id)?, BootId::from_wire(&target.boot)?);

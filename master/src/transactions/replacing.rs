@@ -10,16 +10,16 @@ use crate::failure::Failure;
 use crate::nodes::Member;
 use crate::scheduler::{Candidate, place_beside};
 
-/// A request for a node in place of one that was lost in mid-write.
+/// A request to replace a node that failed during a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplaceRequest {
-    /// The transaction, with every node that cells were sent to.
+    /// The transaction, with every node that the client sent cells to.
     pub open: NamedTransaction,
-    /// Those of its nodes that keep their chunks.
+    /// The transaction's nodes that keep their chunks.
     pub kept: Vec<NodeId>,
-    /// Nodes that just failed this client.
+    /// Nodes on which this client's requests recently failed.
     pub avoid: Vec<NodeId>,
-    /// The boots that cells were sent under; empty: an earlier version of the client does not tell.
+    /// The boot ids of the nodes when they received cells. Empty for format 1 clients.
     pub boots: Vec<BootId>,
 }
 
@@ -30,9 +30,9 @@ impl TryFrom<wire::ReplaceTargetRequest> for ReplaceRequest {
         let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
         let is_too_long = request.kept_nodes.len().max(request.avoid_nodes.len()) > AVOIDED_LIMIT;
         if is_too_long || request.boots.len() > NODES_LIMIT {
-            return Err(invalid("too many nodes"));
+            return Err(invalid("the replacement request lists too many nodes"));
         }
-        let open = request.open.ok_or_else(|| invalid("transaction is missing"))?;
+        let open = request.open.ok_or_else(|| invalid("the replacement request specifies no transaction"))?;
         let ids = |nodes: &[bytes::Bytes]| nodes.iter().map(|id| NodeId::from_wire(id)).collect::<Result<_, _>>();
         Ok(Self {
             open: open.try_into()?,
@@ -44,13 +44,13 @@ impl TryFrom<wire::ReplaceTargetRequest> for ReplaceRequest {
 }
 
 impl ReplaceRequest {
-    /// Whose it is.
+    /// Returns the session that owns the transaction.
     pub fn session(&self) -> SessionId {
         self.open.id.session
     }
 
-    /// Whether a node that cells were sent to may have any, now that it runs under `boot`. A node that is started again
-    /// has dropped what was not sealed.
+    /// Returns whether a node that received cells may still have them in its current `boot`. A restart drops unsealed
+    /// cells.
     fn may_have_cells(&self, node: NodeId, boot: Option<BootId>) -> bool {
         self.kept.contains(&node) || self.boots.is_empty() || boot.is_none_or(|boot| self.boots.contains(&boot))
     }
@@ -62,8 +62,8 @@ impl ReplaceRequest {
 }
 
 impl Opener {
-    /// Another node for an open transaction, which counts as one of its places from then on: what is sent there is
-    /// cleared with the rest if the commit does not name it.
+    /// Chooses a replacement node for an open transaction and adds it to the transaction's locations. If the commit
+    /// does not use the node, its chunk becomes garbage.
     pub async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
         let transaction = request.open.id;
         self.nodes.first_round().await;
@@ -85,10 +85,11 @@ impl Opener {
             }
             return Ok(info);
         }
-        Err(Refusal::NotReady { why: "nodes keep failing while a lost one is replaced".to_owned() }.into())
+        Err(Refusal::NotReady { why: "cannot replace the lost node: the chosen nodes failed repeatedly".to_owned() }.into())
     }
 
-    /// Chooses a node that has not failed the client; if there is none, one to avoid; a reusable one last.
+    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and uses a
+    /// `reusable` node only as a last resort.
     fn place_beside(
         &self,
         request: &ReplaceRequest,

@@ -1,8 +1,8 @@
-/// Room reserved ahead of what was sent never exceeds this.
+/// Maximum space reserved on a node beyond the bytes already sent.
 const AHEAD_LIMIT_BYTES: u64 = 64 << 20;
 
-/// Room to reserve on each target of a transaction that has sent it so much: one cell (the target's share of a row) at
-/// first, then as much again as was sent. What was sent counts as used by the node itself.
+/// Returns the space to reserve on each node of a transaction: one cell at first, then as much as was already sent, up
+/// to a limit. The node itself accounts for the bytes already sent.
 pub fn reserved_bytes(sent_bytes: u64, cell_size_bytes: u64) -> u64 {
     sent_bytes.clamp(cell_size_bytes, AHEAD_LIMIT_BYTES.max(cell_size_bytes))
 }

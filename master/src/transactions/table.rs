@@ -12,15 +12,15 @@ use tokio::time::Instant;
 use super::SegmentNodes;
 use super::transaction::OpenTransaction;
 
-/// Transactions that one session may have open.
+/// Maximum number of open transactions per session.
 const TRANSACTIONS_PER_SESSION_LIMIT: usize = 16_384;
 
 #[derive(Debug, Default)]
 struct Tables {
     open: BTreeMap<TransactionId, OpenTransaction>,
-    /// Names that must not exist and are being written.
+    /// The keys locked by exclusive transactions.
     held: HashMap<Key, TransactionId>,
-    /// Sum of what the open transactions reserve.
+    /// The total space that open transactions reserve on each node.
     reserved: HashMap<NodeId, u64>,
 }
 
@@ -28,16 +28,17 @@ struct Tables {
 #[derive(Debug, Default)]
 pub struct TransactionTable(Mutex<Tables>);
 
-/// How the opening of a transaction starts.
+/// The result of [`TransactionTable::begin`].
 #[derive(Debug)]
 pub enum Begun<'a> {
-    /// It is open: this is what the client was told.
+    /// The transaction is already open.
     Open(Box<OpenTransaction>),
-    /// It is new; its name is held until the claim is dropped.
+    /// The transaction is new. If it is exclusive, the guard holds the lock on its key.
     New(NameClaim<'a>),
 }
 
-/// Holds the name of an exclusive transaction that is being opened, and gives it back unless the opening succeeds.
+/// A guard that locks the key of an exclusive transaction while it is being opened. Dropping the guard releases the
+/// lock, unless opening succeeded.
 #[derive(Debug)]
 pub struct NameClaim<'a> {
     table: &'a TransactionTable,
@@ -46,7 +47,7 @@ pub struct NameClaim<'a> {
 }
 
 impl NameClaim<'_> {
-    /// The transaction is open.
+    /// Adds the opened transaction to the table, which takes over the key lock.
     pub fn opened(mut self, transaction: OpenTransaction) {
         self.key = None;
         self.table.insert(self.id, transaction);
@@ -107,14 +108,15 @@ fn of(session: SessionId) -> RangeInclusive<TransactionId> {
 }
 
 impl TransactionTable {
-    /// Starts to open a transaction: answers it if it is open, otherwise claims its name if it is exclusive.
+    /// Starts opening a transaction. Returns the existing transaction for a retry. Otherwise locks `key` if `exclusive`
+    /// is set, and fails with `KeyExists` if another transaction holds the lock.
     pub fn begin(&self, id: TransactionId, key: &Key, exclusive: bool) -> Result<Begun<'_>, Refusal> {
         let mut tables = self.0.lock();
         if let Some(open) = tables.open.get(&id) {
             return Ok(Begun::Open(Box::new(open.clone())));
         }
         if tables.open.range(of(id.session)).count() >= TRANSACTIONS_PER_SESSION_LIMIT {
-            let why = format!("session {} has {TRANSACTIONS_PER_SESSION_LIMIT} files open for writing", id.session);
+            let why = format!("session {} has reached the limit of {TRANSACTIONS_PER_SESSION_LIMIT} files open for writing", id.session);
             return Err(Refusal::NotReady { why });
         }
         let mut claimed = None;
@@ -128,27 +130,27 @@ impl TransactionTable {
         Ok(Begun::New(NameClaim { table: self, id, key: claimed }))
     }
 
-    /// Adds an open transaction, or replaces it.
+    /// Inserts or replaces an open transaction.
     pub fn insert(&self, id: TransactionId, transaction: OpenTransaction) {
         self.0.lock().insert(id, transaction);
     }
 
-    /// An open transaction.
+    /// Returns a copy of an open transaction.
     pub fn get(&self, id: TransactionId) -> Option<OpenTransaction> {
         self.0.lock().open.get(&id).cloned()
     }
 
-    /// The exclusive transaction that holds a name.
+    /// Returns the exclusive transaction that holds the lock on `key`.
     pub fn holder(&self, key: &Key) -> Option<TransactionId> {
         self.0.lock().held.get(key).copied()
     }
 
-    /// Forgets a transaction, its reservation and its name.
+    /// Removes a transaction, and releases its space reservation and key lock.
     pub fn remove(&self, id: TransactionId) -> Option<OpenTransaction> {
         self.0.lock().remove(id)
     }
 
-    /// Forgets every transaction of a session.
+    /// Removes all transactions of a session.
     pub fn remove_session(&self, session: SessionId) {
         let mut tables = self.0.lock();
         let ids: Vec<TransactionId> = tables.open.range(of(session)).map(|(id, _)| *id).collect();
@@ -157,7 +159,8 @@ impl TransactionTable {
         }
     }
 
-    /// Notes that its session named a transaction, and what it has sent. `false`: it is not in the table.
+    /// Records that a heartbeat reported the transaction, and updates its reservation. Returns false if the transaction
+    /// is not in the table.
     pub fn named(&self, id: TransactionId, segment: SegmentId, sent_bytes: u64, now: Instant) -> bool {
         let mut tables = self.0.lock();
         let Some(mut transaction) = tables.open.get(&id).filter(|open| open.segment == segment).cloned() else {
@@ -171,7 +174,7 @@ impl TransactionTable {
         true
     }
 
-    /// Replaces the reported nodes of a transaction, if it is in the table.
+    /// Replaces the reported nodes of a transaction, if the transaction is in the table.
     pub fn set_nodes(&self, id: TransactionId, nodes: Option<Arc<SegmentNodes>>) {
         if let Some(open) = self.0.lock().open.get_mut(&id) {
             open.nodes = nodes;
@@ -185,7 +188,8 @@ impl TransactionTable {
         open.filter_map(|(id, open)| Some((*id, open.nodes.clone()?, open.reserved_bytes()))).collect()
     }
 
-    /// Notes one more place that cells of a transaction go to, with room reserved there. `false`: it is not in the table.
+    /// Adds a chunk location to a transaction and reserves space there. Returns false if the transaction is not in the
+    /// table.
     pub fn add_place(&self, id: TransactionId, segment: SegmentId, place: ChunkPlace) -> bool {
         let mut tables = self.0.lock();
         let Some(mut transaction) = tables.open.get(&id).filter(|open| open.segment == segment).cloned() else {
@@ -200,8 +204,8 @@ impl TransactionTable {
         true
     }
 
-    /// Forgets transactions that a live session has not named for so long. Only room and name are given back: if one
-    /// is open after all, it is named again, and its commit is judged by records alone.
+    /// Removes the session's transactions that have not been reported for `after`, releasing their reservations and key
+    /// locks. Such a transaction can still be reported again or commit, because a commit depends only on records.
     pub fn forget_unnamed(&self, session: SessionId, now: Instant, after: Duration) {
         let mut tables = self.0.lock();
         let stale: Vec<TransactionId> = tables
@@ -211,28 +215,28 @@ impl TransactionTable {
             .map(|(id, _)| *id)
             .collect();
         for id in stale {
-            tracing::info!(transaction = %id, "its session does not name it any more");
+            tracing::info!(transaction = %id, "releasing a transaction that its session no longer reports");
             tables.remove(id);
         }
     }
 
-    /// Room reserved on a node.
+    /// Returns the space reserved on a node.
     pub fn reserved_bytes(&self, node: NodeId) -> u64 {
         self.0.lock().reserved.get(&node).copied().unwrap_or(0)
     }
 
-    /// Open transactions with a place on a node.
+    /// Counts the open transactions that write to a node.
     pub fn count_at(&self, node: NodeId) -> usize {
         let tables = self.0.lock();
         tables.open.values().filter(|open| open.places.iter().any(|place| place.node == node)).count()
     }
 
-    /// Open transactions.
+    /// Returns the number of open transactions.
     pub fn len(&self) -> usize {
         self.0.lock().open.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no open transactions.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -272,7 +276,7 @@ mod tests {
     fn a_name_is_held_from_the_claim_to_the_end() {
         let table = TransactionTable::default();
         let key = Key::try_from("a").unwrap();
-        let Begun::New(claim) = table.begin(id(1, 1), &key, true).unwrap() else { panic!("it is new") };
+        let Begun::New(claim) = table.begin(id(1, 1), &key, true).unwrap() else { panic!("expected a new transaction") };
         assert_eq!(table.begin(id(2, 1), &key, true).unwrap_err(), Refusal::KeyExists { key: "a".to_owned() });
         assert!(matches!(table.begin(id(2, 2), &key, false).unwrap(), Begun::New(_)));
         claim.opened(transaction("a", &[], true));

@@ -1,4 +1,4 @@
-//! Opening transactions: who gets which nodes, what is refused, and what an election forgets.
+//! Tests of opening transactions: placement, refusals, and recovery after an election.
 
 mod redundancy;
 mod replacing;
@@ -132,7 +132,7 @@ async fn preconditions_are_checked_when_opening() {
     let other = world.session().await;
     assert_eq!(refusal(world.open(other, 1, "b", true).await), Refusal::KeyExists { key: "b".into() });
     world.leader.close_session(session).await.unwrap();
-    assert!(world.open(other, 1, "b", true).await.is_ok(), "the name is free when its holder is gone");
+    assert!(world.open(other, 1, "closing the session must release its key lock", true).await.is_ok(), "the name is free when its holder is gone");
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +185,7 @@ async fn further_transactions_have_segments_and_room_of_their_own_and_hold_no_na
     let node = NodeId::from_bytes([1; 16]);
     let one = world.leader.transactions().reserved_bytes(node) / 4;
     assert!(one > 0);
-    // The first ends: its name is free, the others stay.
+    // Ending the first transaction releases its key and leaves the others open.
     world.leader.transactions().remove(TransactionId { session, sequence: 1 });
     world.open(session, 5, "a", true).await.unwrap();
     assert_eq!(world.leader.transactions().reserved_bytes(node), 4 * one);

@@ -8,31 +8,32 @@ use tokio::time::Instant;
 use super::SegmentNodes;
 use super::reservation::reserved_bytes;
 
-/// An open write.
+/// An open write transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OpenTransaction {
-    /// The segment it writes.
+    /// The segment being written.
     pub segment: SegmentId,
-    /// The key it will commit under; of one opened ahead, until its session names it, the key that was being opened.
+    /// The key to commit under. A transaction that was opened in advance has the key of the request that opened it.
     pub key: Key,
-    /// Whether the key must not exist, and is held for it until it ends.
+    /// Whether the key must not exist. The key is then locked until the transaction ends.
     pub exclusive: bool,
-    /// Where its chunks go.
+    /// The locations of the segment's chunks.
     pub places: Vec<ChunkPlace>,
     /// The boot and role of each node. `None` if the client does not restore lost chunks of the segment.
     pub nodes: Option<Arc<SegmentNodes>>,
-    /// Bytes sent to each of them.
+    /// Bytes sent to each node.
     pub sent_bytes: u64,
-    /// Smallest reservation on each of them.
+    /// The cell size, which is the minimum reservation on each node.
     pub cell_size_bytes: u64,
-    /// What the client was told. `None`: an earlier master told it, or it was told with another transaction.
+    /// The response to the open request, kept for retries. `None` if the transaction was restored from a heartbeat or
+    /// opened in advance.
     pub answer: Option<wire::OpenTransactionResponse>,
-    /// Last time that its session named it, or its opening.
+    /// The time at which the transaction was opened or last reported.
     pub last_named: Instant,
 }
 
 impl OpenTransaction {
-    /// Room reserved on each of its places.
+    /// Returns the space reserved on each of the transaction's nodes.
     pub fn reserved_bytes(&self) -> u64 {
         reserved_bytes(self.sent_bytes, self.cell_size_bytes)
     }

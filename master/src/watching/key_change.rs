@@ -7,7 +7,7 @@ use crate::failure::StateError;
 use crate::state::{decode_entry, key_text};
 use crate::store::Change;
 
-/// What a change of a record is to those who watch keys that match `pattern`; `None`: nothing.
+/// Converts a record change into a watch event. Returns `None` if the key does not match `pattern`.
 pub(super) fn key_change(change: &Change, pattern: &Pattern) -> Result<Option<wire::KeyChange>, StateError> {
     let key = key_text(&change.key)?;
     if !pattern.matches(key) {

@@ -1,4 +1,4 @@
-//! What watchers are told, in which order, and when they are told that they missed something.
+//! Tests of watch events, their order, and the loss of history.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn told(message: &wire::WatchResponse) -> Vec<(&str, ChangeKind)> {
     message.changes.iter().map(|change| (change.key.as_str(), change.kind())).collect()
 }
 
-/// Messages up to the state of now, put together.
+/// Reads messages up to the current applied index, and merges them into one.
 async fn catch_up(world: &World, watcher: &mut Watcher) -> wire::WatchResponse {
     let applied_index = world.store.view().unwrap().applied_index();
     let mut all = wire::WatchResponse::default();
@@ -68,7 +68,7 @@ async fn each_kind_of_change_is_told_once_in_the_order_of_the_log() {
     assert_eq!(all.changes[2].entry.as_ref().unwrap().attributes.unwrap().mode, 0o600);
     assert_eq!(all.changes[5].entry, None);
     assert!(all.changes.is_sorted_by_key(|change| change.index));
-    assert_eq!(all.changes[3].index, all.changes[4].index, "a renaming is one command");
+    assert_eq!(all.changes[3].index, all.changes[4].index, "a rename is one command");
 }
 
 #[tokio::test(start_paused = true)]
@@ -136,7 +136,7 @@ async fn a_watcher_that_has_seen_more_than_this_master_waits_for_it() {
     let session = world.session().await;
     let ahead = world.store.view().unwrap().applied_index() + 1;
     let mut watcher = watch(&world, "", Some(ahead));
-    assert!(timeout(Duration::from_secs(5), watcher.next()).await.is_err(), "nothing behind its place has happened");
+    assert!(timeout(Duration::from_secs(5), watcher.next()).await.is_err(), "there is no change after the watcher's position");
     world.delete(session, 1, "nothing").await.unwrap_err();
     assert_eq!(watcher.next().await.unwrap().applied_index, ahead);
 }
@@ -193,7 +193,7 @@ async fn nothing_is_told_after_the_lease_ran_out() {
     watcher.next().await.unwrap();
     world.put(session, 1, "a").await;
     let LeaderStatus::Elected { serve_until, .. } = *world.store.leader_status().borrow() else {
-        panic!("it is elected")
+        panic!("expected this master to be elected")
     };
     tokio::time::advance(serve_until - Instant::now()).await;
     assert!(matches!(refusal(watcher.next().await), Refusal::NotElected { .. }));

@@ -5,9 +5,9 @@ use crate::blobs::Pattern;
 /// A request to watch keys.
 #[derive(Debug, Clone)]
 pub struct WatchRequest {
-    /// The keys.
+    /// The pattern that selects the keys to watch.
     pub pattern: Pattern,
-    /// Their changes behind this index; `None`: from now on.
+    /// The log index after which to report changes. `None` starts at the current index.
     pub after: Option<u64>,
 }
 
@@ -15,7 +15,7 @@ impl TryFrom<wire::WatchRequest> for WatchRequest {
     type Error = Refusal;
 
     fn try_from(request: wire::WatchRequest) -> Result<Self, Refusal> {
-        let invalid = |error| Refusal::InvalidRequest { why: format!("pattern: {error}") };
+        let invalid = |error| Refusal::InvalidRequest { why: format!("invalid pattern: {error}") };
         Ok(Self { pattern: Pattern::new(&request.pattern).map_err(invalid)?, after: request.after_index })
     }
 }

@@ -13,15 +13,17 @@ use crate::failure::Failure;
 use crate::ledger::Ledger;
 use crate::store::{ChangeHistory, ChangePage, HistoryLost, LeaderStatus};
 
-/// How often a watcher is told how far the state has come while nothing it watches changes.
+/// Interval between progress messages while no watched key changes.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Changes looked at for one message.
+/// Maximum number of changes scanned for one message.
 const PAGE_CHANGES: usize = 512;
-/// From one message with changes to the next, so that a watcher of busy keys costs a message for many of them.
+/// Minimum interval between messages with changes, so that frequent changes are batched.
 const GATHERING: Duration = Duration::from_millis(10);
 
-/// One watcher's way through the history. It looks when it is asked for its next message, and keeps nothing but its place:
-/// one that is not asked in time loses the history, and holds up nobody.
+/// A cursor into the change history for one watch.
+///
+/// A watcher reads on demand and buffers nothing. So a slow watcher delays no other request, but fails with
+/// `HistoryLost` once the history at its position is dropped.
 pub struct Watcher {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -29,7 +31,7 @@ pub struct Watcher {
     noticed: watch::Receiver<u64>,
     leader_status: watch::Receiver<LeaderStatus>,
     pattern: Pattern,
-    /// All changes up to here were looked at.
+    /// The log index up to which all changes were scanned.
     position: u64,
     progress_at: Instant,
     look_at: Instant,
@@ -59,14 +61,14 @@ impl Watcher {
         }
     }
 
-    /// The next message: changes as soon as there are any, otherwise progress. It comes to an end when this master is not
-    /// elected any more, or when changes that were not looked at are not kept any more.
+    /// Waits for the next message, which contains changes or only progress. Fails if this master is no longer elected,
+    /// or if unread changes were dropped from the history.
     pub async fn next(&mut self) -> Result<wire::WatchResponse, Failure> {
         loop {
             sleep_until(self.look_at).await;
             self.noticed.mark_unchanged();
             let page = self.history.after(self.position, PAGE_CHANGES).map_err(lost)?;
-            // Checked after the look: what was seen before the lease ended was all there was.
+            // Check the lease after reading: if it is still valid, no other master can have committed a change.
             self.ledger.require_leader(self.clock.now())?;
             if let Some(message) = self.message(&page)? {
                 return Ok(message);
@@ -80,7 +82,7 @@ impl Watcher {
     }
 
     fn message(&mut self, page: &ChangePage) -> Result<Option<wire::WatchResponse>, Failure> {
-        // A watcher may have seen more at the master that was elected before.
+        // The watcher may have reached a higher index on the previous elected master.
         let moves = page.through >= self.position;
         self.position = self.position.max(page.through);
         let changes = page.changes.iter().filter_map(|change| key_change(change, &self.pattern).transpose());
@@ -96,10 +98,10 @@ impl Watcher {
         Ok(Some(wire::WatchResponse { changes, applied_index: self.position }))
     }
 
-    /// Waits for a change of any key, for the end of the election, or until progress is due.
+    /// Waits until any key changes, the election status changes, or a progress message is due.
     async fn news(&mut self) {
         let due = self.progress_at.max(Instant::now() + GATHERING);
-        // A sender that is gone is the end of this master: the check that follows says so.
+        // A closed channel means that this master is stopping, which the next lease check reports.
         tokio::select! {
             _ = self.noticed.changed() => {}
             _ = self.leader_status.changed() => {}

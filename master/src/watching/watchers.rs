@@ -7,10 +7,10 @@ use super::{WatchRequest, Watcher};
 use crate::clock::Clock;
 use crate::ledger::Ledger;
 
-/// Watchers that a master serves at a time.
+/// Maximum number of concurrent watchers.
 const WATCHERS_LIMIT: usize = 1024;
 
-/// Lets watchers in.
+/// Creates watchers, up to a limit.
 pub struct Watchers {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -18,12 +18,12 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    /// For the state of one election.
+    /// Creates the watcher manager for one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
         Self { ledger, clock, places: Arc::new(Semaphore::new(WATCHERS_LIMIT)) }
     }
 
-    /// A watcher, which has its place until it is dropped.
+    /// Creates a watcher, or fails with `TooManyWatchers`. The watcher counts against the limit until it is dropped.
     pub fn admit(&self, request: WatchRequest) -> Result<Watcher, Refusal> {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let place = place.map_err(|_| Refusal::TooManyWatchers { limit: WATCHERS_LIMIT.to_string() })?;

@@ -46,7 +46,7 @@ fn key(name: &str) -> AccessKey {
 fn assert_denied(answer: Result<(), Refusal>, said: &str) {
     match answer {
         Err(Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why }) => assert!(why.contains(said), "{why}"),
-        other => panic!("{other:?} is no refusal that says {said:?}"),
+        other => panic!("expected a refusal that contains {said:?}, got {other:?}"),
     }
 }
 
@@ -89,7 +89,7 @@ async fn an_access_key_reaches_as_far_as_its_prefixes() {
     put(&leadership, AccessKey { disabled: true, ..record }).await;
     assert_denied(guard.admit(web, &on(Right::Read, "photos/a")), "is disabled");
     let unknown = Peer::Key(AccessKeyId::generate());
-    assert_denied(guard.admit(unknown, &on(Right::Read, "photos/a")), "do not know");
+    assert_denied(guard.admit(unknown, &on(Right::Read, "photos/a")), "unknown access key");
 }
 
 #[tokio::test]
@@ -104,11 +104,11 @@ async fn a_session_is_for_whoever_opened_it() {
     let (own, of_stranger) = (open(one).await, open(Peer::Stranger).await);
     let within = |session| Needs { session: Some(session), ..needs(Role::Client) };
     assert_eq!(guard.admit(one, &within(own)), Ok(()));
-    assert_denied(guard.admit(other, &within(own)), "another's");
-    assert_denied(guard.admit(Peer::Administrator, &within(own)), "another's");
-    // It was opened before the cluster was secured.
+    assert_denied(guard.admit(other, &within(own)), "another identity");
+    assert_denied(guard.admit(Peer::Administrator, &within(own)), "another identity");
+    // A session that was opened before the cluster enabled TLS is open to every client.
     assert_eq!(guard.admit(other, &within(of_stranger)), Ok(()));
-    // What has expired is for the service to say.
+    // The service, not the guard, reports an expired session.
     assert_eq!(guard.admit(other, &within(SessionId(1 << 40))), Ok(()));
 }
 
@@ -119,7 +119,7 @@ async fn a_master_that_is_not_elected_takes_no_access_key_for_what_it_cannot_loo
         clock: Arc::new(SystemClock),
         node_client: Arc::new(FakeNodes::default()),
     };
-    // Nobody follows the elections, so that no term begins.
+    // `Leadership::follow` is not running, so this master is never elected.
     let guard = AccessGuard::new(Arc::new(Leadership::new(around, settings())), false);
     let key = Peer::Key(AccessKeyId::generate());
     for role in [Role::Client, Role::Administrator] {
@@ -148,5 +148,5 @@ async fn while_a_cluster_changes_over_strangers_may_do_what_they_could() {
         assert_eq!(guard.admit(Peer::Stranger, &needs(role)), Ok(()));
     }
     let unknown = Needs { blob: Some(BlobId::generate()), ..needs(Role::Client) };
-    assert_denied(guard.admit(Peer::Key(AccessKeyId::generate()), &unknown), "do not know");
+    assert_denied(guard.admit(Peer::Key(AccessKeyId::generate()), &unknown), "unknown access key");
 }

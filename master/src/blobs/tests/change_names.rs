@@ -1,4 +1,4 @@
-//! Several changes by one command.
+//! Tests of batched name changes.
 
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{KeyEntry, StampedEntry};
@@ -59,7 +59,7 @@ async fn changes_are_made_in_order_by_one_command_and_refused_ones_leave_no_trac
     let now = world.look_up("a").await.unwrap().entry.unwrap();
     assert_eq!((now.blob, now.attributes.unwrap().mode), (entry.blob.to_wire(), 0o600));
     assert_eq!((world.count(keys::KEYS), world.count(keys::DELETED)), (1, 1));
-    assert_eq!(world.leader.blobs().change_names(request).await.unwrap(), reply, "asked again, it is not made again");
+    assert_eq!(world.leader.blobs().change_names(request).await.unwrap(), reply, "a retry must not apply the changes again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,7 +95,7 @@ async fn every_change_raises_the_change_time_whatever_the_clocks_say() {
     };
     let ahead = u64::MAX / 2;
     apply(3, wire::NameChange { changed_at_ns: ahead, ..set_mode("a", 0o600) }).await;
-    assert_eq!(changed("a").await, ahead, "the client shows this time already");
+    assert_eq!(changed("the client's change time must be kept").await, ahead, "the client shows this time already");
     apply(4, wire::NameChange { changed_at_ns: 1, ..set_mode("a", 0o640) }).await;
     assert_eq!(changed("a").await, ahead + 1);
     apply(5, rename("a", "b")).await;

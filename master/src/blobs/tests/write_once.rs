@@ -1,4 +1,4 @@
-//! Keys that are written once.
+//! Tests of the write-once (`worm`) overwrite policy.
 
 use bytes::Bytes;
 use cairn_proto::security::Peer;

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CONNECTIONS_BESIDE_RAFT, HANDED_OVER_LIMIT, RunError, Services, kept_here, serve, transport};
 
-/// Far longer than anything here takes, and far shorter than the test runner waits.
+/// A timeout that is far above any expected duration and far below the test runner's own.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How a client begins: the preface of HTTP/2, and settings that change nothing.
+/// The HTTP/2 client preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const FRAME_HEADER_BYTES: usize = 9;
 const SETTINGS: u8 = 4;
@@ -38,7 +38,7 @@ async fn start() -> Serving {
     Serving { address, stop, task }
 }
 
-/// A connection that the server has taken: it has sent its settings.
+/// Connects, and waits for the server's SETTINGS frame.
 async fn greeted(address: SocketAddr) -> TcpStream {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let mut header = [0; FRAME_HEADER_BYTES];
@@ -60,7 +60,7 @@ async fn connections_are_kept_while_there_are_places_and_handed_over_otherwise()
     }
     let client = TcpStream::connect(address).await.unwrap();
     let other = tokio::select! {
-        _ = here.next() => panic!("there is no place for it"),
+        _ = here.next() => panic!("the connection must be handed over when no slot is free"),
         other = others.recv() => other.unwrap(),
     };
     assert_eq!(other.peer_addr().unwrap(), client.local_addr().unwrap());
@@ -69,7 +69,7 @@ async fn connections_are_kept_while_there_are_places_and_handed_over_otherwise()
     kept.push(here.next().await.unwrap().unwrap());
     drop(others);
     clients.push(TcpStream::connect(address).await.unwrap());
-    assert!(here.next().await.is_none(), "nobody takes what there is no place for");
+    assert!(here.next().await.is_none(), "the stream must end when the handover channel closes");
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn a_connection_beyond_the_places_is_served_while_this_thread_does_somethi
     let mut other = sockets.pop().unwrap().into_std().unwrap();
     other.set_nonblocking(false).unwrap();
     other.set_read_timeout(Some(PATIENCE)).unwrap();
-    // From here on this thread waits in calls of the system.
+    // The blocking calls below stall the Raft thread, so only the second thread can respond.
     other.write_all(PREFACE).unwrap();
     let mut header = [0; FRAME_HEADER_BYTES];
     while (header[3], header[4]) != (SETTINGS, ACKNOWLEDGED) {
@@ -90,7 +90,7 @@ async fn a_connection_beyond_the_places_is_served_while_this_thread_does_somethi
         other.read_exact(&mut vec![0; payload_bytes(&header)]).unwrap();
     }
     serving.stop.cancel();
-    timeout(PATIENCE, serving.task).await.expect("it stops").unwrap().unwrap();
+    timeout(PATIENCE, serving.task).await.expect("the server stops in time").unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -101,6 +101,6 @@ async fn silent_peers_of_both_threads_do_not_hold_a_stop_up() {
         sockets.push(greeted(serving.address).await);
     }
     serving.stop.cancel();
-    timeout(PATIENCE, serving.task).await.expect("it stops").unwrap().unwrap();
+    timeout(PATIENCE, serving.task).await.expect("the server stops in time").unwrap().unwrap();
     drop(sockets);
 }

@@ -1,4 +1,4 @@
-//! Open segments that lack a chunk.
+//! Tests of open segments that lack a chunk.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use cairn_proto::wire::{self, NodeRole};
 use super::{heartbeat, named};
 use crate::fakes::World;
 
-/// The report of a client whose first node has `role`, while the others hold their chunks.
+/// Builds a report in which the first node has `role` and the other nodes hold their chunks.
 fn report(session: SessionId, opened: &wire::OpenTransactionResponse, role: NodeRole) -> wire::OpenTransactionState {
     let mut roles = vec![NodeRole::Holds.into(); 6];
     roles[0] = role.into();

@@ -1,4 +1,4 @@
-//! Nodes in the place of lost ones.
+//! Tests of replacing a node during a write.
 
 use std::collections::HashSet;
 
@@ -17,7 +17,7 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-/// Asks for a node in place of the first of these, as earlier versions of the client do.
+/// Requests a replacement for the first node without boot ids, as format 1 clients do.
 async fn replace(
     world: &World,
     session: SessionId,
@@ -26,7 +26,7 @@ async fn replace(
     replace_as_of(world, session, opened, Vec::new()).await
 }
 
-/// The same, where cells were sent under these boots.
+/// Requests a replacement for the first node, reporting the given boot ids.
 async fn replace_as_of(
     world: &World,
     session: SessionId,
@@ -54,7 +54,7 @@ async fn a_lost_node_is_replaced_by_one_that_has_no_chunk_and_admitted_the_sessi
         assert_eq!(target.boot, node.boot.to_wire());
     });
     let reserved = world.leader.transactions().reserved_bytes(NodeId::from_wire(&target.id).unwrap());
-    assert_eq!(reserved, 100_000, "as much as was sent to the others");
+    assert_eq!(reserved, 100_000, "the replacement must get the same reservation as the other nodes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,8 +70,7 @@ async fn the_next_master_replaces_what_it_did_not_open() {
     assert_eq!(places, (1..=7).map(|number| id(number).to_wire()).collect());
 }
 
-/// What a commit does not name of what was written to is cleared: chunks of lost nodes and of replacements that were
-/// lost themselves.
+/// Locations that were written to but that the commit does not use become garbage.
 #[tokio::test(start_paused = true)]
 async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
     let world = World::new(7).await;
@@ -122,7 +121,7 @@ async fn a_lost_node_that_was_started_again_is_chosen_and_none_that_keeps_its_ch
     assert_eq!(target.id, opened.targets[0].id);
     world.nodes.with(target.id[0], |node| assert_eq!(target.boot, node.boot.to_wire()));
     let refused = refusal(replace(&world, session, &opened).await);
-    assert!(matches!(refused, Refusal::TooFewNodes { .. }), "an earlier client takes no node twice: {refused}");
+    assert!(matches!(refused, Refusal::TooFewNodes { .. }), "a format 1 client must not get the same node twice: {refused}");
 }
 
 #[tokio::test(start_paused = true)]
