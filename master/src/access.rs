@@ -5,7 +5,7 @@ mod guard;
 mod keys;
 mod validity;
 
-pub use deletion_log::{Cause, Removal, log_removals};
+pub use deletion_log::{RemovalCause, RemovedBlob, log_removals};
 pub use guard::AccessGuard;
 pub use keys::{AccessKeys, own_prefixes, rights};
 pub use validity::time_text;

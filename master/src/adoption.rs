@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use found_segment::FoundSegment;
 use plan::{AdoptedFile, plan_adoption};
 
-use crate::blobs::{CommitContext, Origin};
+use crate::blobs::{CommitContext, CommitPermissions};
 use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::inventory::{ListedChunk, before, is_unknown};
@@ -100,16 +100,16 @@ impl Adoption {
         }
         let unreadable = self.unreadable_blob(&commit.key).await?;
         let context = CommitContext {
-            origin: Origin::default(),
+            origin: CommitPermissions::default(),
             client: own.writer()?,
             serial: self.serials.next().await?,
             now_ms: self.clock.unix_ms(),
-            written_to: Vec::new(),
+            assigned_places: Vec::new(),
             allowed_holes: Layout::code,
         };
         let file = AdoptedFile { own, earlier, unreadable, keep_both };
         let plan = |session: &mut StoreSession| {
-            self.ledger.check_room()?;
+            self.ledger.check_free_space()?;
             plan_adoption(session, &file, &context)
         };
         let adopted = self.ledger.transact(plan).await?.result;
@@ -129,10 +129,10 @@ impl Adoption {
         };
         for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
             let (found, listed) = self.find(segment.id).await?;
-            let is_silent = |place: ChunkPlace| {
+            let is_unresponsive = |place: ChunkPlace| {
                 self.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
             };
-            if !found.may_be_readable(&segment, is_silent) {
+            if !found.may_be_readable(&segment, is_unresponsive) {
                 return Ok(Some(blob));
             }
         }

@@ -5,13 +5,13 @@
 
 mod contradictions;
 mod manager;
-mod named;
+mod partial_settings;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub use contradictions::{contradictions, tell_contradictions};
 pub use manager::{SettingsManager, current, establish};
-pub use named::{describe, merged, texts};
+pub use partial_settings::{describe, merge_settings, texts};
 pub use settings::ClusterSettings;
 pub(crate) use settings::whole_ms;

@@ -195,14 +195,14 @@ impl Config {
         let stripe_size_bytes = self.stripe_size.map(|size| size.as_u64());
         let layout = named.unwrap_or_default();
         Layout::new(
-            narrow(layout.data()),
-            narrow(layout.code()),
-            cell_size_bytes.unwrap_or_else(|| narrow(layout.cell_size_bytes())),
+            to_u32(layout.data()),
+            to_u32(layout.code()),
+            cell_size_bytes.unwrap_or_else(|| to_u32(layout.cell_size_bytes())),
             stripe_size_bytes.unwrap_or_else(|| layout.stripe_size_bytes()),
         )?;
         Ok(wire::ClusterSettings {
-            data: named.map(|layout| narrow(layout.data())),
-            code: named.map(|layout| narrow(layout.code())),
+            data: named.map(|layout| to_u32(layout.data())),
+            code: named.map(|layout| to_u32(layout.code())),
             cell_size_bytes,
             stripe_size_bytes,
             overwrite: self.overwrite.map(|overwrite| wire::OverwritePolicy::from(overwrite).into()),
@@ -219,11 +219,16 @@ impl Config {
             return Err(invalid("id 0 is invalid; ids start at 1".to_owned()));
         }
         if self.members.is_empty() == self.join.is_empty() {
-            return Err(invalid("set exactly one of members (to create a group) and join (to join an existing group)".to_owned()));
+            return Err(invalid(
+                "set exactly one of members (to create a group) and join (to join an existing group)".to_owned(),
+            ));
         }
         for (index, member) in self.members.iter().enumerate() {
             if self.members[..index].iter().any(|other| other.id == member.id || other.address == member.address) {
-                return Err(invalid(format!("duplicate id {} or address {}; each member needs its own", member.id, member.address)));
+                return Err(invalid(format!(
+                    "duplicate id {} or address {}; each member needs its own",
+                    member.id, member.address
+                )));
             }
         }
         if self.members.is_empty() {
@@ -231,7 +236,10 @@ impl Config {
             return Ok(MemberConfig { id: self.id, name: self.name.clone(), address });
         }
         if self.address.is_some() {
-            return Err(invalid("address is valid only with join; remove it and set the address in this master's members entry".to_owned()));
+            return Err(invalid(
+                "address is valid only with join; remove it and set the address in this master's members entry"
+                    .to_owned(),
+            ));
         }
         let own = self.members.iter().find(|member| member.id == self.id).cloned();
         own.ok_or_else(|| invalid(format!("this master's id {} is not in the list; add an entry for it", self.id)))
@@ -240,9 +248,9 @@ impl Config {
     /// Validates and returns the retention settings of the Raft log.
     pub fn log_options(&self) -> Result<LogOptions, InvalidConfig> {
         let LogConfig { keep_entries, snapshot_every_entries } = self.log;
-        let sound = SNAPSHOT_EVERY_ENTRIES.contains(&snapshot_every_entries)
+        let is_valid = SNAPSHOT_EVERY_ENTRIES.contains(&snapshot_every_entries)
             && (snapshot_every_entries..=KEEP_ENTRIES_LIMIT).contains(&keep_entries);
-        if sound { Ok(LogOptions { keep_entries, snapshot_every_entries }) } else { Err(InvalidConfig::Log) }
+        if is_valid { Ok(LogOptions { keep_entries, snapshot_every_entries }) } else { Err(InvalidConfig::Log) }
     }
 
     /// Validates and returns the settings for the elected master's components.
@@ -284,7 +292,7 @@ impl Config {
     }
 }
 
-fn narrow(number: usize) -> u32 {
+fn to_u32(number: usize) -> u32 {
     u32::try_from(number).expect("layout values fit in 32 bits")
 }
 

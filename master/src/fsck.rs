@@ -4,16 +4,17 @@
 //! reported only if it persists in a second listing and a newer view.
 
 mod comparison;
-mod inspection;
+mod error;
 mod inventories;
 mod keys_and_blobs;
 mod merge;
 mod paged_list;
 mod problem;
 mod reporter;
+mod runner;
 mod segments;
 #[cfg(test)]
 mod tests;
 mod uses;
 
-pub use inspection::{Inspection, Inspector, MESSAGES};
+pub use runner::{FSCK_CHANNEL_CAPACITY, FsckRun, FsckRunner};

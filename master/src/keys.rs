@@ -54,7 +54,7 @@ const CLIENTS: &[u8] = b"client/";
 /// Number of response slots per session, and thus the maximum number of mutations that a client has in flight.
 pub const SLOTS_PER_CLIENT: u64 = 64;
 
-fn joined(prefix: &[u8], rest: &[u8]) -> Bytes {
+fn with_prefix(prefix: &[u8], rest: &[u8]) -> Bytes {
     [prefix, rest].concat().into()
 }
 
@@ -72,67 +72,67 @@ pub fn end_of(prefix: &[u8]) -> Bytes {
 
 /// Returns the smallest key greater than `key`.
 pub fn successor(key: &[u8]) -> Bytes {
-    joined(key, &[0])
+    with_prefix(key, &[0])
 }
 
 /// Returns the store key of a key's entry.
 pub fn key(key: &Key) -> Bytes {
-    joined(KEYS, key.as_str().as_bytes())
+    with_prefix(KEYS, key.as_str().as_bytes())
 }
 
 /// Returns the store key of a value of the key-value service.
 pub fn value(key: &Key) -> Bytes {
-    joined(VALUES, key.as_str().as_bytes())
+    with_prefix(VALUES, key.as_str().as_bytes())
 }
 
 /// Returns the store key of a blob record.
 pub fn blob(id: BlobId) -> Bytes {
-    joined(BLOBS, id.as_bytes())
+    with_prefix(BLOBS, id.as_bytes())
 }
 
 /// Returns the store key of a segment record.
 pub fn segment(id: SegmentId) -> Bytes {
-    joined(SEGMENTS, id.as_bytes())
+    with_prefix(SEGMENTS, id.as_bytes())
 }
 
 /// Returns the store key of a session record.
 pub fn session(id: SessionId) -> Bytes {
-    joined(SESSIONS, &id.0.to_be_bytes())
+    with_prefix(SESSIONS, &id.0.to_be_bytes())
 }
 
 /// Returns the store key of a node record.
 pub fn node(id: NodeId) -> Bytes {
-    joined(NODES, id.as_bytes())
+    with_prefix(NODES, id.as_bytes())
 }
 
 /// Returns the store key of an access key record.
 pub fn access_key(id: AccessKeyId) -> Bytes {
-    joined(ACCESS_KEYS, id.as_bytes())
+    with_prefix(ACCESS_KEYS, id.as_bytes())
 }
 
 /// Returns the store key of a node's event log.
 pub fn node_events(id: NodeId) -> Bytes {
-    joined(NODE_EVENTS, id.as_bytes())
+    with_prefix(NODE_EVENTS, id.as_bytes())
 }
 
 /// Returns the store key of the deletion record written at log `index`.
 pub fn deleted(index: u64) -> Bytes {
-    joined(DELETED, &index.to_be_bytes())
+    with_prefix(DELETED, &index.to_be_bytes())
 }
 
 /// Returns the store key of a segment's garbage record.
 pub fn garbage(id: SegmentId) -> Bytes {
-    joined(GARBAGE, id.as_bytes())
+    with_prefix(GARBAGE, id.as_bytes())
 }
 
 /// Returns the store key of a segment's repair record.
 pub fn repair(id: SegmentId) -> Bytes {
-    joined(REPAIRS, id.as_bytes())
+    with_prefix(REPAIRS, id.as_bytes())
 }
 
 /// Returns the store key of a session's revocation record.
 pub fn revocation(id: SessionId) -> Bytes {
-    joined(REVOCATIONS, &id.0.to_be_bytes())
+    with_prefix(REVOCATIONS, &id.0.to_be_bytes())
 }
 
 /// Returns the prefix of a session's abort markers.
@@ -142,7 +142,7 @@ pub fn aborted_of(session: SessionId) -> Bytes {
 
 /// Returns `aborted/<session>/<segment>`, the key of the marker that prevents the segment from being committed.
 pub fn aborted(session: SessionId, segment: SegmentId) -> Bytes {
-    joined(&aborted_of(session), segment.as_bytes())
+    with_prefix(&aborted_of(session), segment.as_bytes())
 }
 
 /// Returns `client/<session>/<slot>`, the key that stores the response to request `sequence`.
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_behind_all_of_its_keys() {
+    fn prefix_end_sorts_after_all_its_keys() {
         let id = SegmentId::from_bytes([0xff; 16]);
         assert!(segment(id) < end_of(SEGMENTS));
         assert!(successor(&segment(id)) < end_of(SEGMENTS));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_and_slots_of_sessions_do_not_mix() {
+    fn keys_of_different_sessions_do_not_collide() {
         let id = SegmentId::generate();
         assert!(!aborted(SessionId(256), id).starts_with(&aborted_of(SessionId(1))));
         let distinct = slots(SessionId(1)).chain(slots(SessionId(2))).collect::<std::collections::HashSet<_>>();

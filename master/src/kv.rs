@@ -1,8 +1,8 @@
 //! The public key-value service: small values, linearizable, each change applied exactly once.
 
-mod listing;
+mod list;
 mod manager;
 #[cfg(test)]
 mod tests;
 
-pub use manager::Values;
+pub use manager::KeyValueManager;

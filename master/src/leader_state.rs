@@ -21,28 +21,28 @@ use crate::blobs::{Blobs, Overwrite};
 use crate::clock::Clock;
 use crate::cluster_settings::{SettingsManager, contradictions};
 use crate::failure::{Failure, StateError};
-use crate::fsck::Inspector;
+use crate::fsck::FsckRunner;
 use crate::jobs::{Collection, OrphanSweep, Rebalancing, Reconstruction, RepairSettings};
-use crate::kv::Values;
+use crate::kv::KeyValueManager;
 use crate::ledger::Ledger;
 use crate::lineage::StateGuard;
 use crate::nodes::{NodeClient, NodeTiming, Nodes, Orders, SegmentTokens};
 use crate::scheduler::{Score, placeable_bytes};
 use crate::serials::Serials;
-use crate::sessions::{Report, Sessions};
+use crate::sessions::{ReadReport, Sessions};
 use crate::state::State;
 use crate::status::CensusTaker;
 use crate::store::{Epoch, Store};
 use crate::transactions::{
-    AbortRequest, Aborter, NamedTransaction, Namer, OpenRequest, Opener, RedundancyCheck, ReplaceRequest,
-    TransactionTable,
+    AbortRequest, OpenRequest, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
+    TransactionReport, TransactionTable, TransactionTracker,
 };
 use crate::watching::Watchers;
 
 /// Interval between checks for expired sessions.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
-const HEARTBEATS_TO_REPORT: u32 = 5;
+const REPORT_WAIT_HEARTBEATS: u32 = 5;
 
 /// The validated settings of the elected master's components.
 #[derive(Debug, Clone)]
@@ -94,31 +94,31 @@ pub struct LeaderState {
     access_keys: AccessKeys,
     blobs: Blobs,
     adoption: Adoption,
-    values: Values,
+    values: KeyValueManager,
     watchers: Watchers,
-    opener: Opener,
-    aborter: Aborter,
-    namer: Namer,
+    opener: TransactionOpener,
+    aborter: TransactionAborter,
+    tracker: TransactionTracker,
     census: Arc<CensusTaker>,
     reconstruction: Arc<Reconstruction>,
     administration: NodeAdministration,
     sweep_wanted: Arc<Notify>,
-    inspector: Arc<Inspector>,
+    fsck_runner: Arc<FsckRunner>,
     rebalancing: Arc<Rebalancing>,
 }
 
 impl LeaderState {
     /// Loads the sessions and nodes from the replicated state, and creates the managers for `epoch`.
-    pub fn load(around: &Dependencies, epoch: Epoch, settings: Settings) -> Result<Self, Failure> {
-        let ledger = Ledger::new(Arc::clone(&around.store), epoch);
-        let clock = Arc::clone(&around.clock);
+    pub fn load(dependencies: &Dependencies, epoch: Epoch, settings: Settings) -> Result<Self, Failure> {
+        let ledger = Ledger::new(Arc::clone(&dependencies.store), epoch);
+        let clock = Arc::clone(&dependencies.clock);
         let view = ledger.view()?;
         let state = State(view.as_ref());
         let missing = || Refusal::NotReady { why: "the cluster has no id yet".to_owned() };
         let cluster = state.cluster()?.ok_or_else(missing)?;
         let guard = Arc::new(StateGuard::load(ledger.clone(), Arc::clone(&clock))?);
         let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_ask_for_tokens)?);
-        let orders = Orders::new(Arc::clone(&around.node_client), cluster, epoch, guard, tokens);
+        let orders = Orders::new(Arc::clone(&dependencies.node_client), cluster, epoch, guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
         let found_sessions = state.sessions()?;
         drop(view);
@@ -174,9 +174,9 @@ impl LeaderState {
                 Arc::clone(&nodes),
             ),
             adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
-            values: Values::new(ledger.clone()),
+            values: KeyValueManager::new(ledger.clone()),
             watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
-            opener: Opener::new(
+            opener: TransactionOpener::new(
                 ledger.clone(),
                 Arc::clone(&clock),
                 serials,
@@ -185,10 +185,20 @@ impl LeaderState {
                 Arc::clone(&transactions),
                 &settings,
             ),
-            aborter: Aborter::new(ledger.clone(), Arc::clone(&sessions), Arc::clone(&nodes), Arc::clone(&transactions)),
-            namer: Namer::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes), Arc::clone(&transactions)),
+            aborter: TransactionAborter::new(
+                ledger.clone(),
+                Arc::clone(&sessions),
+                Arc::clone(&nodes),
+                Arc::clone(&transactions),
+            ),
+            tracker: TransactionTracker::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&nodes),
+                Arc::clone(&transactions),
+            ),
             census,
-            inspector: Arc::new(Inspector::new(
+            fsck_runner: Arc::new(FsckRunner::new(
                 ledger.clone(),
                 Arc::clone(&clock),
                 Arc::clone(&nodes),
@@ -219,10 +229,12 @@ impl LeaderState {
         tasks.spawn(self.collection().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
-        tasks.spawn(Arc::clone(self).watch_sessions(stop.clone()));
+        tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
         match self.orphan_sweep() {
             Ok(sweep) => drop(tasks.spawn(sweep.run(stop.clone()))),
-            Err(error) => tracing::error!(%error, "cannot start the orphan sweep; it stays off until the next election"),
+            Err(error) => {
+                tracing::error!(%error, "cannot start the orphan sweep; it stays off until the next election");
+            }
         }
         tasks
     }
@@ -256,8 +268,8 @@ impl LeaderState {
     }
 
     /// Returns the fsck runner.
-    pub fn inspector(&self) -> &Arc<Inspector> {
-        &self.inspector
+    pub fn fsck_runner(&self) -> &Arc<FsckRunner> {
+        &self.fsck_runner
     }
 
     /// Creates the garbage collection job.
@@ -285,7 +297,7 @@ impl LeaderState {
         &self.administration
     }
 
-    async fn watch_sessions(self: Arc<Self>, stop: CancellationToken) {
+    async fn run_session_expiry(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -348,10 +360,10 @@ impl LeaderState {
     /// Handles a session heartbeat.
     pub fn heartbeat(&self, request: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, Failure> {
         let session = SessionId(request.session);
-        let report = Report::try_from(&request)?;
-        let named = NamedTransaction::all(session, request.transactions)?;
-        self.sessions.hear(session, report)?;
-        self.namer.name(session, &named)?;
+        let report = ReadReport::try_from(&request)?;
+        let named = TransactionReport::parse_all(session, request.transactions)?;
+        self.sessions.record_heartbeat(session, report)?;
+        self.tracker.apply_heartbeat(session, &named)?;
         let view = self.ledger.view()?;
         let cluster = State(view.as_ref()).cluster_settings()?;
         Ok(wire::HeartbeatResponse {
@@ -367,16 +379,16 @@ impl LeaderState {
     /// Closes a session at its client's request.
     pub async fn close_session(&self, session: SessionId) -> Result<(), Failure> {
         self.sessions.close(session).await?;
-        self.forget(session);
+        self.release_session(session);
         Ok(())
     }
 
     /// Ends the sessions that have timed out.
     pub async fn expire_sessions(&self) -> Result<(), Failure> {
-        self.sessions.expire(|session| self.forget(session)).await
+        self.sessions.expire(|session| self.release_session(session)).await
     }
 
-    fn forget(&self, session: SessionId) {
+    fn release_session(&self, session: SessionId) {
         self.transactions.remove_session(session);
         self.nodes.admissions().forget(session);
         self.ledger.forget(session);
@@ -390,7 +402,7 @@ impl LeaderState {
     /// Chooses a replacement for a node that an open transaction lost.
     pub async fn replace_target(&self, request: ReplaceRequest) -> Result<wire::ReplaceTargetResponse, Failure> {
         self.sessions.table().check(request.session())?;
-        self.namer.note(&request.open)?;
+        self.tracker.apply_report(&request.open)?;
         let target = self.opener.replace(&request).await?;
         Ok(wire::ReplaceTargetResponse { target: Some(target) })
     }
@@ -431,7 +443,7 @@ impl LeaderState {
     }
 
     /// Returns the manager of the key-value service.
-    pub fn values(&self) -> &Values {
+    pub fn values(&self) -> &KeyValueManager {
         &self.values
     }
 
@@ -459,7 +471,7 @@ impl LeaderState {
         let (writable, unwritable) = self.nodes.candidates();
         let (sessions, now) = (self.sessions.table(), self.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
-        let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * HEARTBEATS_TO_REPORT);
+        let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
         // Read this flag before the pending repairs: once it is false, their count is complete.
         let counting_repairs = self.reconstruction.is_counting();

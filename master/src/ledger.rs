@@ -1,11 +1,11 @@
 //! Access to the replicated store for one election. Every command carries the election's lease epoch.
 
-mod once;
+mod exactly_once;
 mod request_id;
 #[cfg(test)]
 mod tests;
 
-pub use once::Reply;
+pub use exactly_once::Reply;
 pub use request_id::RequestId;
 
 use std::collections::HashMap;
@@ -28,11 +28,11 @@ use crate::store::{
 };
 
 /// Maximum time that a read waits for this master to apply a log index that the client has already seen.
-const CATCH_UP_DEADLINE: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a majority to confirm a linearizable read. Shorter than a client's timeout for one attempt.
-const READ_INDEX_DEADLINE: Duration = Duration::from_secs(1);
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of attempts to plan a command after conflicts. Each conflict means that another command succeeded.
-const PLAN_TRIES: usize = 64;
+const MAX_PLAN_ATTEMPTS: usize = 64;
 
 /// Reads the replicated state and commits commands under one lease epoch.
 #[derive(Clone)]
@@ -43,12 +43,12 @@ pub struct Ledger {
     /// The highest log index committed through this ledger.
     latest_index: Arc<AtomicU64>,
     /// The highest `lowest_unanswered` sequence number that each session has sent.
-    answered_below: Arc<Mutex<HashMap<SessionId, u64>>>,
+    acknowledged_below: Arc<Mutex<HashMap<SessionId, u64>>>,
 }
 
 /// The result of a successful [`Ledger::transact`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transacted<T> {
+pub struct TransactResult<T> {
     /// The log index of the commit, or the view's applied index if nothing was written.
     pub index: u64,
     /// The value that the plan returned.
@@ -58,8 +58,8 @@ pub struct Transacted<T> {
 impl Ledger {
     /// Creates a ledger for the election with lease epoch `epoch`.
     pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
-        let (queue, latest_index, answered_below) = (CommandQueue::default(), Arc::default(), Arc::default());
-        Self { store, epoch, queue, latest_index, answered_below }
+        let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
+        Self { store, epoch, queue, latest_index, acknowledged_below }
     }
 
     /// Returns the lease epoch.
@@ -84,7 +84,7 @@ impl Ledger {
             return Ok(view);
         }
         drop(view);
-        if timeout(CATCH_UP_DEADLINE, self.store.wait_applied(min_applied_index)).await.is_err() {
+        if timeout(CATCH_UP_TIMEOUT, self.store.wait_applied(min_applied_index)).await.is_err() {
             let why = format!("this master has not applied log index {min_applied_index} yet");
             return Err(Refusal::NotReady { why }.into());
         }
@@ -94,8 +94,9 @@ impl Ledger {
     /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
     /// read index, and the lease record in the view must still have this ledger's epoch.
     pub async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
-        let index = timeout(READ_INDEX_DEADLINE, self.store.read_index()).await.ok().flatten();
-        let unconfirmed = || Refusal::NotReady { why: "a majority of masters did not confirm the read in time".to_owned() };
+        let index = timeout(READ_INDEX_TIMEOUT, self.store.read_index()).await.ok().flatten();
+        let unconfirmed =
+            || Refusal::NotReady { why: "a majority of masters did not confirm the read in time".to_owned() };
         let index = index.ok_or_else(unconfirmed)?;
         let view = self.view_at(index).await?;
         match State(view.as_ref()).lease()? {
@@ -124,13 +125,13 @@ impl Ledger {
     pub async fn transact<T>(
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
-    ) -> Result<Transacted<T>, Failure> {
+    ) -> Result<TransactResult<T>, Failure> {
         let mut turn: Option<Turn> = None;
-        for _ in 0..PLAN_TRIES {
+        for _ in 0..MAX_PLAN_ATTEMPTS {
             let mut session = StoreSession::new(self.store.view()?);
             let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
             if !session.has_writes() {
-                return Ok(Transacted { index: read_at, result });
+                return Ok(TransactResult { index: read_at, result });
             }
             let command = session.into_command();
             let claims = Claims::of(&command);
@@ -143,7 +144,7 @@ impl Ledger {
                 }
             }
             match self.propose(command).await {
-                Ok(index) => return Ok(Transacted { index, result }),
+                Ok(index) => return Ok(TransactResult { index, result }),
                 Err(CommitError::ConditionFailed { .. }) => self.wait_past(read_at).await?,
                 Err(error) => return Err(error.into()),
             }
@@ -161,9 +162,9 @@ impl Ledger {
     /// Waits until the applied index exceeds `index`. A failed condition was caused by a write after the view at
     /// `index`, so replanning any earlier would fail again.
     async fn wait_past(&self, index: u64) -> Result<(), Refusal> {
-        timeout(CATCH_UP_DEADLINE, self.store.wait_applied(index + 1))
-            .await
-            .map_err(|_| Refusal::NotReady { why: format!("timed out waiting for this master to apply log entries after index {index}") })
+        timeout(CATCH_UP_TIMEOUT, self.store.wait_applied(index + 1)).await.map_err(|_| Refusal::NotReady {
+            why: format!("timed out waiting for this master to apply log entries after index {index}"),
+        })
     }
 
     /// Returns the history of recently applied key changes.
@@ -177,7 +178,7 @@ impl Ledger {
     }
 
     /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.
-    pub fn check_room(&self) -> Result<(), Refusal> {
+    pub fn check_free_space(&self) -> Result<(), Refusal> {
         self.shortage().map_or(Ok(()), |what| Err(Refusal::NoSpace { what }))
     }
 

@@ -5,16 +5,16 @@
 //! latest election id and log index that it received.
 
 mod guard;
-mod outdated;
-mod reviewed;
+mod reviewed_nodes;
+mod rollback;
 #[cfg(test)]
 mod tests;
 
 use cairn_proto::wire::StateMark;
 
 pub use guard::StateGuard;
-pub use outdated::consequences;
-pub use reviewed::{add_reviewed, reviewed_nodes};
+pub use reviewed_nodes::{add_reviewed, reviewed_nodes};
+pub use rollback::mark_state_older;
 
 use crate::records::{ElectionRecord, LineageRecord};
 

@@ -19,30 +19,30 @@ const FIRST_SERIAL: u64 = 1_024;
 /// The allocator of serials.
 pub(crate) struct Serials {
     ledger: Ledger,
-    set_aside: Mutex<Range<u64>>,
+    reserved: Mutex<Range<u64>>,
 }
 
 impl Serials {
     /// Creates an allocator with no reserved range.
     pub(crate) fn new(ledger: Ledger) -> Self {
-        Self { ledger, set_aside: Mutex::new(0..0) }
+        Self { ledger, reserved: Mutex::new(0..0) }
     }
 
     /// Returns a unique serial. If the reserved range is used up, first raises the high-water mark durably.
     pub(crate) async fn next(&self) -> Result<u64, Failure> {
-        let mut set_aside = self.set_aside.lock().await;
-        if set_aside.is_empty() {
-            let start = self.ledger.transact(plan_set_aside).await?.result;
-            *set_aside = start..start + SERIALS_PER_COMMAND;
+        let mut reserved = self.reserved.lock().await;
+        if reserved.is_empty() {
+            let start = self.ledger.transact(plan_reservation).await?.result;
+            *reserved = start..start + SERIALS_PER_COMMAND;
         }
-        let serial = set_aside.start;
-        set_aside.start += 1;
+        let serial = reserved.start;
+        reserved.start += 1;
         Ok(serial)
     }
 }
 
 /// Raises the high-water mark and returns its previous value.
-fn plan_set_aside(session: &mut StoreSession) -> Result<u64, Failure> {
+fn plan_reservation(session: &mut StoreSession) -> Result<u64, Failure> {
     let mark = State(session).number(keys::SERIAL)?;
     let start = mark.map_or(FIRST_SERIAL, |mark| mark.record);
     session.put(keys::SERIAL, encode(&NumberRecord { value: start + SERIALS_PER_COMMAND }));
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn serials_go_on_when_the_range_is_used_up() {
+    async fn allocator_reserves_a_new_range_when_exhausted() {
         let serials = Serials::new(ledger());
         let first = serials.next().await.unwrap();
         for _ in 1..SERIALS_PER_COMMAND {

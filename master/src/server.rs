@@ -1,8 +1,8 @@
 //! The master process: startup, serving and graceful shutdown.
 
-mod divided;
-mod placed_socket;
 mod serving_thread;
+mod slot_socket;
+mod two_threads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::environment::Environment;
 use crate::group::Group;
 use crate::leader_state::{Dependencies, Settings};
 use crate::leadership::Leadership;
-use crate::lineage::consequences;
+use crate::lineage::mark_state_older;
 use crate::nodes::GrpcNodeClient;
 use crate::service::{
     AccessService, AdminService, KeyValueService, MetadataService, NodeAdminService, RegistryService, SettingsService,
@@ -37,9 +37,9 @@ use crate::store::{
 /// Maximum number of concurrent requests per connection.
 const STREAMS_PER_CONNECTION: u32 = 1024;
 /// Timeout for releasing the lease at shutdown. If it passes, the lease is left to expire.
-const FAREWELL_DEADLINE: Duration = Duration::from_millis(600);
+const LEASE_RELEASE_TIMEOUT: Duration = Duration::from_millis(600);
 /// Time that in-flight requests get to finish at shutdown.
-const DRAIN_DEADLINE: Duration = Duration::from_millis(300);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// An error that prevents a master from starting, or stops it.
 #[derive(Debug, thiserror::Error)]
@@ -163,10 +163,10 @@ impl ListeningMaster {
 /// second thread serves excess connections so that they do not delay Raft.
 pub(crate) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return divided::serve(services, listener, stop).await;
+        return two_threads::serve(services, listener, stop).await;
     }
     let incoming = transport::tcp_incoming(listener);
-    transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE).await;
+    transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
     Ok(())
 }
 
@@ -215,12 +215,12 @@ impl Master {
             OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
             _ => RunError::Open { dir, error },
         })?;
-        let around = Dependencies {
+        let dependencies = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
             clock,
             node_client: Arc::new(GrpcNodeClient::new(connector)),
         };
-        let leadership = Arc::new(Leadership::new(around, settings));
+        let leadership = Arc::new(Leadership::new(dependencies, settings));
         let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>)
             .with(raft.into_server())
             .with(AdminService::new(Arc::clone(&store)).into_server())
@@ -257,7 +257,7 @@ impl Master {
         };
         retire.cancel();
         following.await?;
-        farewell(&store).await;
+        release_lease(&store).await;
         close.cancel();
         serving.await??;
         ended
@@ -269,8 +269,8 @@ fn unexpected_end() -> RunError {
 }
 
 /// Shuts down the store and releases the lease. Must run while the server still accepts Raft requests.
-async fn farewell(store: &ReplicatedStore) {
-    if tokio::time::timeout(FAREWELL_DEADLINE, store.shutdown()).await.is_err() {
+async fn release_lease(store: &ReplicatedStore) {
+    if tokio::time::timeout(LEASE_RELEASE_TIMEOUT, store.shutdown()).await.is_err() {
         tracing::warn!("timed out releasing the lease during shutdown; the lease will expire instead");
     }
 }
@@ -286,7 +286,7 @@ pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
     let options = recovery_options(config, &environment)?;
     let unix_ms = environment.clock.unix_ms();
     let cause = format!("{} was recovered as the only master after the others were lost", config.name);
-    Ok(store::recover(&options, |view| consequences(view, cause, unix_ms)).await?)
+    Ok(store::recover(&options, |view| mark_state_older(view, cause, unix_ms)).await?)
 }
 
 /// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
@@ -297,7 +297,8 @@ pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupCont
     let made_at_ms = backup.header().made_at_ms;
     let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
     let cause = format!("it was restored from a backup of {made_at}");
-    let (files, records) = store::restore(&options, backup, inspect, |view| consequences(view, cause, unix_ms)).await?;
+    let (files, records) =
+        store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, unix_ms)).await?;
     Ok(BackupContents::new(made_at, made_at_ms, files, records))
 }
 

@@ -7,5 +7,5 @@ mod table;
 mod tests;
 
 pub use manager::Sessions;
-pub use session::{Report, Session};
+pub use session::{ReadReport, Session};
 pub use table::SessionTable;

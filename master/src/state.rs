@@ -39,7 +39,7 @@ pub fn decode<M: Message + Default>(key: &[u8], value: &[u8]) -> Result<M, Damag
 }
 
 /// Extracts the user's key from the store key `at` of a key entry.
-pub fn key_text(at: &[u8]) -> Result<&str, DamagedRecord> {
+pub fn decode_key(at: &[u8]) -> Result<&str, DamagedRecord> {
     let text = at.strip_prefix(keys::KEYS).and_then(|text| std::str::from_utf8(text).ok());
     text.filter(|text| Key::check(text).is_ok()).ok_or_else(|| damaged(at, &"the record's key is not a valid file key"))
 }
@@ -49,7 +49,7 @@ pub fn damaged(key: &[u8], why: &impl ToString) -> DamagedRecord {
     DamagedRecord { key: key.escape_ascii().to_string(), why: why.to_string() }
 }
 
-fn checked<W, T>(key: &[u8], value: &[u8]) -> Result<T, DamagedRecord>
+fn decode_validated<W, T>(key: &[u8], value: &[u8]) -> Result<T, DamagedRecord>
 where
     W: Message + Default,
     T: TryFrom<W, Error = Refusal>,
@@ -74,7 +74,7 @@ impl State<'_> {
         T: TryFrom<W, Error = Refusal>,
     {
         let Some(found) = self.0.get(key)? else { return Ok(None) };
-        Ok(Some(Stored { version: found.version, record: checked::<W, T>(key, &found.value)? }))
+        Ok(Some(Stored { version: found.version, record: decode_validated::<W, T>(key, &found.value)? }))
     }
 
     /// Returns the entry of a key.
@@ -159,7 +159,8 @@ impl State<'_> {
     pub fn sessions(&self) -> Result<Vec<(SessionId, SessionRecord)>, StateError> {
         let mut sessions = Vec::new();
         self.each(keys::SESSIONS, |key, found| {
-            let id = keys::number_in(keys::SESSIONS, key).ok_or_else(|| damaged(key, &"the record's key has no valid session id"))?;
+            let id = keys::number_in(keys::SESSIONS, key)
+                .ok_or_else(|| damaged(key, &"the record's key has no valid session id"))?;
             sessions.push((SessionId(id), decode(key, &found.record)?));
             Ok(())
         })?;
@@ -170,7 +171,7 @@ impl State<'_> {
     pub fn nodes(&self) -> Result<Vec<Stored<Node>>, StateError> {
         let mut nodes = Vec::new();
         self.each(keys::NODES, |key, found| {
-            let record = checked::<wire::NodeInfo, Node>(key, &found.record)?;
+            let record = decode_validated::<wire::NodeInfo, Node>(key, &found.record)?;
             nodes.push(Stored { version: found.version, record });
             Ok(())
         })?;
@@ -200,12 +201,12 @@ impl State<'_> {
 
 /// Decodes and validates a segment record.
 pub fn decode_segment(key: &[u8], value: &[u8]) -> Result<Segment, DamagedRecord> {
-    checked::<wire::Segment, _>(key, value)
+    decode_validated::<wire::Segment, _>(key, value)
 }
 
 /// Decodes and validates a blob record.
 pub fn decode_blob(key: &[u8], value: &[u8]) -> Result<Blob, DamagedRecord> {
-    checked::<wire::Blob, _>(key, value)
+    decode_validated::<wire::Blob, _>(key, value)
 }
 
 /// Decodes a key entry.

@@ -3,22 +3,26 @@
 //! After an election, client heartbeats restore their space reservations and key locks. Whether a transaction may
 //! commit depends only on replicated records.
 
-mod aborting;
-mod naming;
-mod opening;
+mod abort;
+mod open_request;
+mod opener;
 mod redundancy;
-mod replacing;
+mod replace_request;
 mod reservation;
+mod segment_nodes;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tracker;
 mod transaction;
 
-pub use aborting::{AbortRequest, Aborter};
-pub use naming::{NamedTransaction, Namer};
-pub use opening::{OpenRequest, Opener};
-pub use redundancy::{DegradedWrites, RedundancyCheck, SegmentNodes};
-pub use replacing::ReplaceRequest;
+pub use abort::{AbortRequest, TransactionAborter};
+pub use open_request::OpenRequest;
+pub use opener::TransactionOpener;
+pub use redundancy::{DegradedWrites, RedundancyCheck};
+pub use replace_request::ReplaceRequest;
 pub use reservation::reserved_bytes;
-pub use table::{Begun, NameClaim, TransactionTable};
+pub use segment_nodes::SegmentNodes;
+pub use table::{BeginOutcome, KeyLockGuard, TransactionTable};
+pub use tracker::{TransactionReport, TransactionTracker};
 pub use transaction::OpenTransaction;

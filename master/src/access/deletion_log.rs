@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// The operation that removed a blob from its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum RemovalCause {
     /// The key was deleted.
     Delete,
     /// A commit replaced the contents.
@@ -25,18 +25,18 @@ pub enum Cause {
 
 /// A blob that a command removes from its key.
 #[derive(Debug, Clone)]
-pub struct Removal {
+pub struct RemovedBlob {
     /// The key that pointed at the blob.
     pub key: Key,
     /// The removed blob.
     pub blob: BlobId,
     /// The operation that removed the blob.
-    pub cause: Cause,
+    pub cause: RemovalCause,
 }
 
 /// Logs the blobs that one command removed. If `is_confirmed` is false, the outcome is logged as unknown: the next
 /// elected master may still commit the command, and would not log it.
-pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[Removal], is_confirmed: bool) {
+pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[RemovedBlob], is_confirmed: bool) {
     if removals.is_empty() {
         return;
     }
@@ -47,12 +47,12 @@ pub fn log_removals(ledger: &Ledger, by: &Requester, removals: &[Removal], is_co
     }
     let (identity, address, by) = (by.identity(), by.address(), by.agent());
     let outcome = if is_confirmed { "done" } else { "unknown" };
-    for Removal { key, blob, cause } in removals {
+    for RemovedBlob { key, blob, cause } in removals {
         let action = match cause {
-            Cause::Delete => "delete",
-            Cause::Overwrite => "overwrite",
-            Cause::Append => "append",
-            Cause::Rename => "rename-over",
+            RemovalCause::Delete => "delete",
+            RemovalCause::Overwrite => "overwrite",
+            RemovalCause::Append => "append",
+            RemovalCause::Rename => "rename-over",
         };
         tracing::info!(
             target: AUDIT_TARGET,

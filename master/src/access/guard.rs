@@ -18,14 +18,14 @@ use crate::state::State;
 /// Authorizes each request against the sender's role and access key.
 pub struct AccessGuard {
     leadership: Arc<Leadership>,
-    takes_plaintext: bool,
+    accepts_plaintext: bool,
 }
 
 impl AccessGuard {
     /// Creates a guard. If `accepts_plaintext` is set, unauthenticated peers have full access, so that a running
     /// cluster can migrate to TLS.
-    pub fn new(leadership: Arc<Leadership>, takes_plaintext: bool) -> Self {
-        Self { leadership, takes_plaintext }
+    pub fn new(leadership: Arc<Leadership>, accepts_plaintext: bool) -> Self {
+        Self { leadership, accepts_plaintext }
     }
 
     /// Checks a request against the session and access key records. Redirects to the elected master if needed, because
@@ -64,9 +64,9 @@ impl AccessGuard {
 impl Guard for AccessGuard {
     fn admit(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Refusal> {
         if peer == Peer::Stranger {
-            return if self.takes_plaintext { Ok(()) } else { Err(stranger()) };
+            return if self.accepts_plaintext { Ok(()) } else { Err(access_key_required()) };
         }
-        if !may_have(peer, needs.role) {
+        if !can_act_as(peer, needs.role) {
             return Err(denied("these credentials are not valid for this kind of request"));
         }
         self.check_records(peer, needs).map_err(|failure| match failure {
@@ -78,7 +78,7 @@ impl Guard for AccessGuard {
 
 /// Returns whether this kind of peer can act in `role`. Masters also act as clients, because they query the elected
 /// master for their status page.
-fn may_have(peer: Peer, role: Role) -> bool {
+fn can_act_as(peer: Peer, role: Role) -> bool {
     match role {
         Role::Member => true,
         Role::Client | Role::Administrator => matches!(peer, Peer::Administrator | Peer::Key(_) | Peer::Master),
@@ -121,7 +121,7 @@ fn check_key(state: &State<'_>, id: AccessKeyId, needs: &Needs<'_>, now_ms: u64)
     }
 }
 
-fn stranger() -> Refusal {
+fn access_key_required() -> Refusal {
     let why = "this cluster requires an access key; pass its file with --access-key or CAIRN_ACCESS_KEY_FILE";
     Refusal::NotAuthenticated { why: why.to_owned() }
 }

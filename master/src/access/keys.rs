@@ -21,15 +21,15 @@ use crate::state::{State, decode, encode};
 use crate::store::StoreSession;
 
 /// Maximum number of access keys in a cluster.
-const KEYS_LIMIT: usize = 10_000;
+const MAX_ACCESS_KEYS: usize = 10_000;
 /// Maximum number of grants per access key.
-const GRANTS_LIMIT: usize = 64;
+const MAX_GRANTS: usize = 64;
 /// Maximum length of an access key's name.
 const NAME_LIMIT_BYTES: usize = 256;
 /// Maximum interval between two scans for expired access keys. Bounds the delay after a jump of the wall clock.
-const EXPIRY_PAUSE_LIMIT: Duration = Duration::from_secs(30);
+const MAX_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failure to disable expired access keys.
-const EXPIRY_RETRY: Duration = Duration::from_secs(1);
+const EXPIRY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Lists, stores and expires the cluster's access keys.
 #[derive(Clone)]
@@ -49,7 +49,10 @@ impl AccessKeys {
     /// Lists all access keys, oldest first.
     pub async fn list(&self) -> Result<wire::ListAccessKeysResponse, Failure> {
         let view = self.ledger.linearizable_view().await?;
-        Ok(wire::ListAccessKeysResponse { keys: all(&State(view.as_ref()))?, now_ms: self.clock.unix_ms().max(1) })
+        Ok(wire::ListAccessKeysResponse {
+            keys: all_access_keys(&State(view.as_ref()))?,
+            now_ms: self.clock.unix_ms().max(1),
+        })
     }
 
     /// Stores an access key durably. Updating an existing access key revokes all segment tokens, because its holder may
@@ -76,7 +79,7 @@ impl AccessKeys {
         loop {
             let pause = self.disable_expired_now().await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot disable expired access keys; retrying");
-                EXPIRY_RETRY
+                EXPIRY_RETRY_DELAY
             });
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -89,7 +92,7 @@ impl AccessKeys {
     /// Disables the access keys that have expired. Returns the delay until the next scan.
     async fn disable_expired_now(&self) -> Result<Duration, Failure> {
         let now_ms = self.clock.unix_ms();
-        let mut enabled = all(&State(self.ledger.view()?.as_ref()))?;
+        let mut enabled = all_access_keys(&State(self.ledger.view()?.as_ref()))?;
         enabled.retain(|key| !key.disabled);
         let (expired, valid): (Vec<_>, Vec<_>) = enabled.into_iter().partition(|key| key.is_expired(now_ms));
         if !expired.is_empty() {
@@ -103,7 +106,7 @@ impl AccessKeys {
             }
         }
         let next_ms = valid.iter().filter_map(wire::AccessKey::expiry_ms).min().unwrap_or(u64::MAX);
-        Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(EXPIRY_PAUSE_LIMIT))
+        Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(MAX_EXPIRY_SCAN_INTERVAL))
     }
 }
 
@@ -122,8 +125,8 @@ fn plan_put(
 ) -> Result<bool, Failure> {
     let state = State(session);
     let before = record(&state, id)?;
-    if before.is_none() && all(&state)?.len() >= KEYS_LIMIT {
-        return Err(invalid(format!("the limit of {KEYS_LIMIT} access keys is reached")).into());
+    if before.is_none() && all_access_keys(&state)?.len() >= MAX_ACCESS_KEYS {
+        return Err(invalid(format!("the limit of {MAX_ACCESS_KEYS} access keys is reached")).into());
     }
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
@@ -145,7 +148,10 @@ fn plan_put(
 }
 
 fn has_other_permanent_administrator(state: &State<'_>, id: AccessKeyId) -> Result<bool, Failure> {
-    let stored = all(state)?.into_iter().filter(is_permanent_administrator).map(|key| AccessKeyId::from_wire(&key.id));
+    let stored = all_access_keys(state)?
+        .into_iter()
+        .filter(is_permanent_administrator)
+        .map(|key| AccessKeyId::from_wire(&key.id));
     for other in stored.chain([Ok(Peer::ADMINISTRATOR_KEY)]) {
         let other = other.map_err(Refusal::from)?;
         // Unlike the scan, a point read becomes a condition of the command. So the command fails if the other
@@ -178,7 +184,7 @@ pub fn own_prefixes(state: &State<'_>, peer: Peer) -> Result<Vec<String>, StateE
     Ok(whole.map(|grant| grant.prefix).collect())
 }
 
-fn all(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError> {
+fn all_access_keys(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError> {
     let mut found: Vec<wire::AccessKey> = Vec::new();
     state.each(keys::ACCESS_KEYS, |at, stored| {
         found.push(decode(at, &stored.record)?);
@@ -197,8 +203,10 @@ fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
     if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {
         return Err(invalid(format!("invalid access key name: it must be 1 to {NAME_LIMIT_BYTES} bytes long")));
     }
-    if key.grants.len() > GRANTS_LIMIT || key.grants.iter().any(|grant| grant.prefix.len() > KEY_LIMIT_BYTES) {
-        let why = format!("too many or too long prefixes: the limit is {GRANTS_LIMIT} prefixes of {KEY_LIMIT_BYTES} bytes each");
+    if key.grants.len() > MAX_GRANTS || key.grants.iter().any(|grant| grant.prefix.len() > KEY_LIMIT_BYTES) {
+        let why = format!(
+            "too many or too long prefixes: the limit is {MAX_GRANTS} prefixes of {KEY_LIMIT_BYTES} bytes each"
+        );
         return Err(invalid(why));
     }
     Ok(())

@@ -46,18 +46,20 @@ impl FoundSegment {
         let decoded = wire::CommitBlobRequest::decode(self.commit.clone()).ok();
         let commit = decoded.and_then(|commit| CommitRequest::try_from(commit).ok());
         let seals_this = |commit: &CommitRequest| commit.sealed.as_ref().is_some_and(|(own, _)| own.id == self.id);
-        let unknown = || refused(format!("cannot adopt segment {}: none of its chunks records which file it belongs to", self.id));
+        let unknown = || {
+            refused(format!("cannot adopt segment {}: none of its chunks records which file it belongs to", self.id))
+        };
         commit.filter(seals_this).ok_or_else(unknown)
     }
 
     /// Returns the session that wrote the segment, according to the commit. Rebuilt chunks carry a different session.
     pub(super) fn writer(&self) -> Result<SessionId, Refusal> {
-        Ok(self.located(&[])?.0.transaction.session)
+        Ok(self.with_locations(&[])?.0.transaction.session)
     }
 
     /// Returns the segment with the locations at which its chunks were found. Ignores the `condemned` locations, which
     /// are queued for deletion.
-    pub(super) fn located(&self, condemned: &[ChunkPlace]) -> Result<(Segment, Layout), Refusal> {
+    pub(super) fn with_locations(&self, condemned: &[ChunkPlace]) -> Result<(Segment, Layout), Refusal> {
         let (mut segment, layout) = self.commit()?.sealed.expect("`commit` returns only requests that seal a segment");
         for index in 0..segment.chunks.len() {
             let place = self.places_of(&segment, index).find(|place| !condemned.contains(place));
@@ -67,9 +69,11 @@ impl FoundSegment {
     }
 
     /// Returns whether `segment` may be readable, counting the chunks that were found and those on unresponsive nodes.
-    pub(super) fn may_be_readable(&self, segment: &Segment, is_silent: impl Fn(ChunkPlace) -> bool) -> bool {
+    pub(super) fn may_be_readable(&self, segment: &Segment, is_unresponsive: impl Fn(ChunkPlace) -> bool) -> bool {
         let available = segment.chunks.iter().enumerate().filter(|(index, chunk)| {
-            chunk.cells == 0 || self.places_of(segment, *index).next().is_some() || chunk.place.is_some_and(&is_silent)
+            chunk.cells == 0
+                || self.places_of(segment, *index).next().is_some()
+                || chunk.place.is_some_and(&is_unresponsive)
         });
         available.count() >= segment.layout.data as usize
     }
@@ -79,7 +83,7 @@ impl FoundSegment {
         let stored_bytes = self.chunks.iter().map(|(_, chunk)| chunk.length_bytes).sum();
         let chunks = self.chunks.len() as u64;
         let unknown = wire::Orphan { segment: self.id.to_wire(), chunks, stored_bytes, ..wire::Orphan::default() };
-        let (Ok(commit), Ok((segment, layout))) = (self.commit(), self.located(&[])) else { return unknown };
+        let (Ok(commit), Ok((segment, layout))) = (self.commit(), self.with_locations(&[])) else { return unknown };
         let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
         wire::Orphan {
             key: commit.key.to_string(),

@@ -11,9 +11,9 @@ use cairn_proto::{Refusal, wire};
 
 use super::found_segment::FoundSegment;
 use super::refused;
-use crate::access::Cause;
+use crate::access::RemovalCause;
 use crate::blobs::{
-    CommitContext, CommitRequest, RenameRequest, Retired, plan_commit, plan_rename, plan_unused_segment,
+    CommitContext, CommitRequest, DeletedBlobs, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
 };
 use crate::failure::{Failure, StateError};
 use crate::garbage::garbage_of;
@@ -71,39 +71,39 @@ pub(super) fn plan_adoption(
     if let Some(adopted) = State(session).blob(commit.blob)? {
         return Ok(wire::AdoptOrphanResponse { key: adopted.record.key.to_string(), displaced_to: String::new() });
     }
-    commit.sealed = Some(located(&State(session), &file.own, &commit.key)?);
+    commit.sealed = Some(locate_readable(&State(session), &file.own, &commit.key)?);
     for earlier in &file.earlier {
         plan_earlier_segment(session, earlier, &commit.key, context)?;
     }
-    Retired::by(session, context.now_ms, |session, retired| {
+    DeletedBlobs::collect(session, context.now_ms, |session, deleted_blobs| {
         let mut displaced_to = String::new();
         let entry = State(session).entry(&commit.key)?.map(|entry| entry.record);
         let current = entry.map(|entry| State(session).blob(entry.blob)).transpose()?.flatten();
         if let Some(current) = current.map(|current| current.record) {
             match Conflict::of(&commit, &current, file.unreadable == Some(current.id)) {
                 Conflict::Superseded => {
-                    retired.add(session, current.id, &commit.key, Cause::Overwrite)?;
+                    deleted_blobs.add(session, current.id, &commit.key, RemovalCause::Overwrite)?;
                     session.delete(keys::key(&commit.key));
                 }
                 Conflict::OrphanIsNewer => {
                     let to = recovery_key(&commit.key, current.id)?;
                     displaced_to = to.to_string();
                     let rename = RenameRequest { from: commit.key.clone(), to, no_replace: true };
-                    plan_rename(session, &rename, ChangeTime::at(context.now_ms), retired)?;
+                    plan_rename(session, &rename, ChangeTime::at(context.now_ms), deleted_blobs)?;
                 }
                 Conflict::OrphanIsOlder if file.keep_both => commit.key = recovery_key(&commit.key, commit.blob)?,
                 Conflict::OrphanIsOlder => return Err(Refusal::KeyExists { key: commit.key.to_string() }.into()),
             }
         }
         commit.precondition = Precondition::Absent;
-        plan_commit(session, &commit, context, retired)?;
+        plan_commit(session, &commit, context, deleted_blobs)?;
         Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to })
     })
 }
 
 /// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
-fn located(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
-    let (segment, layout) = found.located(&garbage_of(state, found.id())?)?;
+fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
+    let (segment, layout) = found.with_locations(&garbage_of(state, found.id())?)?;
     let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
     if missing > layout.code() {
         let (key, lacking) = (key.as_str(), missing - layout.code());
@@ -133,7 +133,7 @@ fn plan_earlier_segment(
         let (key, other) = (key.as_str(), earlier.key.as_str());
         return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
     }
-    let (segment, layout) = located(&state, found, key)?;
+    let (segment, layout) = locate_readable(&state, found, key)?;
     plan_unused_segment(session, &segment, &layout, context)
 }
 

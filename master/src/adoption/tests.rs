@@ -33,7 +33,7 @@ fn ids(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_readable_file_under_the_key_is_kept_whatever_precondition_the_writer_had() {
+async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
     for precondition in [Precondition::None, Precondition::Absent, Precondition::Blob(BlobId::generate())] {
         let world = World::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
@@ -43,12 +43,16 @@ async fn a_readable_file_under_the_key_is_kept_whatever_precondition_the_writer_
             (blob_of(&world, "a").await, blob_of(&world, &adopted.displaced_to).await),
             (new.blob.clone(), old.blob)
         );
-        assert_eq!(world.leader.adoption().adopt(segment(&new), false).await.unwrap().key, "adoption must be idempotent", "it is idempotent");
+        assert_eq!(
+            world.leader.adoption().adopt(segment(&new), false).await.unwrap().key,
+            "adoption must be idempotent",
+            "it is idempotent"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_is_replaced_if_the_writer_named_it_or_its_chunks_are_gone() {
+async fn adoption_replaces_a_superseded_or_unreadable_file() {
     for is_named in [true, false] {
         let world = World::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
@@ -63,7 +67,7 @@ async fn a_file_is_replaced_if_the_writer_named_it_or_its_chunks_are_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_orphan_never_takes_the_key_of_a_newer_file() {
+async fn orphan_never_replaces_a_newer_file() {
     let world = World::new(6).await;
     let old = lose_commit(&world, "a", Precondition::None).await;
     let new = world.put(world.session().await, 1, "a").await;
@@ -73,7 +77,7 @@ async fn an_orphan_never_takes_the_key_of_a_newer_file() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_file_that_was_closed_last_gets_the_key_although_it_was_opened_first() {
+async fn last_closed_file_gets_the_key() {
     let world = World::new(6).await;
     let slow = lose_commit(&world, "a", Precondition::None).await;
     let quick = lose_commit(&world, "a", Precondition::None).await;
@@ -86,7 +90,7 @@ async fn the_file_that_was_closed_last_gets_the_key_although_it_was_opened_first
 }
 
 #[test]
-fn a_recovery_key_is_as_usable_as_its_key() {
+fn recovery_key_respects_length_limits() {
     for (length, limit) in [(1, 20), (254, 255), (256, 275), (KEY_LIMIT_BYTES, KEY_LIMIT_BYTES)] {
         let key = Key::try_from("é".repeat(length / 2) + &"k".repeat(length % 2)).unwrap();
         let recovered = recovery_key(&key, BlobId::generate()).unwrap();
@@ -95,7 +99,7 @@ fn a_recovery_key_is_as_usable_as_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
+async fn orphans_are_kept_until_all_nodes_are_reviewed() {
     let world = World::new(6).await;
     let lost = segment(&lose_commit(&world, "a", Precondition::None).await);
     world.become_older().await;
@@ -112,7 +116,7 @@ async fn no_orphan_is_deleted_anywhere_until_every_node_is_reviewed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleted_files_keep_their_chunks_while_an_orphan_may_build_on_them() {
+async fn deleted_blobs_are_kept_until_all_nodes_are_reviewed() {
     let world = World::new(6).await;
     let session = world.session().await;
     let base = segment(&world.put(session, 1, "a").await);
@@ -132,7 +136,7 @@ async fn deleted_files_keep_their_chunks_while_an_orphan_may_build_on_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_joins_after_the_acceptance_needs_a_review_only_if_it_has_orphans() {
+async fn new_node_needs_review_only_if_it_has_orphans() {
     let world = World::new(6).await;
     world.become_older().await;
     world.leader.accept_older_state(None).await.unwrap();
@@ -148,7 +152,7 @@ async fn a_node_that_joins_after_the_acceptance_needs_a_review_only_if_it_has_or
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listing_names_silent_nodes_and_those_that_the_previous_one_lacked() {
+async fn listing_reports_unresponsive_and_new_nodes() {
     let world = World::new(3).await;
     let mut seen = Vec::new();
     for up in [false, true, true] {

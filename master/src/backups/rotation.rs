@@ -45,7 +45,7 @@ mod tests {
     use super::{ClusterId, Duration, expired, file_name, latest, time_of, until_due};
 
     #[test]
-    fn only_names_of_the_same_cluster_take_part() {
+    fn rotation_ignores_foreign_file_names() {
         let cluster = ClusterId::generate();
         let name = file_name(cluster, 1_798_278_323);
         assert_eq!(name, format!("masters-{cluster}-20261226T094523Z.backup"));
@@ -58,14 +58,14 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_from_the_future_postpones_nothing() {
+    fn future_timestamp_does_not_postpone_backups() {
         let every = Duration::from_secs(100);
         let wait = |times: &[u64]| until_due(latest(times, 1000), 1000, every).as_secs();
         assert_eq!([wait(&[]), wait(&[900]), wait(&[500, 970]), wait(&[500, 5000])], [0, 0, 70, 0]);
     }
 
     #[test]
-    fn the_oldest_expire_and_never_the_one_just_written() {
+    fn oldest_backups_expire_but_never_the_new_one() {
         assert_eq!(expired(&[30, 10, 20], 40, 2), [10, 20]);
         assert_eq!(expired(&[30, 10], 40, 3), [0; 0]);
         assert_eq!(expired(&[90, 40, 80], 40, 1), [80, 90]);

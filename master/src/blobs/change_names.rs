@@ -2,7 +2,7 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry, Precondition};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::{RenameRequest, Retired, plan_delete, plan_rename, plan_set_attributes};
+use super::{DeletedBlobs, RenameRequest, plan_delete, plan_rename, plan_set_attributes};
 use crate::failure::{Failure, StateError};
 use crate::state::State;
 use crate::store::StoreSession;
@@ -13,7 +13,7 @@ const CHANGES_LIMIT: usize = 256;
 /// One deletion, rename or attribute change in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameChange {
-    kind: Kind,
+    kind: ChangeKind,
     /// The file that the key (for a rename, the source key) must point at.
     expected: Option<ExpectedFile>,
     /// The change time that the client already reports to applications.
@@ -39,7 +39,7 @@ impl ExpectedFile {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Kind {
+enum ChangeKind {
     Delete(Key),
     Rename(RenameRequest),
     Attributes(Key, Attributes),
@@ -47,7 +47,7 @@ enum Kind {
 
 impl NameChange {
     /// Validates the changes of a request.
-    pub fn all(changes: Vec<wire::NameChange>) -> Result<Vec<Self>, Refusal> {
+    pub fn parse_all(changes: Vec<wire::NameChange>) -> Result<Vec<Self>, Refusal> {
         if changes.len() > CHANGES_LIMIT {
             let why = format!("too many changes in one request: {}; the limit is {CHANGES_LIMIT}", changes.len());
             return Err(Refusal::InvalidRequest { why });
@@ -57,20 +57,26 @@ impl NameChange {
 
     /// Returns whether the change makes the replicated state larger.
     fn grows(&self) -> bool {
-        matches!(&self.kind, Kind::Rename(request) if request.is_longer())
+        matches!(&self.kind, ChangeKind::Rename(request) if request.is_longer())
     }
 
-    fn plan(&self, session: &mut StoreSession, now: ChangeTime, retired: &mut Retired) -> Result<(), Failure> {
+    fn plan(
+        &self,
+        session: &mut StoreSession,
+        now: ChangeTime,
+        deleted_blobs: &mut DeletedBlobs,
+    ) -> Result<(), Failure> {
         let now = self.changed.unwrap_or(now);
         if let Some(expected) = self.expected {
-            let (Kind::Delete(key) | Kind::Rename(RenameRequest { from: key, .. }) | Kind::Attributes(key, _)) =
-                &self.kind;
+            let (ChangeKind::Delete(key)
+            | ChangeKind::Rename(RenameRequest { from: key, .. })
+            | ChangeKind::Attributes(key, _)) = &self.kind;
             expected.check(key, State(session).entry(key)?.map(|found| found.record))?;
         }
         match &self.kind {
-            Kind::Delete(key) => plan_delete(session, key, Precondition::None, retired).map(drop),
-            Kind::Rename(request) => plan_rename(session, request, now, retired).map(drop),
-            Kind::Attributes(key, attributes) => {
+            ChangeKind::Delete(key) => plan_delete(session, key, Precondition::None, deleted_blobs).map(drop),
+            ChangeKind::Rename(request) => plan_rename(session, request, now, deleted_blobs).map(drop),
+            ChangeKind::Attributes(key, attributes) => {
                 plan_set_attributes(session, key, Precondition::None, *attributes, now).map(drop)
             }
         }
@@ -82,12 +88,16 @@ impl TryFrom<wire::NameChange> for NameChange {
 
     fn try_from(change: wire::NameChange) -> Result<Self, Refusal> {
         let kind = match change.change {
-            Some(Change::Delete(request)) => Kind::Delete(request.key.try_into()?),
-            Some(Change::Rename(request)) => Kind::Rename(request.try_into()?),
+            Some(Change::Delete(request)) => ChangeKind::Delete(request.key.try_into()?),
+            Some(Change::Rename(request)) => ChangeKind::Rename(request.try_into()?),
             Some(Change::Attributes(request)) => {
-                Kind::Attributes(request.key.try_into()?, given_attributes(request.attributes)?)
+                ChangeKind::Attributes(request.key.try_into()?, required_attributes(request.attributes)?)
             }
-            None => return Err(Refusal::InvalidRequest { why: "a name change must specify a deletion, a rename or new attributes".to_owned() }),
+            None => {
+                return Err(Refusal::InvalidRequest {
+                    why: "a name change must specify a deletion, a rename or new attributes".to_owned(),
+                });
+            }
         };
         let serial = (change.serial != 0).then_some(change.serial);
         let expected = (change.file != 0).then_some(ExpectedFile { number: change.file, serial });
@@ -97,7 +107,7 @@ impl TryFrom<wire::NameChange> for NameChange {
 }
 
 /// Validates the attributes of a request. Fails if they are missing.
-pub(super) fn given_attributes(attributes: Option<wire::Attributes>) -> Result<Attributes, Refusal> {
+pub(super) fn required_attributes(attributes: Option<wire::Attributes>) -> Result<Attributes, Refusal> {
     attributes.ok_or_else(|| Refusal::InvalidRequest { why: "attributes are missing".to_owned() })?.try_into()
 }
 
@@ -107,15 +117,15 @@ pub(super) fn given_attributes(attributes: Option<wire::Attributes>) -> Result<A
 pub fn plan_change_names(
     session: &mut StoreSession,
     changes: &[NameChange],
-    room: &Result<(), Refusal>,
+    free_space: &Result<(), Refusal>,
     now: ChangeTime,
-    retired: &mut Retired,
+    deleted_blobs: &mut DeletedBlobs,
 ) -> Result<wire::ChangeNamesResponse, Failure> {
     let mut refused = Vec::new();
     for (position, change) in (0..).zip(changes) {
-        let planned = match room {
+        let planned = match free_space {
             Err(refusal) if change.grows() => Err(refusal.clone().into()),
-            _ => change.plan(session, now, retired),
+            _ => change.plan(session, now, deleted_blobs),
         };
         // Each plan function writes only after all its checks pass, so a refusal needs no rollback.
         let refusal = match planned {

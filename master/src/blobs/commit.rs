@@ -7,10 +7,10 @@ use cairn_proto::records::{
 };
 use cairn_proto::{Refusal, wire};
 
-use super::extents::{Extended, check_extents};
-use super::sealed::check_sealed;
-use super::{CommitRequest, Retired};
-use crate::access::Cause;
+use super::extents::{SegmentGeometry, check_extents};
+use super::seal::check_sealed;
+use super::{CommitRequest, DeletedBlobs};
+use crate::access::RemovalCause;
 use crate::failure::Failure;
 use crate::garbage::garbage_record;
 use crate::keys;
@@ -28,26 +28,26 @@ pub struct CommitContext {
     /// The time of the commit in milliseconds since 1970. Informational only.
     pub now_ms: u64,
     /// The locations assigned to the transaction. Those that the sealed segment does not use become garbage.
-    pub written_to: Vec<ChunkPlace>,
+    pub assigned_places: Vec<ChunkPlace>,
     /// Returns how many chunks of the sealed segment may be missing.
     pub allowed_holes: fn(&Layout) -> usize,
     /// The permissions of the sender.
-    pub origin: Origin,
+    pub origin: CommitPermissions,
 }
 
 /// The permissions of a commit's sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Origin {
+pub struct CommitPermissions {
     /// Whether reused segments must belong to the key's current blob or to the request's `source`. Set for senders with
     /// restricted read access. Other senders may omit `source`, as format 1 clients do.
-    pub names_source: bool,
+    pub requires_source: bool,
     /// Whether the sender may overwrite an existing key.
     pub may_replace: bool,
 }
 
-impl Default for Origin {
+impl Default for CommitPermissions {
     fn default() -> Self {
-        Self { names_source: false, may_replace: true }
+        Self { requires_source: false, may_replace: true }
     }
 }
 
@@ -56,9 +56,9 @@ pub fn plan_commit(
     session: &mut StoreSession,
     request: &CommitRequest,
     context: &CommitContext,
-    retired: &mut Retired,
+    deleted_blobs: &mut DeletedBlobs,
 ) -> Result<wire::CommitBlobResponse, Failure> {
-    if let Some(reply) = committed_already(&State(session), request)? {
+    if let Some(reply) = find_existing_commit(&State(session), request)? {
         return Ok(reply);
     }
     let replaced = State(session).stamped_entry(&request.key)?;
@@ -72,7 +72,7 @@ pub fn plan_commit(
         let overwrite = State(session).cluster_settings()?.overwrite;
         overwrite.check_commit(&State(session), &request.key, entry, request.precondition, context.client)?;
     }
-    if context.origin.names_source || request.source.is_some() {
+    if context.origin.requires_source || request.source.is_some() {
         check_source(&State(session), request, entry.as_ref())?;
     }
     add_uses(session, request)?;
@@ -82,9 +82,14 @@ pub fn plan_commit(
     }
     let key = keys::key(&request.key);
     if let Some(old) = &entry {
-        retired.add(session, old.blob, &request.key, if request.appends { Cause::Append } else { Cause::Overwrite })?;
+        deleted_blobs.add(
+            session,
+            old.blob,
+            &request.key,
+            if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite },
+        )?;
     }
-    let (file, grown_since) = lineage(request, entry.as_ref(), context.serial)?;
+    let (file, grown_since) = file_identity(request, entry.as_ref(), context.serial)?;
     let new = KeyEntry {
         blob: request.blob,
         serial: context.serial,
@@ -113,7 +118,7 @@ pub fn plan_unused_segment(
 }
 
 /// Returns the file number and the `grown_since` serial for the new key entry.
-fn lineage(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Result<(u64, u64), Refusal> {
+fn file_identity(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Result<(u64, u64), Refusal> {
     match old {
         Some(old) if request.appends && request.precondition == Precondition::Blob(old.blob) => {
             Ok((old.file, old.grown_since))
@@ -129,7 +134,7 @@ fn lineage(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Resu
 }
 
 /// Returns the response to `request` if its blob is already committed. Fails if a different blob has the same id.
-pub(super) fn committed_already(
+pub(super) fn find_existing_commit(
     state: &State<'_>,
     request: &CommitRequest,
 ) -> Result<Option<wire::CommitBlobResponse>, Failure> {
@@ -162,30 +167,33 @@ fn check_source(state: &State<'_>, request: &CommitRequest, entry: Option<&KeyEn
         known.extend(found.iter().flat_map(|found| &found.record.extents).map(|extent| extent.segment));
     }
     match request.segments().into_iter().find(|id| !known.contains(id)) {
-        Some(id) => Err(invalid(format!("cannot reuse segment {id}: it belongs to neither the key's current blob nor the source blob")).into()),
+        Some(id) => Err(invalid(format!(
+            "cannot reuse segment {id}: it belongs to neither the key's current blob nor the source blob"
+        ))
+        .into()),
         None => Ok(()),
     }
 }
 
 /// Validates the extents and increments `uses` of each previously sealed segment.
 fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
-    let mut known: HashMap<SegmentId, Extended> = HashMap::new();
+    let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
     let ids = request.segments();
     if let Some((sealed, layout)) = &request.sealed {
         if !ids.contains(&sealed.id) {
             return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
         }
-        known.insert(sealed.id, Extended { layout: *layout, length_bytes: sealed.length_bytes });
+        known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
     }
     for id in ids {
         if known.contains_key(&id) {
             continue;
         }
         let Some(stored) = State(session).segment(id)? else {
-            return Err(gone(request, id).into());
+            return Err(missing_segment(request, id).into());
         };
         let layout = checked_layout(&stored.record.layout)?;
-        known.insert(id, Extended { layout, length_bytes: stored.record.length_bytes });
+        known.insert(id, SegmentGeometry { layout, length_bytes: stored.record.length_bytes });
         let used = Segment { uses: stored.record.uses + 1, ..stored.record };
         session.put(keys::segment(id), encode(&wire::Segment::from(&used)));
     }
@@ -195,7 +203,7 @@ fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), F
 
 /// Returns the refusal for a missing segment. The segment was usually collected along with the blob that the writer
 /// started from, which means that the key has changed.
-fn gone(request: &CommitRequest, id: SegmentId) -> Refusal {
+fn missing_segment(request: &CommitRequest, id: SegmentId) -> Refusal {
     match request.precondition {
         Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: request.key.to_string() },
         Precondition::Absent => invalid(format!("segment {id} does not exist")),
@@ -213,7 +221,8 @@ fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context:
         session.put(keys::repair(segment.id), encode(&record));
     }
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    let stray: Vec<ChunkPlace> = context.written_to.iter().filter(|place| !named.contains(place)).copied().collect();
+    let stray: Vec<ChunkPlace> =
+        context.assigned_places.iter().filter(|place| !named.contains(place)).copied().collect();
     if !stray.is_empty() {
         session.put(keys::garbage(segment.id), encode(&garbage_record(stray)));
     }

@@ -1,8 +1,8 @@
 use cairn_proto::records::{Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
-use super::Retired;
-use crate::access::Cause;
+use super::DeletedBlobs;
+use crate::access::RemovalCause;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::State;
@@ -13,13 +13,13 @@ pub fn plan_delete(
     session: &mut StoreSession,
     key: &Key,
     precondition: Precondition,
-    retired: &mut Retired,
+    deleted_blobs: &mut DeletedBlobs,
 ) -> Result<wire::DeleteResponse, Failure> {
     let Some(entry) = State(session).entry(key)? else {
         return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
     };
     precondition.check(key, Some(&entry.record))?;
-    retired.add(session, entry.record.blob, key, Cause::Delete)?;
+    deleted_blobs.add(session, entry.record.blob, key, RemovalCause::Delete)?;
     session.delete(keys::key(key));
     Ok(wire::DeleteResponse::default())
 }

@@ -8,7 +8,7 @@ use cairn_proto::records::Extent;
 
 /// The layout and length of a segment, against which extents are validated.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Extended {
+pub(crate) struct SegmentGeometry {
     pub(crate) layout: Layout,
     pub(crate) length_bytes: u64,
 }
@@ -18,7 +18,7 @@ pub(crate) struct Extended {
 pub(crate) fn check_extents<S: BuildHasher>(
     extents: &[Extent],
     size_bytes: u64,
-    segments: &HashMap<SegmentId, Extended, S>,
+    segments: &HashMap<SegmentId, SegmentGeometry, S>,
 ) -> Result<(), Refusal> {
     let mut layout: Option<Layout> = None;
     let mut total: u64 = 0;
@@ -31,7 +31,9 @@ pub(crate) fn check_extents<S: BuildHasher>(
         }
         check_extent(extent, segment, index + 1 == extents.len())
             .map_err(|why| invalid(format!("extent {index}: {why}")))?;
-        total = total.checked_add(extent.length_bytes).ok_or_else(|| invalid("the total length of the extents overflows".to_owned()))?;
+        total = total
+            .checked_add(extent.length_bytes)
+            .ok_or_else(|| invalid("the total length of the extents overflows".to_owned()))?;
     }
     if total != size_bytes {
         return Err(invalid(format!("the extents' total length {total} does not match the blob size {size_bytes}")));
@@ -39,7 +41,7 @@ pub(crate) fn check_extents<S: BuildHasher>(
     Ok(())
 }
 
-fn check_extent(extent: &Extent, segment: &Extended, last: bool) -> Result<(), &'static str> {
+fn check_extent(extent: &Extent, segment: &SegmentGeometry, last: bool) -> Result<(), &'static str> {
     let row_size = segment.layout.row_size_bytes() as u64;
     if segment.layout.row_count(extent.length_bytes) != extent.rows {
         return Err("the row count does not match the length");
@@ -60,7 +62,7 @@ fn invalid(why: String) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use super::{Extended, check_extents};
+    use super::{SegmentGeometry, check_extents};
     use cairn_codec::Layout;
     use cairn_proto::ids::SegmentId;
     use cairn_proto::records::Extent;
@@ -69,10 +71,10 @@ mod tests {
     const CELL: u64 = 4096;
     const ROW: u64 = 2 * CELL;
 
-    fn known(lengths: &[u64]) -> (Vec<SegmentId>, HashMap<SegmentId, Extended>) {
+    fn known(lengths: &[u64]) -> (Vec<SegmentId>, HashMap<SegmentId, SegmentGeometry>) {
         let layout = Layout::new(2, 1, 4096, 1 << 20).unwrap();
         let ids: Vec<SegmentId> = lengths.iter().map(|_| SegmentId::generate()).collect();
-        let known = ids.iter().zip(lengths).map(|(id, &length_bytes)| (*id, Extended { layout, length_bytes }));
+        let known = ids.iter().zip(lengths).map(|(id, &length_bytes)| (*id, SegmentGeometry { layout, length_bytes }));
         (ids.clone(), known.collect())
     }
 
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_rows_and_a_last_part_are_a_blob() {
+    fn extents_may_end_in_a_partial_row() {
         let (ids, known) = known(&[3 * ROW, ROW + 5]);
         let extents = [extent(ids[0], 0, 2, 2 * ROW), extent(ids[1], 0, 2, ROW + 5)];
         assert_eq!(check_extents(&extents, 3 * ROW + 5, &known), Ok(()));
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn one_blob_has_one_layout() {
+    fn extents_with_different_layouts_are_rejected() {
         let (ids, mut known) = known(&[ROW, ROW]);
         known.get_mut(&ids[1]).unwrap().layout = Layout::new(1, 2, 8192, 1 << 20).unwrap();
         assert!(check_extents(&[extent(ids[0], 0, 1, ROW), extent(ids[1], 0, 1, ROW)], 2 * ROW, &known).is_err());

@@ -6,16 +6,16 @@ use prost::Message;
 use super::Pattern;
 use crate::failure::StateError;
 use crate::keys;
-use crate::state::{State, Stored, decode_entry, key_text};
+use crate::state::{State, Stored, decode_entry, decode_key};
 
 /// Maximum number of keys in one response.
 const KEYS_LIMIT: usize = 10_000;
 /// Maximum size of one response, well below the gRPC message limit.
-const ANSWER_LIMIT_BYTES: usize = 2 << 20;
+const MAX_RESPONSE_BYTES: usize = 2 << 20;
 /// Maximum number of keys scanned for one response, so that a selective pattern does not occupy a thread for long.
 const SCAN_LIMIT: usize = 200_000;
 /// Number of keys read from the store at a time.
-const PAGE: usize = 1024;
+const SCAN_BATCH: usize = 1024;
 
 /// A request to list keys.
 #[derive(Debug, Clone)]
@@ -50,44 +50,44 @@ pub fn list(state: &State<'_>, request: &ListRequest) -> Result<wire::ListRespon
     if !request.start_after.is_empty() {
         start = start.max(keys::successor(&[keys::KEYS, request.start_after.as_bytes()].concat()).to_vec());
     }
-    let mut page = KeyPage { answer: wire::ListResponse::default(), last: String::new(), size_bytes: 0, looked_at: 0 };
-    page.answer.applied_index = state.0.applied_index();
+    let mut page = KeyPage { response: wire::ListResponse::default(), last: String::new(), size_bytes: 0, scanned: 0 };
+    page.response.applied_index = state.0.applied_index();
     loop {
-        let found = state.page(&prefix, &start, PAGE)?;
+        let found = state.page(&prefix, &start, SCAN_BATCH)?;
         for (at, stored) in &found {
             if page.is_full(request.limit) {
-                page.answer.continue_after = page.last;
-                return Ok(page.answer);
+                page.response.continue_after = page.last;
+                return Ok(page.response);
             }
             page.add(at, stored, &request.pattern)?;
         }
         match found.last() {
-            Some((last, _)) if found.len() == PAGE => start = keys::successor(last).to_vec(),
-            _ => return Ok(page.answer),
+            Some((last, _)) if found.len() == SCAN_BATCH => start = keys::successor(last).to_vec(),
+            _ => return Ok(page.response),
         }
     }
 }
 
 struct KeyPage {
-    answer: wire::ListResponse,
+    response: wire::ListResponse,
     /// The last key scanned.
     last: String,
     size_bytes: usize,
-    looked_at: usize,
+    scanned: usize,
 }
 
 impl KeyPage {
     fn is_full(&self, limit: usize) -> bool {
-        self.answer.keys.len() >= limit || self.size_bytes >= ANSWER_LIMIT_BYTES || self.looked_at >= SCAN_LIMIT
+        self.response.keys.len() >= limit || self.size_bytes >= MAX_RESPONSE_BYTES || self.scanned >= SCAN_LIMIT
     }
 
     fn add(&mut self, at: &Bytes, stored: &Stored<Bytes>, pattern: &Pattern) -> Result<(), StateError> {
-        let key = key_text(at)?;
-        self.looked_at += 1;
+        let key = decode_key(at)?;
+        self.scanned += 1;
         if pattern.matches(key) {
             let listed = wire::ListedKey { key: key.to_owned(), entry: Some(decode_entry(at, &stored.record)?) };
             self.size_bytes += listed.encoded_len();
-            self.answer.keys.push(listed);
+            self.response.keys.push(listed);
         }
         key.clone_into(&mut self.last);
         Ok(())
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pages_together_are_every_key_in_order() {
+    async fn pagination_returns_all_keys_in_order() {
         let names: Vec<String> = (0..3000).map(|number| format!("key-{number:05}")).collect();
         let ledger = with_keys(names.iter().rev().cloned()).await;
         for limit in [1024, 1000, 1, 2999, 3000, 10_000] {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_stays_below_its_size() {
+    async fn response_respects_the_size_limit() {
         let names: Vec<String> = (0..4000).map(|number| format!("{number:05}{}", "x".repeat(1000))).collect();
         let ledger = with_keys(names.clone()).await;
         let first = page(&ledger, "", "", 10_000);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_without_special_characters_is_one_key() {
+    async fn literal_pattern_matches_one_key() {
         let ledger = with_keys(["a", "ab", "b"].map(str::to_owned)).await;
         assert_eq!(all_pages(&ledger, "a", 10), ["a"]);
         assert_eq!(all_pages(&ledger, "a*", 1), ["a", "ab"]);

@@ -8,14 +8,14 @@ use crate::state::{State, damaged};
 
 /// The target of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LookUpTarget {
+pub enum LookupTarget {
     /// The blob that a key points at.
     Key(Key),
     /// A blob by id. A deleted blob is found until it is garbage collected.
     Blob(BlobId),
 }
 
-impl TryFrom<Option<wire::look_up_request::Target>> for LookUpTarget {
+impl TryFrom<Option<wire::look_up_request::Target>> for LookupTarget {
     type Error = Refusal;
 
     fn try_from(target: Option<wire::look_up_request::Target>) -> Result<Self, Refusal> {
@@ -29,7 +29,7 @@ impl TryFrom<Option<wire::look_up_request::Target>> for LookUpTarget {
 
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Found {
+pub struct LookupResult {
     /// The key's entry. `None` for a lookup by blob id.
     pub entry: Option<StampedEntry>,
     /// The blob. `None` if only the entry was requested.
@@ -38,7 +38,7 @@ pub struct Found {
     pub segments: Vec<Segment>,
 }
 
-impl Found {
+impl LookupResult {
     /// Returns the distinct nodes that store chunks of the segments.
     pub fn nodes(&self) -> Vec<NodeId> {
         let chunks = self.segments.iter().flat_map(|segment| &segment.chunks);
@@ -50,16 +50,16 @@ impl Found {
 }
 
 /// Looks up a key or a blob, reading all records from one consistent view.
-pub fn look_up(state: &State<'_>, target: &LookUpTarget, entry_only: bool) -> Result<Found, Failure> {
+pub fn look_up(state: &State<'_>, target: &LookupTarget, entry_only: bool) -> Result<LookupResult, Failure> {
     let (entry, id) = match target {
-        LookUpTarget::Key(key) => {
+        LookupTarget::Key(key) => {
             let found = state.stamped_entry(key)?.ok_or_else(|| Refusal::KeyNotFound { key: key.to_string() })?;
             (Some(found), found.entry.blob)
         }
-        LookUpTarget::Blob(id) => (None, *id),
+        LookupTarget::Blob(id) => (None, *id),
     };
     if entry_only && entry.is_some() {
-        return Ok(Found { entry, blob: None, segments: Vec::new() });
+        return Ok(LookupResult { entry, blob: None, segments: Vec::new() });
     }
     let blob = state.blob(id)?.ok_or_else(|| Refusal::BlobNotFound { blob: id.to_string() })?.record;
     let mut segments: Vec<Segment> = Vec::new();
@@ -71,5 +71,5 @@ pub fn look_up(state: &State<'_>, target: &LookUpTarget, entry_only: bool) -> Re
         let segment = state.segment(extent.segment)?.ok_or_else(|| Failure::State(why().into()))?;
         segments.push(segment.record);
     }
-    Ok(Found { entry, blob: Some(blob), segments })
+    Ok(LookupResult { entry, blob: Some(blob), segments })
 }

@@ -6,11 +6,11 @@ use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
 use cairn_proto::security::Requester;
 use cairn_proto::{Refusal, wire};
 
-use super::change_names::given_attributes;
-use super::commit::committed_already;
+use super::change_names::required_attributes;
+use super::commit::find_existing_commit;
 use super::{
-    CommitContext, CommitRequest, ListRequest, LookUpTarget, NameChange, Origin, RenameRequest, Retired, list, look_up,
-    plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
+    CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, ListRequest, LookupTarget, NameChange,
+    RenameRequest, list, look_up, plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
 };
 use crate::access::log_removals;
 use crate::clock::Clock;
@@ -53,17 +53,17 @@ impl Blobs {
     }
 
     /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
-    async fn transact_retiring<R: Reply>(
+    async fn transact_with_deletions<R: Reply>(
         &self,
         id: RequestId,
         now_ms: u64,
-        plan: impl Fn(&mut StoreSession, &mut Retired) -> Result<R, Failure>,
+        plan: impl Fn(&mut StoreSession, &mut DeletedBlobs) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
         let mut removals = Vec::new();
         let retiring = |session: &mut StoreSession| {
             removals.clear();
-            Retired::by(session, now_ms, |session, retired| {
-                plan(session, retired).inspect(|_| removals.extend_from_slice(retired.removals()))
+            DeletedBlobs::collect(session, now_ms, |session, deleted_blobs| {
+                plan(session, deleted_blobs).inspect(|_| removals.extend_from_slice(deleted_blobs.removals()))
             })
         };
         let reply = self.ledger.transact_once(id, retiring).await;
@@ -73,33 +73,33 @@ impl Blobs {
 
     /// Commits a blob under its key. On success, the commit is durable on a majority of masters.
     pub async fn commit(&self, request: wire::CommitBlobRequest) -> Result<wire::CommitBlobResponse, Failure> {
-        self.commit_from(Origin::default(), request).await
+        self.commit_from(CommitPermissions::default(), request).await
     }
 
     /// Commits a blob like [`Self::commit`], for a sender with restricted permissions.
     pub async fn commit_from(
         &self,
-        origin: Origin,
+        origin: CommitPermissions,
         mut request: wire::CommitBlobRequest,
     ) -> Result<wire::CommitBlobResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let before = NameChange::all(std::mem::take(&mut request.before))?;
+        let before = NameChange::parse_all(std::mem::take(&mut request.before))?;
         let request = CommitRequest::try_from(request)?;
         let context = CommitContext {
             client: id.client,
             serial: self.serials.next().await?,
             now_ms: self.clock.unix_ms(),
-            written_to: self.written_to(&request),
+            assigned_places: self.assigned_places(&request),
             allowed_holes: Layout::most_holes,
             origin,
         };
-        let plan = |session: &mut StoreSession, retired: &mut Retired| {
-            self.ledger.check_room()?;
-            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), retired)?;
-            let reply = plan_commit(session, &request, &context, retired)?;
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+            self.ledger.check_free_space()?;
+            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), deleted_blobs)?;
+            let reply = plan_commit(session, &request, &context, deleted_blobs)?;
             Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
         };
-        match self.transact_retiring(id, context.now_ms, plan).await {
+        match self.transact_with_deletions(id, context.now_ms, plan).await {
             Ok(reply) => {
                 self.close_transactions(id.client, &request);
                 Ok(reply)
@@ -107,14 +107,14 @@ impl Blobs {
             // The stored response is deleted with its session, but the blob record still proves that the commit ran.
             Err(Failure::Refused(refusal @ (Refusal::OutcomeUnknown { .. } | Refusal::SessionExpired { .. }))) => {
                 let view = self.ledger.view()?;
-                committed_already(&State(view.as_ref()), &request)?.ok_or_else(|| refusal.into())
+                find_existing_commit(&State(view.as_ref()), &request)?.ok_or_else(|| refusal.into())
             }
             Err(failure) => Err(failure),
         }
     }
 
     /// Returns the locations that were assigned to the sealed segment's transaction.
-    fn written_to(&self, request: &CommitRequest) -> Vec<ChunkPlace> {
+    fn assigned_places(&self, request: &CommitRequest) -> Vec<ChunkPlace> {
         // A segment with inline data sent nothing to its assigned nodes.
         let sealed = request.sealed.as_ref().filter(|(sealed, _)| sealed.contents.is_none());
         let Some((sealed, _)) = sealed else { return Vec::new() };
@@ -136,7 +136,10 @@ impl Blobs {
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let precondition = Precondition::try_from(request.precondition)?;
         let now_ms = self.clock.unix_ms();
-        self.transact_retiring(id, now_ms, |session, retired| plan_delete(session, &key, precondition, retired)).await
+        self.transact_with_deletions(id, now_ms, |session, deleted_blobs| {
+            plan_delete(session, &key, precondition, deleted_blobs)
+        })
+        .await
     }
 
     /// Renames a key.
@@ -144,27 +147,27 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let request = RenameRequest::try_from(request)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession, retired: &mut Retired| {
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
             if request.is_longer() {
-                self.ledger.check_room()?;
+                self.ledger.check_free_space()?;
             }
-            plan_rename(session, &request, ChangeTime::at(now_ms), retired)
+            plan_rename(session, &request, ChangeTime::at(now_ms), deleted_blobs)
         };
-        self.transact_retiring(id, now_ms, plan).await
+        self.transact_with_deletions(id, now_ms, plan).await
     }
 
     /// Applies a batch of deletions, renames and attribute changes in one command. On success, every change that was
     /// not refused is durable on a majority of masters.
     pub async fn change_names(&self, request: wire::ChangeNamesRequest) -> Result<wire::ChangeNamesResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let changes = NameChange::all(request.changes)?;
+        let changes = NameChange::parse_all(request.changes)?;
         let now_ms = self.clock.unix_ms();
-        let plan = |session: &mut StoreSession, retired: &mut Retired| {
-            let room = self.ledger.check_room();
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+            let free_space = self.ledger.check_free_space();
             let now = ChangeTime::at(now_ms);
-            plan_change_names(session, &changes, &room, now, retired)
+            plan_change_names(session, &changes, &free_space, now, deleted_blobs)
         };
-        self.transact_retiring(id, now_ms, plan).await
+        self.transact_with_deletions(id, now_ms, plan).await
     }
 
     /// Changes the attributes of a key.
@@ -175,14 +178,14 @@ impl Blobs {
         let id = RequestId::try_from(request.request)?;
         let key = Key::try_from(request.key).map_err(Refusal::from)?;
         let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
-        let attributes = given_attributes(request.attributes)?;
+        let attributes = required_attributes(request.attributes)?;
         let now = ChangeTime::at(self.clock.unix_ms());
         self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes, now)).await
     }
 
     /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
     pub async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
-        let target = LookUpTarget::try_from(request.target)?;
+        let target = LookupTarget::try_from(request.target)?;
         let view = self.ledger.view_at(request.min_applied_index).await?;
         let found = look_up(&State(view.as_ref()), &target, request.entry_only)?;
         Ok(wire::LookUpResponse {

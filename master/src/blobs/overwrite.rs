@@ -21,7 +21,7 @@ pub enum Overwrite {
 impl Overwrite {
     /// Under `Worm`, refuses to open an existing key for writing unless the precondition names the key's current blob.
     /// The commit later checks that the same session wrote that blob.
-    pub fn check_opening(self, key: &Key, entry: Option<&KeyEntry>, precondition: Precondition) -> Result<(), Refusal> {
+    pub fn check_open(self, key: &Key, entry: Option<&KeyEntry>, precondition: Precondition) -> Result<(), Refusal> {
         match (self, entry) {
             (Self::Worm, Some(entry)) if precondition != Precondition::Blob(entry.blob) => Err(exists(key)),
             (Self::Worm | Self::Replace, _) => Ok(()),
@@ -37,7 +37,7 @@ impl Overwrite {
         precondition: Precondition,
         client: SessionId,
     ) -> Result<(), Failure> {
-        self.check_opening(key, Some(entry), precondition)?;
+        self.check_open(key, Some(entry), precondition)?;
         if self == Self::Replace {
             return Ok(());
         }

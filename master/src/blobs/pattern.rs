@@ -37,7 +37,7 @@ impl Pattern {
         if text.is_empty() || text == "*" {
             return Ok(Self { literal_prefix: String::new(), matcher: None });
         }
-        let depth = nesting(text);
+        let depth = nesting_depth(text);
         if depth > NESTING_LIMIT {
             return Err(InvalidPattern::TooDeep(depth));
         }
@@ -61,7 +61,7 @@ impl Pattern {
 }
 
 /// Returns the deepest nesting of the braces that are neither escaped nor in a character class.
-fn nesting(pattern: &str) -> usize {
+fn nesting_depth(pattern: &str) -> usize {
     let (mut depth, mut deepest) = (0_usize, 0);
     let mut characters = pattern.chars().peekable();
     while let Some(character) = characters.next() {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_those_of_a_shell_over_whole_keys() {
+    fn globs_match_whole_keys() {
         assert_eq!(matching(""), matching("*"));
         assert_eq!(matching("*").len(), 7);
         assert_eq!(matching("a*"), ["a", "ab", "a/b.jpg"]);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_beyond_the_limit_is_refused_however_it_is_written() {
+    fn deeply_nested_braces_are_refused() {
         for level in ["{a,", "{[}],", "{\\},", "{[]}],", "{[!]}],"] {
             let nested = |depth: usize| Pattern::new(&(level.repeat(depth) + "z" + &"}".repeat(depth)));
             assert!(nested(NESTING_LIMIT).unwrap().matches("z"), "{level}");

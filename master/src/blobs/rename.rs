@@ -1,8 +1,8 @@
 use cairn_proto::records::{ChangeTime, Key, StampedEntry};
 use cairn_proto::{Refusal, wire};
 
-use super::{Overwrite, Retired};
-use crate::access::Cause;
+use super::{DeletedBlobs, Overwrite};
+use crate::access::RemovalCause;
 use crate::failure::Failure;
 use crate::keys;
 use crate::state::{State, encode};
@@ -40,7 +40,7 @@ pub fn plan_rename(
     session: &mut StoreSession,
     request: &RenameRequest,
     now: ChangeTime,
-    retired: &mut Retired,
+    deleted_blobs: &mut DeletedBlobs,
 ) -> Result<wire::RenameResponse, Failure> {
     let Some(moved) = State(session).stamped_entry(&request.from)? else {
         return Err(Refusal::KeyNotFound { key: request.from.to_string() }.into());
@@ -54,7 +54,7 @@ pub fn plan_rename(
     }
     let to = keys::key(&request.to);
     if let Some(replaced) = &target {
-        retired.add(session, replaced.record.blob, &request.to, Cause::Rename)?;
+        deleted_blobs.add(session, replaced.record.blob, &request.to, RemovalCause::Rename)?;
     }
     let moved = wire::KeyEntry::from(StampedEntry { changed: now.after(moved.changed), ..moved });
     session.put(to, encode(&moved));

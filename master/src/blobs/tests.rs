@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_proto::ids::{BlobId, IncarnationId, NodeId, SegmentId, SessionId};
 use cairn_proto::{Refusal, wire};
 
-use crate::blobs::Origin;
+use crate::blobs::CommitPermissions;
 use crate::fakes::{World, kept, refusal};
 use crate::keys;
 use crate::store::{Epoch, Store};
@@ -27,7 +27,7 @@ fn request_id(session: SessionId, sequence: u64) -> wire::RequestId {
     wire::RequestId { client: session.0, sequence, lowest_unanswered: sequence }
 }
 
-async fn prepared(nodes: u8) -> (World, SessionId, wire::CommitBlobRequest) {
+async fn prepare_commit(nodes: u8) -> (World, SessionId, wire::CommitBlobRequest) {
     let world = World::new(nodes).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -36,8 +36,8 @@ async fn prepared(nodes: u8) -> (World, SessionId, wire::CommitBlobRequest) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_committed_blob_is_found_whole_and_listed() {
-    let (world, _, request) = prepared(6).await;
+async fn committed_blob_can_be_looked_up_and_listed() {
+    let (world, _, request) = prepare_commit(6).await;
     assert!(matches!(refusal(world.look_up("a").await), Refusal::KeyNotFound { .. }));
     let reply = world.leader.blobs().commit(request.clone()).await.unwrap();
     let found = world.look_up("a").await.unwrap();
@@ -54,7 +54,7 @@ async fn a_committed_blob_is_found_whole_and_listed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_segment_kept_with_its_record_needs_no_node() {
+async fn inline_segment_needs_no_node() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -69,7 +69,7 @@ async fn a_segment_kept_with_its_record_needs_no_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kept_segment_whose_bytes_were_changed_on_the_way_is_refused() {
+async fn corrupted_inline_data_is_refused() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -80,8 +80,8 @@ async fn a_kept_segment_whose_bytes_were_changed_on_the_way_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_applies_once_also_across_an_election() {
-    let (world, _, request) = prepared(6).await;
+async fn commit_applies_once_across_an_election() {
+    let (world, _, request) = prepare_commit(6).await;
     let first = world.leader.blobs().commit(request.clone()).await.unwrap();
     assert_eq!(world.leader.blobs().commit(request.clone()).await.unwrap(), first);
     let world = world.elect_again().await;
@@ -90,16 +90,16 @@ async fn a_commit_applies_once_also_across_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_recognised_by_its_blob_when_its_session_is_gone() {
-    let (world, session, request) = prepared(6).await;
+async fn commit_retry_succeeds_after_the_session_ends() {
+    let (world, session, request) = prepare_commit(6).await;
     let first = world.leader.blobs().commit(request.clone()).await.unwrap();
     world.leader.close_session(session).await.unwrap();
     assert_eq!(world.leader.blobs().commit(request).await.unwrap(), first);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_after_its_session_ended_never_runs() {
-    let (world, _, request) = prepared(6).await;
+async fn commit_fails_after_the_session_expires() {
+    let (world, _, request) = prepare_commit(6).await;
     tokio::time::advance(Duration::from_secs(11)).await;
     world.leader.expire_sessions().await.unwrap();
     let refused = refusal(world.leader.blobs().commit(request).await);
@@ -109,7 +109,7 @@ async fn a_commit_after_its_session_ended_never_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deposed_master_commits_nothing() {
-    let (world, _, request) = prepared(6).await;
+    let (world, _, request) = prepare_commit(6).await;
     world.store.depose(Epoch(9));
     assert!(world.leader.blobs().commit(request).await.is_err());
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS)), (0, 0));
@@ -117,7 +117,7 @@ async fn a_deposed_master_commits_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_checks_its_precondition() {
-    let (world, session, mut request) = prepared(6).await;
+    let (world, session, mut request) = prepare_commit(6).await;
     request.precondition = Some(blob_precondition(&BlobId::generate().to_wire()));
     let refused = refusal(world.leader.blobs().commit(request.clone()).await);
     assert_eq!(refused, Refusal::KeyNotFound { key: "a".into() });
@@ -133,8 +133,8 @@ async fn a_commit_checks_its_precondition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replacing_a_blob_marks_the_old_one_deleted_at_that_index() {
-    let (world, session, _) = prepared(6).await;
+async fn overwrite_marks_the_old_blob_deleted() {
+    let (world, session, _) = prepare_commit(6).await;
     let old = world.put(session, 2, "a").await;
     let new = world.put(session, 3, "a").await;
     let found = world.look_up("a").await.unwrap();
@@ -150,7 +150,7 @@ async fn replacing_a_blob_marks_the_old_one_deleted_at_that_index() {
 
 #[tokio::test(start_paused = true)]
 async fn an_append_shares_the_sealed_rows() {
-    let (world, session, _) = prepared(6).await;
+    let (world, session, _) = prepare_commit(6).await;
     let first = world.put(session, 2, "a").await;
     let opened = world.open(session, 3, "a", false).await.unwrap();
     let mut append = world.written(session, 3, "a", &opened, 5000);
@@ -167,8 +167,8 @@ async fn an_append_shares_the_sealed_rows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_of_another_key_are_taken_only_from_a_blob_that_the_request_names() {
-    let (world, session, _) = prepared(6).await;
+async fn reused_segments_must_belong_to_the_source_blob() {
+    let (world, session, _) = prepare_commit(6).await;
     let [secret, other] = [world.put(session, 2, "secret").await, world.put(session, 3, "other").await];
     let blobs = world.leader.blobs();
     let copy = |sequence, source: &Bytes| wire::CommitBlobRequest {
@@ -180,14 +180,14 @@ async fn bytes_of_another_key_are_taken_only_from_a_blob_that_the_request_names(
         source: source.clone(),
         ..secret.clone()
     };
-    let keyed = Origin { names_source: true, may_replace: true };
+    let keyed = CommitPermissions { requires_source: true, may_replace: true };
     for stolen in [copy(4, &other.blob), copy(5, &BlobId::generate().to_wire())] {
         // The check also applies to senders with unrestricted access.
         assert!(matches!(refusal(blobs.commit(stolen).await), Refusal::InvalidRequest { .. }));
     }
     assert!(matches!(refusal(blobs.commit_from(keyed, copy(6, &Bytes::new())).await), Refusal::InvalidRequest { .. }));
     blobs.commit_from(keyed, copy(7, &secret.blob)).await.unwrap();
-    let adding = Origin { may_replace: false, ..keyed };
+    let adding = CommitPermissions { may_replace: false, ..keyed };
     let again = wire::CommitBlobRequest { precondition: None, key: "copy-7".into(), ..copy(8, &secret.blob) };
     assert_eq!(refusal(blobs.commit_from(adding, again).await), Refusal::KeyExists { key: "copy-7".into() });
     // Format 1 clients send no source.
@@ -215,7 +215,7 @@ async fn an_empty_blob_needs_no_segment_and_ends_its_exclusive_transaction() {
 
 #[tokio::test(start_paused = true)]
 async fn holes_are_committed_and_queued_for_repair_in_the_same_command() {
-    let (world, _, mut request) = prepared(6).await;
+    let (world, _, mut request) = prepare_commit(6).await;
     let sealed = request.sealed.as_mut().unwrap();
     (sealed.chunks[2].node, sealed.chunks[2].incarnation) = (Bytes::new(), Bytes::new());
     world.leader.blobs().commit(request).await.unwrap();
@@ -224,8 +224,8 @@ async fn holes_are_committed_and_queued_for_repair_in_the_same_command() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_holes_than_one_less_than_the_code_chunks_are_refused() {
-    let (world, _, mut request) = prepared(6).await;
+async fn commit_with_too_many_holes_is_refused() {
+    let (world, _, mut request) = prepare_commit(6).await;
     for chunk in &mut request.sealed.as_mut().unwrap().chunks[2..4] {
         (chunk.node, chunk.incarnation) = (Bytes::new(), Bytes::new());
     }
@@ -235,7 +235,7 @@ async fn more_holes_than_one_less_than_the_code_chunks_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_without_cells_is_no_hole() {
+async fn empty_chunk_is_not_a_hole() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -247,8 +247,8 @@ async fn a_chunk_without_cells_is_no_hole() {
     assert_eq!(world.count(keys::REPAIRS), 0);
 }
 
-async fn refused_when(change: impl FnOnce(&World, &mut wire::CommitBlobRequest)) -> Refusal {
-    let (world, _, mut request) = prepared(6).await;
+async fn commit_refusal(change: impl FnOnce(&World, &mut wire::CommitBlobRequest)) -> Refusal {
+    let (world, _, mut request) = prepare_commit(6).await;
     change(&world, &mut request);
     let refused = refusal(world.leader.blobs().commit(request).await);
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS), world.count(keys::KEYS)), (0, 0, 0));
@@ -260,31 +260,31 @@ fn sealed(request: &mut wire::CommitBlobRequest) -> &mut wire::Segment {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_segment_that_cannot_be_right_is_refused() {
+async fn invalid_segment_is_refused() {
     let invalid = |refusal: Refusal| assert!(matches!(refusal, Refusal::InvalidRequest { .. }), "{refusal}");
-    invalid(refused_when(|_, request| sealed(request).chunks[1] = sealed(request).chunks[0].clone()).await);
-    invalid(refused_when(|_, request| sealed(request).chunks[1].node = NodeId::generate().to_wire()).await);
-    invalid(refused_when(|_, request| sealed(request).chunks[0].cells -= 1).await);
-    invalid(refused_when(|_, request| sealed(request).chunks[5].length_bytes -= 1).await);
-    invalid(refused_when(|_, request| sealed(request).transaction.as_mut().unwrap().session += 1).await);
-    invalid(refused_when(|_, request| sealed(request).uses = 1).await);
-    invalid(refused_when(|_, request| request.extents[0].segment = SegmentId::generate().to_wire()).await);
-    invalid(refused_when(|_, request| request.size_bytes += 1).await);
-    invalid(refused_when(|_, request| request.extents = vec![request.extents[0].clone(); 65]).await);
-    let layout = refused_when(|_, request| sealed(request).layout.as_mut().unwrap().cell_size_bytes = 5).await;
+    invalid(commit_refusal(|_, request| sealed(request).chunks[1] = sealed(request).chunks[0].clone()).await);
+    invalid(commit_refusal(|_, request| sealed(request).chunks[1].node = NodeId::generate().to_wire()).await);
+    invalid(commit_refusal(|_, request| sealed(request).chunks[0].cells -= 1).await);
+    invalid(commit_refusal(|_, request| sealed(request).chunks[5].length_bytes -= 1).await);
+    invalid(commit_refusal(|_, request| sealed(request).transaction.as_mut().unwrap().session += 1).await);
+    invalid(commit_refusal(|_, request| sealed(request).uses = 1).await);
+    invalid(commit_refusal(|_, request| request.extents[0].segment = SegmentId::generate().to_wire()).await);
+    invalid(commit_refusal(|_, request| request.size_bytes += 1).await);
+    invalid(commit_refusal(|_, request| request.extents = vec![request.extents[0].clone(); 65]).await);
+    let layout = commit_refusal(|_, request| sealed(request).layout.as_mut().unwrap().cell_size_bytes = 5).await;
     assert!(matches!(layout, Refusal::InvalidLayout { .. }), "{layout}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_in_another_life_of_its_node_is_refused() {
+async fn chunk_with_wrong_incarnation_is_refused() {
     let life = IncarnationId::generate().to_wire();
-    let refused = refused_when(|_, request| sealed(request).chunks[3].incarnation = life).await;
+    let refused = commit_refusal(|_, request| sealed(request).chunks[3].incarnation = life).await;
     assert!(matches!(refused, Refusal::WrongIncarnation { .. }), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_wiped_between_the_seal_and_the_commit_is_noticed() {
-    let (world, _, request) = prepared(6).await;
+async fn commit_fails_if_a_node_was_wiped_after_the_seal() {
+    let (world, _, request) = prepare_commit(6).await;
     world.nodes.with(2, |node| node.incarnation = IncarnationId::generate());
     world.leader.nodes().join(None, world.nodes.info(2)).await.unwrap();
     let refused = refusal(world.leader.blobs().commit(request).await);
@@ -293,7 +293,7 @@ async fn a_node_wiped_between_the_seal_and_the_commit_is_noticed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_segment_is_committed_by_one_blob_only() {
-    let (world, session, request) = prepared(6).await;
+    let (world, session, request) = prepare_commit(6).await;
     world.leader.blobs().commit(request.clone()).await.unwrap();
     let again = wire::CommitBlobRequest {
         request: Some(request_id(session, 2)),
@@ -309,7 +309,7 @@ async fn a_segment_is_committed_by_one_blob_only() {
 
 #[tokio::test(start_paused = true)]
 async fn an_aborted_transaction_cannot_be_committed_even_by_the_next_master() {
-    let (world, session, request) = prepared(6).await;
+    let (world, session, request) = prepare_commit(6).await;
     let abort = wire::AbortTransactionRequest {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
         segment: request.sealed.as_ref().unwrap().id.clone(),
@@ -324,7 +324,7 @@ async fn an_aborted_transaction_cannot_be_committed_even_by_the_next_master() {
 
 #[tokio::test(start_paused = true)]
 async fn an_abort_after_the_commit_changes_nothing() {
-    let (world, session, request) = prepared(6).await;
+    let (world, session, request) = prepare_commit(6).await;
     world.leader.blobs().commit(request.clone()).await.unwrap();
     let abort = wire::AbortTransactionRequest {
         transaction: Some(wire::TransactionId { session: session.0, sequence: 1 }),
@@ -338,7 +338,7 @@ async fn an_abort_after_the_commit_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deletion_removes_the_key_once() {
-    let (world, session, _) = prepared(6).await;
+    let (world, session, _) = prepare_commit(6).await;
     world.put(session, 2, "a").await;
     world.delete(session, 3, "a").await.unwrap();
     assert!(matches!(refusal(world.look_up("a").await), Refusal::KeyNotFound { .. }));
@@ -354,8 +354,8 @@ fn rename(session: SessionId, sequence: u64, from: &str, to: &str, no_replace: b
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rename_moves_the_entry_and_retires_what_it_replaces() {
-    let (world, session, _) = prepared(6).await;
+async fn rename_moves_the_entry_and_deletes_the_replaced_blob() {
+    let (world, session, _) = prepare_commit(6).await;
     let a = world.put(session, 2, "a").await;
     world.put(session, 3, "b").await;
     let blobs = world.leader.blobs();
@@ -372,8 +372,8 @@ async fn a_rename_moves_the_entry_and_retires_what_it_replaces() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attributes_change_only_for_the_blob_they_were_read_with() {
-    let (world, session, _) = prepared(6).await;
+async fn set_attributes_fails_if_the_blob_changed() {
+    let (world, session, _) = prepare_commit(6).await;
     let old = world.put(session, 2, "a").await;
     let attributes = wire::Attributes { mode: 0o600, mtime_seconds: 5, ..Default::default() };
     let request = |sequence, blob: &Bytes| wire::SetAttributesRequest {
@@ -391,8 +391,8 @@ async fn attributes_change_only_for_the_blob_they_were_read_with() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_waits_for_what_the_client_has_seen() {
-    let (world, session, _) = prepared(6).await;
+async fn lookup_waits_for_min_applied_index() {
+    let (world, session, _) = prepare_commit(6).await;
     world.put(session, 2, "a").await;
     let seen = world.store.view().unwrap().applied_index();
     let request = |min_applied_index| wire::LookUpRequest {
@@ -400,14 +400,14 @@ async fn a_read_waits_for_what_the_client_has_seen() {
         min_applied_index,
         entry_only: true,
     };
-    let answer = world.leader.blobs().look_up(request(seen)).await.unwrap();
-    assert!(answer.applied_index >= seen && answer.blob.is_none());
+    let response = world.leader.blobs().look_up(request(seen)).await.unwrap();
+    assert!(response.applied_index >= seen && response.blob.is_none());
     let refused = refusal(world.leader.blobs().look_up(request(seen + 1)).await);
     assert!(matches!(refused, Refusal::NotReady { .. }), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn eight_writers_of_one_key_leave_one_whole_version() {
+async fn concurrent_commits_to_one_key_leave_one_live_blob() {
     let world = World::new(6).await;
     let mut writing = tokio::task::JoinSet::new();
     let leader = &world.leader;

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_proto::{Refusal, wire};
 
-use super::{ClusterSettings, describe, merged};
+use super::{ClusterSettings, describe, merge_settings};
 use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
@@ -16,8 +16,8 @@ use crate::store::StoreSession;
 pub async fn establish(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
-        let usual = merged(configured, &ClusterSettings::default().into());
-        let whole = merged(&recorded.unwrap_or_default(), &usual);
+        let defaults = merge_settings(configured, &ClusterSettings::default().into());
+        let whole = merge_settings(&recorded.unwrap_or_default(), &defaults);
         if recorded != Some(whole) {
             ClusterSettings::try_from(whole)?;
             session.put(keys::SETTINGS, encode(&whole));
@@ -30,7 +30,7 @@ pub async fn establish(ledger: &Ledger, configured: &wire::ClusterSettings) -> R
 /// Returns all settings, including those that [`ClusterSettings`] omits.
 pub fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateError> {
     let recorded = state.message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
-    Ok(merged(&recorded.unwrap_or_default(), &state.cluster_settings()?.into()))
+    Ok(merge_settings(&recorded.unwrap_or_default(), &state.cluster_settings()?.into()))
 }
 
 /// Handles requests that read or change the cluster settings.
@@ -67,7 +67,7 @@ impl SettingsManager {
         change: &wire::ClusterSettings,
     ) -> Result<wire::ChangeSettingsResponse, Failure> {
         let before = State(session).cluster_settings()?;
-        let settings = merged(change, &current(&State(session))?);
+        let settings = merge_settings(change, &current(&State(session))?);
         let after = ClusterSettings::try_from(settings)?;
         if after.layout.chunks() > before.layout.chunks() {
             self.check_nodes(after.layout.chunks())?;

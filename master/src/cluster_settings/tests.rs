@@ -3,7 +3,7 @@ use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
 use super::{contradictions, texts};
-use crate::blobs::{CommitContext, CommitRequest, Origin, Retired, plan_commit};
+use crate::blobs::{CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, plan_commit};
 use crate::failure::Failure;
 use crate::fakes::{World, refusal, settings};
 use crate::keys;
@@ -41,13 +41,13 @@ async fn change(
     world.leader.cluster_settings().change(request).await.map(|answer| answer.settings.unwrap())
 }
 
-async fn layout_of_a_new_file(world: &World, session: SessionId, sequence: u64) -> (u32, u32) {
+async fn new_file_layout(world: &World, session: SessionId, sequence: u64) -> (u32, u32) {
     let layout = world.open(session, sequence, "new", false).await.unwrap().layout.unwrap();
     (layout.data, layout.code)
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_elected_master_decides_and_a_later_one_only_says_that_it_is_configured_otherwise() {
+async fn later_master_reports_conflicts_but_keeps_the_settings() {
     let world = World::with_settings(6, configured(overwriting(WORM))).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -55,14 +55,14 @@ async fn the_first_elected_master_decides_and_a_later_one_only_says_that_it_is_c
     let world = world.elect_another(configured(other));
     world.hear_nodes().await;
     assert_eq!(refusal(world.open(session, 2, "a", false).await), Refusal::KeyExists { key: "a".to_owned() });
-    assert_eq!(layout_of_a_new_file(&world, session, 3).await, (4, 2));
-    let told = world.leader.status().await.unwrap().setting_contradictions;
-    let told: Vec<_> = told.iter().map(|told| [&*told.name, &told.configured, &told.cluster]).collect();
-    assert_eq!(told, [["layout", "2+1", "4+2"], ["overwrite", "replace", "worm"]]);
+    assert_eq!(new_file_layout(&world, session, 3).await, (4, 2));
+    let logged = world.leader.status().await.unwrap().setting_contradictions;
+    let logged: Vec<_> = logged.iter().map(|logged| [&*logged.name, &logged.configured, &logged.cluster]).collect();
+    assert_eq!(logged, [["layout", "2+1", "4+2"], ["overwrite", "replace", "worm"]]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_of_an_earlier_version_takes_its_settings_from_the_first_master_that_keeps_them() {
+async fn upgraded_cluster_initializes_settings_from_config() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -79,7 +79,7 @@ async fn a_cluster_of_an_earlier_version_takes_its_settings_from_the_first_maste
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_counts_for_what_is_written_from_then_on_and_after_an_election() {
+async fn change_applies_to_new_writes_and_survives_an_election() {
     let world = World::new(6).await;
     let session = world.session().await;
     let before = world.put(session, 1, "a").await;
@@ -89,10 +89,14 @@ async fn a_change_counts_for_what_is_written_from_then_on_and_after_an_election(
     let changed = change(&world, session, 3, wanted).await.unwrap();
     assert_eq!((changed.data, changed.cell_size_bytes), (Some(2), Some(4096)), "unspecified settings must not change");
     assert_eq!(refusal(world.leader.blobs().commit(late).await), Refusal::KeyExists { key: "a".to_owned() });
-    assert_eq!(layout_of_a_new_file(&world, session, 4).await, (2, 1));
+    assert_eq!(new_file_layout(&world, session, 4).await, (2, 1));
     let beat = wire::HeartbeatRequest { session: session.0, ..wire::HeartbeatRequest::default() };
     let beat = world.leader.heartbeat(beat).unwrap();
-    assert_eq!((beat.write_once, beat.default_layout.unwrap().data), (Some(true), 2), "heartbeat responses must carry the new settings");
+    assert_eq!(
+        (beat.write_once, beat.default_layout.unwrap().data),
+        (Some(true), 2),
+        "heartbeat responses must carry the new settings"
+    );
     let kept = world.look_up("a").await.unwrap();
     assert_eq!((kept.entry.unwrap().blob, kept.segments[0].layout.unwrap().data), (before.blob, 4));
     let world = world.elect_again().await;
@@ -100,7 +104,7 @@ async fn a_change_counts_for_what_is_written_from_then_on_and_after_an_election(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_of_a_change_that_arrives_late_changes_nothing() {
+async fn late_retry_of_a_change_has_no_effect() {
     let world = World::new(6).await;
     let session = world.session().await;
     let first = change(&world, session, 1, layout(2, 1)).await.unwrap();
@@ -120,19 +124,22 @@ async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
         client: session,
         serial: 99,
         now_ms: 0,
-        written_to: Vec::new(),
+        assigned_places: Vec::new(),
         allowed_holes: Layout::most_holes,
-        origin: Origin::default(),
+        origin: CommitPermissions::default(),
     };
     let mut decided = StoreSession::new(world.store.view().unwrap());
-    Retired::by(&mut decided, 0, |decided, retired| plan_commit(decided, &request, &context, retired)).unwrap();
+    DeletedBlobs::collect(&mut decided, 0, |decided, deleted_blobs| {
+        plan_commit(decided, &request, &context, deleted_blobs)
+    })
+    .unwrap();
     change(&world, session, 3, overwriting(WORM)).await.unwrap();
     let committed = world.store.commit(Epoch(1), decided.into_command()).await;
     assert!(matches!(committed, Err(CommitError::ConditionFailed { .. })), "{committed:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_layout_without_nodes_for_it_is_refused_and_so_is_one_that_is_none() {
+async fn invalid_or_too_wide_layout_is_refused() {
     let world = World::new(6).await;
     let session = world.session().await;
     let before = found(&world).await;
@@ -149,7 +156,7 @@ async fn a_layout_without_nodes_for_it_is_refused_and_so_is_one_that_is_none() {
 }
 
 #[test]
-fn only_what_a_configuration_names_can_contradict() {
+fn only_configured_settings_can_conflict() {
     let cluster = super::ClusterSettings::default().into();
     assert_eq!(contradictions(&wire::ClusterSettings::default(), &cluster), []);
     assert_eq!(contradictions(&cluster, &cluster), []);
@@ -159,7 +166,7 @@ fn only_what_a_configuration_names_can_contradict() {
 }
 
 #[test]
-fn settings_read_as_a_configuration_has_them() {
+fn settings_are_formatted_in_config_syntax() {
     let texts = texts(&super::ClusterSettings::default().into());
     let wanted = [
         ("layout", "4+2"),

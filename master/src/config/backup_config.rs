@@ -59,7 +59,7 @@ mod tests {
     use super::{BackupConfig, Path};
 
     #[test]
-    fn settings_that_keep_no_backup_are_refused() {
+    fn invalid_backup_settings_are_refused() {
         let check = |text| toml::from_str::<BackupConfig>(text).unwrap().check(Path::new("/data/m"));
         check("").unwrap();
         check("dir = '/data/m-backups'\nevery = '1s'\nkeep = 1").unwrap();

@@ -11,7 +11,7 @@ fn config(lines: &str) -> Config {
 }
 
 #[test]
-fn a_short_file_has_the_defaults() {
+fn minimal_config_uses_defaults() {
     let config = config("listen = \"127.0.0.1:7001\"");
     let settings = config.settings().unwrap();
     assert_eq!(settings.cluster, wire::ClusterSettings::default(), "omitted cluster settings must stay unset");
@@ -22,7 +22,7 @@ fn a_short_file_has_the_defaults() {
 }
 
 #[test]
-fn every_field_can_be_written() {
+fn optional_settings_are_parsed() {
     let config = config(
         "listen = \"127.0.0.1:0\"\nlayout = \"2+1\"\ncell_size = \"128KiB\"\nstripe_size = \"32MiB\"\n\
          placement = \"best-fit\"\noverwrite = \"worm\"\nmin_free_space = \"1GiB\"\n\
@@ -44,7 +44,7 @@ fn every_field_can_be_written() {
 }
 
 #[test]
-fn listening_outside_loopback_needs_a_word() {
+fn non_loopback_address_requires_insecure() {
     let refused = config("listen = \"0.0.0.0:7001\"").listen_address().unwrap_err();
     assert!(matches!(refused, InvalidConfig::NotLoopback { .. }));
     assert!(refused.to_string().contains("--insecure"), "{refused}");
@@ -65,7 +65,7 @@ fn config_with_invalid_layout_timing_or_member_id_is_rejected() {
 }
 
 #[test]
-fn times_of_the_lease_that_no_store_opens_with_are_refused_by_name() {
+fn invalid_lease_timing_error_names_the_setting() {
     let refused = |timing: &str| {
         let settings = config(&format!("listen = \"127.0.0.1:0\"\ntiming = {{ {timing} }}")).settings();
         settings.err().map(|error| error.to_string())
@@ -82,7 +82,7 @@ fn times_of_the_lease_that_no_store_opens_with_are_refused_by_name() {
 }
 
 #[test]
-fn the_bounds_of_the_log_can_be_set_and_are_checked() {
+fn log_retention_is_validated() {
     let bounds = |keep: u64, every: u64| {
         let log = format!("log = {{ keep_entries = {keep}, snapshot_every_entries = {every} }}");
         config(&format!("listen = \"127.0.0.1:0\"\n{log}")).log_options()
@@ -95,7 +95,7 @@ fn the_bounds_of_the_log_can_be_set_and_are_checked() {
 }
 
 #[test]
-fn a_master_founds_a_group_or_joins_one() {
+fn exactly_one_of_members_and_join_is_required() {
     let joining = |lines: &str| -> Config {
         let text = format!("id = 4\nname = \"master-4\"\ndir = \"d\"\nlisten = \"127.0.0.1:7004\"\n{lines}");
         toml::from_str(&text).unwrap()
@@ -109,7 +109,7 @@ fn a_master_founds_a_group_or_joins_one() {
 }
 
 #[test]
-fn ordinary_spellings_give_the_intended_settings() {
+fn alternative_spellings_are_accepted() {
     let config = config(
         "listen = ' http://127.0.0.1:0'\nlayout = '4 + 2'\ncell_size = '64K'\noverwrite = 'WORM'\n\
          placement = 'Best_Fit'\nrepair_bandwidth = '100MB/s'\ndatacenter_labels = ['dc, site']",

@@ -12,7 +12,7 @@ use crate::nodes::PlaceState;
 
 /// An unconfirmed mismatch between a segment record and a node's listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Suspicion {
+pub(super) struct Mismatch {
     pub(super) segment: SegmentId,
     /// The chunk's index in the record. `None` if the node lists a chunk that no record refers to.
     pub(super) chunk: Option<usize>,
@@ -22,13 +22,13 @@ pub(super) struct Suspicion {
 
 /// The recorded chunk locations of a range of segments.
 #[derive(Debug, Default)]
-pub(super) struct Expectations<'a> {
+pub(super) struct ExpectedChunks<'a> {
     /// The chunks expected on each responding node.
     listed: HashMap<ChunkPlace, Vec<ExpectedChunk<'a>>>,
     /// The chunks on unresponsive nodes, with the state of each location.
     pub(super) unlisted: Vec<(SegmentId, ChunkPlace, PlaceState)>,
     /// Holes, and chunks whose location is permanently lost.
-    pub(super) lost: Vec<Suspicion>,
+    pub(super) lost: Vec<Mismatch>,
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ struct ExpectedChunk<'a> {
     record: &'a Chunk,
 }
 
-impl<'a> Expectations<'a> {
+impl<'a> ExpectedChunks<'a> {
     /// Groups the chunks of `segments`, which must be sorted by id, by location.
     pub(super) fn of(
         segments: &'a [Segment],
@@ -48,7 +48,7 @@ impl<'a> Expectations<'a> {
         let mut expectations = Self::default();
         for segment in segments {
             for (chunk, record) in segment.chunks.iter().enumerate().filter(|(_, record)| record.cells > 0) {
-                let nowhere = Suspicion { segment: segment.id, chunk: Some(chunk), place: record.place };
+                let nowhere = Mismatch { segment: segment.id, chunk: Some(chunk), place: record.place };
                 match record.place {
                     None => expectations.lost.push(nowhere),
                     Some(place) if is_listed(place) => {
@@ -67,20 +67,20 @@ impl<'a> Expectations<'a> {
 
     /// Returns the mismatches between the expected and the `listed` chunks at `place`. Both must cover the same range
     /// of segments.
-    pub(super) fn compare(&mut self, place: ChunkPlace, listed: Vec<ListedChunk>) -> Vec<Suspicion> {
+    pub(super) fn compare(&mut self, place: ChunkPlace, listed: Vec<ListedChunk>) -> Vec<Mismatch> {
         let expected = self.listed.remove(&place).unwrap_or_default();
-        let suspicion = |segment, chunk| Some(Suspicion { segment, chunk, place: Some(place) });
+        let mismatch = |segment, chunk| Some(Mismatch { segment, chunk, place: Some(place) });
         let judge = |merged: Merged<ExpectedChunk<'_>, ListedChunk>| match merged {
-            Merged::Both(expected, listed) if agrees(expected.chunk, expected.record, &listed) => None,
-            Merged::Left(expected) | Merged::Both(expected, _) => suspicion(expected.segment, Some(expected.chunk)),
-            Merged::Right(ListedChunk { segment, .. }) => suspicion(segment, None),
+            Merged::Both(expected, listed) if matches_record(expected.chunk, expected.record, &listed) => None,
+            Merged::Left(expected) | Merged::Both(expected, _) => mismatch(expected.segment, Some(expected.chunk)),
+            Merged::Right(ListedChunk { segment, .. }) => mismatch(segment, None),
         };
         let by_segment = merge(expected, listed, |expected| expected.segment, |listed| listed.segment);
         by_segment.filter_map(judge).collect()
     }
 }
 
-fn agrees(chunk: usize, record: &Chunk, listed: &ListedChunk) -> bool {
+fn matches_record(chunk: usize, record: &Chunk, listed: &ListedChunk) -> bool {
     listed.chunk_index as usize == chunk
         && listed.cells == record.cells
         && listed.length_bytes == record.length_bytes
@@ -92,17 +92,17 @@ fn agrees(chunk: usize, record: &Chunk, listed: &ListedChunk) -> bool {
 /// `listed` comes from a second listing of the node, and `segment` from a view opened after that listing. `claim`
 /// identifies what accounts for a chunk that the segment record does not refer to.
 pub(super) fn confirm(
-    suspicion: &Suspicion,
+    mismatch: &Mismatch,
     segment: Option<&Segment>,
     listed: Option<&ListedChunk>,
     place_state: Option<PlaceState>,
     claim: Option<Claim>,
 ) -> Option<(FsckProblemKind, String)> {
-    let Some(chunk) = suspicion.chunk else {
+    let Some(chunk) = mismatch.chunk else {
         let is_orphan = listed.is_some() && claim == Some(Claim::Orphan);
         return is_orphan.then(|| (FsckProblemKind::Orphan, "no segment refers to this chunk".to_owned()));
     };
-    let record = segment?.chunks.get(chunk).filter(|record| record.place == suspicion.place && record.cells > 0)?;
+    let record = segment?.chunks.get(chunk).filter(|record| record.place == mismatch.place && record.cells > 0)?;
     match (record.place, place_state) {
         (None, _) => Some((FsckProblemKind::Hole, "the chunk is not stored on any node".to_owned())),
         (Some(_), Some(PlaceState::Gone)) => {
@@ -111,7 +111,7 @@ pub(super) fn confirm(
         }
         (Some(_), _) => match listed {
             None => Some((FsckProblemKind::MissingChunk, "the node does not have the chunk".to_owned())),
-            Some(listed) if agrees(chunk, record, listed) => None,
+            Some(listed) if matches_record(chunk, record, listed) => None,
             Some(listed) => Some((FsckProblemKind::DifferentChunk, difference(chunk, record, listed))),
         },
     }
@@ -125,5 +125,8 @@ fn difference(chunk: usize, record: &Chunk, listed: &ListedChunk) -> String {
     if there == wanted {
         return "the chunk's digest on the node differs from the recorded digest".to_owned();
     }
-    format!("the chunk on the node has cell count {} and length {}; expected {} and {}", there.0, there.1, wanted.0, wanted.1)
+    format!(
+        "the chunk on the node has cell count {} and length {}; expected {} and {}",
+        there.0, there.1, wanted.0, wanted.1
+    )
 }

@@ -3,7 +3,7 @@ use cairn_proto::records::{ChunkPlace, Node};
 use cairn_proto::wire::NodeState;
 use futures_util::future::join_all;
 
-use super::paged_list::{OfSegment, PagedList};
+use super::paged_list::{HasSegmentId, PagedList};
 use crate::inventory::{ListedChunk, before, list_page, list_range};
 use crate::nodes::{Nodes, Orders};
 
@@ -15,7 +15,7 @@ pub(super) struct Inventories {
     orders: Orders,
     pub(super) nodes: Vec<Inventory>,
     /// Nodes that were unresponsive at the start, or whose listing failed.
-    pub(super) silent: Vec<Node>,
+    pub(super) unresponsive: Vec<Node>,
 }
 
 /// The paginated chunk listing of one node.
@@ -25,7 +25,7 @@ pub(super) struct Inventory {
     continue_after: Option<SegmentId>,
 }
 
-impl OfSegment for ListedChunk {
+impl HasSegmentId for ListedChunk {
     fn segment(&self) -> SegmentId {
         self.segment
     }
@@ -58,10 +58,10 @@ impl Inventories {
     pub(super) fn begin(nodes: &Nodes) -> Self {
         let members = nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
-        let (answering, silent): (Vec<Node>, Vec<Node>) =
+        let (answering, unresponsive): (Vec<Node>, Vec<Node>) =
             registered.map(|(member, _)| member.node).partition(|node| nodes.answers(node.id));
         let inventory = |node| Inventory { node, list: PagedList::default(), continue_after: None };
-        Self { orders: nodes.orders().clone(), nodes: answering.into_iter().map(inventory).collect(), silent }
+        Self { orders: nodes.orders().clone(), nodes: answering.into_iter().map(inventory).collect(), unresponsive }
     }
 
     /// Fetches the next page from each node whose buffer is empty. A node that fails is skipped from then on.
@@ -70,7 +70,7 @@ impl Inventories {
         let filled = join_all(self.nodes.iter_mut().map(|inventory| inventory.fill(orders))).await;
         let mut filled = filled.into_iter();
         let failed = self.nodes.extract_if(.., |_| !filled.next().unwrap_or(true));
-        self.silent.extend(failed.map(|inventory| inventory.node));
+        self.unresponsive.extend(failed.map(|inventory| inventory.node));
     }
 
     /// Lists a node's chunks of the segments `first` to `last` again. Returns `None` if the node does not respond.

@@ -8,10 +8,10 @@ use cairn_proto::records::{Blob, BlobState, Key, checked_layout};
 use cairn_proto::wire::FsckProblemKind;
 
 use super::problem::Problem;
-use crate::blobs::{Extended, check_extents};
+use crate::blobs::{SegmentGeometry, check_extents};
 use crate::failure::StateError;
 use crate::keys;
-use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, key_text};
+use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, decode_key};
 
 /// Number of records read at a time.
 pub(super) const RECORDS_PER_PAGE: usize = 1_024;
@@ -24,7 +24,7 @@ pub(super) struct CheckedPage {
     /// The start key of the next page, or `None` after the last page.
     pub(super) next: Option<Bytes>,
     /// Live blobs that their original key no longer points at. Each was either renamed or has lost its key.
-    pub(super) elsewhere: Vec<(BlobId, String)>,
+    pub(super) moved_blobs: Vec<(BlobId, String)>,
 }
 
 impl CheckedPage {
@@ -34,7 +34,7 @@ impl CheckedPage {
     }
 
     /// Records a damaged record as a problem, so that the check continues. Propagates other errors.
-    fn note(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
+    fn record_damage(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
         match outcome {
             Err(StateError::Damaged(damaged)) => self.problems.push(damaged.into()),
             other => other?,
@@ -49,13 +49,13 @@ pub(super) fn check_keys(state: &State<'_>, start: &[u8]) -> Result<CheckedPage,
     let mut checked = CheckedPage::of(&page);
     for (at, found) in &page {
         let outcome = check_key(state, at, &found.record, &mut checked.problems);
-        checked.note(outcome)?;
+        checked.record_damage(outcome)?;
     }
     Ok(checked)
 }
 
 fn check_key(state: &State<'_>, at: &[u8], value: &[u8], problems: &mut Vec<Problem>) -> Result<(), StateError> {
-    let key = key_text(at)?;
+    let key = decode_key(at)?;
     let blob = blob_of(at, value)?;
     let why = match state.blob(blob)? {
         None => "the key points at a blob without a record",
@@ -77,7 +77,7 @@ pub(super) fn check_blobs(state: &State<'_>, start: &[u8]) -> Result<CheckedPage
     let mut checked = CheckedPage::of(&page);
     for (at, found) in &page {
         let outcome = check_blob(state, at, found, &mut checked);
-        checked.note(outcome)?;
+        checked.record_damage(outcome)?;
     }
     Ok(checked)
 }
@@ -91,14 +91,14 @@ fn check_blob(
     let blob = decode_blob(at, &found.record)?;
     let mut key = None;
     if let BlobState::Deleted { .. } = blob.state {
-        if !dropped_at(state, found.version)?.contains(&blob.id) {
+        if !deleted_blobs_at(state, found.version)?.contains(&blob.id) {
             let why = "the blob is marked deleted but is not queued for garbage collection";
             checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
         }
     } else if points_at(state, &blob)? {
         key = Some(blob.key.to_string());
     } else {
-        checked.elsewhere.push((blob.id, blob.key.to_string()));
+        checked.moved_blobs.push((blob.id, blob.key.to_string()));
     }
     checked.problems.extend(check_extents_of(state, &blob, key)?);
     Ok(())
@@ -106,7 +106,7 @@ fn check_blob(
 
 /// Returns the blobs in the deletion record at log `index`. A deleted blob's record is never rewritten, so its version
 /// is that index.
-fn dropped_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateError> {
+fn deleted_blobs_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateError> {
     let at = keys::deleted(index);
     let Some(found) = state.0.get(&at)? else { return Ok(Vec::new()) };
     Ok(decode_deleted(&at, &found.value)?)
@@ -118,7 +118,7 @@ fn points_at(state: &State<'_>, blob: &Blob) -> Result<bool, StateError> {
 
 fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Result<Vec<Problem>, StateError> {
     let mut problems = Vec::new();
-    let mut known: HashMap<SegmentId, Extended> = HashMap::new();
+    let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
     let segments: HashSet<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
     for id in segments {
         let Some(found) = state.segment(id)? else {
@@ -132,7 +132,7 @@ fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Resu
             continue;
         };
         match checked_layout(&found.record.layout) {
-            Ok(layout) => drop(known.insert(id, Extended { layout, length_bytes: found.record.length_bytes })),
+            Ok(layout) => drop(known.insert(id, SegmentGeometry { layout, length_bytes: found.record.length_bytes })),
             Err(refusal) => {
                 problems.push(Problem::of_segment(FsckProblemKind::DamagedRecord, id, refusal.to_string()));
             }
@@ -147,7 +147,7 @@ fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Resu
 }
 
 /// Removes from `blobs` the blobs that one page of keys points at. Returns the start key of the next page.
-pub(super) fn forget_named(
+pub(super) fn remove_referenced(
     state: &State<'_>,
     start: &[u8],
     blobs: &mut HashMap<BlobId, String>,

@@ -42,12 +42,12 @@ mod tests {
     use proptest::prelude::{any, prop_assert_eq, proptest};
 
     use super::{Merged, merge};
-    use crate::fsck::paged_list::{OfSegment, PagedList, bound};
+    use crate::fsck::paged_list::{HasSegmentId, PagedList, bound};
 
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     struct Item(u8);
 
-    impl OfSegment for Item {
+    impl HasSegmentId for Item {
         fn segment(&self) -> SegmentId {
             SegmentId::from_bytes([self.0; 16])
         }
@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lists_merged_page_by_page_compare_as_the_whole_sets(
+        fn paged_merge_equals_set_comparison(
             left in btree_set(any::<u8>(), 0..60),
             rights in vec((btree_set(any::<u8>(), 0..60), 1_usize..9), 1..4),
             size in 1_usize..9,
@@ -91,7 +91,7 @@ mod tests {
                 let page = records.list.take_through(bound);
                 for (node, found) in nodes.iter_mut().zip(&mut found) {
                     let listed = node.list.take_through(bound);
-                    for merged in merge(page.iter().copied(), listed, OfSegment::segment, OfSegment::segment) {
+                    for merged in merge(page.iter().copied(), listed, HasSegmentId::segment, HasSegmentId::segment) {
                         match merged {
                             Merged::Left(item) => found.0.insert(item.0),
                             Merged::Right(item) => found.1.insert(item.0),

@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 use cairn_proto::ids::SegmentId;
 
 /// An item that belongs to a segment, and is sorted by the segment's id.
-pub(super) trait OfSegment {
+pub(super) trait HasSegmentId {
     fn segment(&self) -> SegmentId;
 }
 
@@ -20,7 +20,7 @@ impl<T> Default for PagedList<T> {
     }
 }
 
-impl<T: OfSegment> PagedList<T> {
+impl<T: HasSegmentId> PagedList<T> {
     /// Returns whether the buffer is empty and more pages may follow.
     pub(super) fn needs_page(&self) -> bool {
         self.buffered.is_empty() && self.more

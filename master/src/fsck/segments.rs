@@ -6,13 +6,13 @@ use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::FsckProblemKind;
 
-use super::comparison::{Expectations, Suspicion, confirm};
-use super::inspection::{Stop, apart};
+use super::comparison::{ExpectedChunks, Mismatch, confirm};
+use super::error::{FsckError, run_blocking};
 use super::inventories::{Inventories, Inventory};
-use super::paged_list::{OfSegment, PagedList, bound};
+use super::paged_list::{HasSegmentId, PagedList, bound};
 use super::problem::Problem;
 use super::reporter::Reporter;
-use super::uses::Uses;
+use super::uses::UseCounts;
 use crate::failure::StateError;
 use crate::inventory::{ListedChunk, claim_on};
 use crate::jobs::Reconstruction;
@@ -27,7 +27,7 @@ const SEGMENTS_PER_PAGE: usize = 1_024;
 /// Number of segments whose use counts are verified together. Each batch needs a scan of all blobs.
 const SEGMENTS_PER_BATCH: usize = 1 << 18;
 /// Maximum number of problems held until the end of a batch, when their keys are known.
-const HELD_LIMIT: usize = 16_384;
+const MAX_HELD_PROBLEMS: usize = 16_384;
 
 /// The fsck pass that compares each segment record with the nodes' listings and with the blobs that use it.
 pub(super) struct SegmentPass<'a> {
@@ -38,19 +38,19 @@ pub(super) struct SegmentPass<'a> {
     inventories: Inventories,
     records: PagedList<Segment>,
     next: Bytes,
-    uses: Uses,
+    uses: UseCounts,
     held: Vec<Problem>,
     unchecked: HashMap<NodeId, u64>,
 }
 
-impl OfSegment for Segment {
+impl HasSegmentId for Segment {
     fn segment(&self) -> SegmentId {
         self.id
     }
 }
 
 /// The results of a second listing, by location and segment. Nodes that did not respond are absent.
-type ListedAgain = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
+type SecondListing = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
 
 impl<'a> SegmentPass<'a> {
     pub(super) fn new(
@@ -68,14 +68,14 @@ impl<'a> SegmentPass<'a> {
             inventories,
             records: PagedList::default(),
             next: Bytes::from_static(keys::SEGMENTS),
-            uses: Uses::default(),
+            uses: UseCounts::default(),
             held: Vec::new(),
             unchecked: HashMap::new(),
         }
     }
 
     /// Checks all segments. Returns the names of the nodes whose chunks could not be checked.
-    pub(super) async fn run(mut self, reporter: &mut Reporter) -> Result<HashMap<NodeId, String>, Stop> {
+    pub(super) async fn run(mut self, reporter: &mut Reporter) -> Result<HashMap<NodeId, String>, FsckError> {
         loop {
             self.fill(reporter).await?;
             if self.records.is_done() && self.inventories.nodes.iter().all(|node| node.list.is_done()) {
@@ -83,27 +83,27 @@ impl<'a> SegmentPass<'a> {
             }
             self.step(reporter).await?;
             if self.uses.len() >= SEGMENTS_PER_BATCH {
-                self.settle(reporter).await?;
+                self.finish_batch(reporter).await?;
             }
         }
-        self.settle(reporter).await?;
-        let silent: Vec<(NodeId, String)> =
-            self.inventories.silent.iter().map(|node| (node.id, node.name.clone())).collect();
-        for (id, name) in &silent {
+        self.finish_batch(reporter).await?;
+        let unresponsive: Vec<(NodeId, String)> =
+            self.inventories.unresponsive.iter().map(|node| (node.id, node.name.clone())).collect();
+        for (id, name) in &unresponsive {
             let count = self.unchecked.get(id).copied().unwrap_or_default();
             let why = format!("the node does not respond; unchecked chunks: {count}");
             let problem = Problem { node: Some(name.clone()), ..Problem::new(FsckProblemKind::UnreachableNode, why) };
-            reporter.tell([problem]).await?;
+            reporter.report([problem]).await?;
         }
-        Ok(silent.into_iter().collect())
+        Ok(unresponsive.into_iter().collect())
     }
 
     /// Fetches the next page of each exhausted buffer, for both segment records and node listings.
-    async fn fill(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
+    async fn fill(&mut self, reporter: &mut Reporter) -> Result<(), FsckError> {
         while self.records.needs_page() {
             let (view, start) = (Arc::clone(&self.view), self.next.clone());
-            let (segments, damaged, next) = apart(move || page(&State(view.as_ref()), &start)).await??;
-            reporter.tell(damaged).await?;
+            let (segments, damaged, next) = run_blocking(move || page(&State(view.as_ref()), &start)).await??;
+            reporter.report(damaged).await?;
             for segment in &segments {
                 self.uses.expect(segment);
             }
@@ -116,18 +116,18 @@ impl<'a> SegmentPass<'a> {
     }
 
     /// Compares the range of segments that is buffered for all lists.
-    async fn step(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
+    async fn step(&mut self, reporter: &mut Reporter) -> Result<(), FsckError> {
         let nodes = self.inventories.nodes.iter().map(|node| node.list.complete_through());
         let bound = bound(nodes.chain([self.records.complete_through()]));
         let segments = self.records.take_through(bound);
         let places: Vec<ChunkPlace> = self.inventories.nodes.iter().map(Inventory::place).collect();
         let mut expectations =
-            Expectations::of(&segments, |place| places.contains(&place), |place| (self.place_state)(place));
-        let mut suspicions = std::mem::take(&mut expectations.lost);
+            ExpectedChunks::of(&segments, |place| places.contains(&place), |place| (self.place_state)(place));
+        let mut mismatches = std::mem::take(&mut expectations.lost);
         for node in &mut self.inventories.nodes {
             let listed = node.list.take_through(bound);
             reporter.progress.chunks += listed.len() as u64;
-            suspicions.extend(expectations.compare(node.place(), listed));
+            mismatches.extend(expectations.compare(node.place(), listed));
         }
         let mut absent: BTreeMap<SegmentId, usize> = BTreeMap::new();
         for (segment, place, place_state) in &expectations.unlisted {
@@ -137,28 +137,28 @@ impl<'a> SegmentPass<'a> {
                 *absent.entry(*segment).or_default() += 1;
             }
         }
-        let problems = self.look_again(&suspicions, absent).await?;
+        let problems = self.recheck(&mismatches, absent).await?;
         self.hold(problems, reporter).await
     }
 
-    /// Rechecks `suspicions` against new listings and a newer view. Returns the confirmed problems, and the segments
+    /// Rechecks `mismatches` against new listings and a newer view. Returns the confirmed problems, and the segments
     /// that have too many absent chunks to be read.
-    async fn look_again(
+    async fn recheck(
         &self,
-        suspicions: &[Suspicion],
+        mismatches: &[Mismatch],
         mut absent: BTreeMap<SegmentId, usize>,
-    ) -> Result<Vec<Problem>, Stop> {
-        if suspicions.is_empty() && absent.is_empty() {
+    ) -> Result<Vec<Problem>, FsckError> {
+        if mismatches.is_empty() && absent.is_empty() {
             return Ok(Vec::new());
         }
-        let listed = self.list_again(suspicions).await;
+        let listed = self.list_again(mismatches).await;
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let mut problems = Vec::new();
-        for suspicion in suspicions {
-            let Some(problem) = self.problem(&state, suspicion, &listed)? else { continue };
-            if suspicion.chunk.is_some() {
-                *absent.entry(suspicion.segment).or_default() += 1;
+        for mismatch in mismatches {
+            let Some(problem) = self.problem(&state, mismatch, &listed)? else { continue };
+            if mismatch.chunk.is_some() {
+                *absent.entry(mismatch.segment).or_default() += 1;
             }
             problems.push(problem);
         }
@@ -171,51 +171,50 @@ impl<'a> SegmentPass<'a> {
     fn problem(
         &self,
         state: &State<'_>,
-        suspicion: &Suspicion,
-        listed: &ListedAgain,
+        mismatch: &Mismatch,
+        listed: &SecondListing,
     ) -> Result<Option<Problem>, StateError> {
-        let is_listed =
-            suspicion.place.filter(|place| self.inventories.nodes.iter().any(|node| node.place() == *place));
+        let is_listed = mismatch.place.filter(|place| self.inventories.nodes.iter().any(|node| node.place() == *place));
         let again = is_listed.map(|place| listed.get(&place));
         if again == Some(None) {
             // The node stopped responding after the first listing, so the mismatch cannot be confirmed.
             return Ok(None);
         }
-        let again = again.flatten().and_then(|listed| listed.get(&suspicion.segment));
-        let segment = state.segment(suspicion.segment)?.map(|found| found.record);
-        let place_state = suspicion.place.map(|place| (self.place_state)(place));
-        let claim = suspicion.place.zip(again).map(|(place, chunk)| claim_on(state, place, chunk)).transpose()?;
-        let confirmed = confirm(suspicion, segment.as_ref(), again, place_state, claim);
-        self.have_made(suspicion, confirmed.as_ref().map(|(kind, _)| *kind), place_state);
+        let again = again.flatten().and_then(|listed| listed.get(&mismatch.segment));
+        let segment = state.segment(mismatch.segment)?.map(|found| found.record);
+        let place_state = mismatch.place.map(|place| (self.place_state)(place));
+        let claim = mismatch.place.zip(again).map(|(place, chunk)| claim_on(state, place, chunk)).transpose()?;
+        let confirmed = confirm(mismatch, segment.as_ref(), again, place_state, claim);
+        self.queue_repair(mismatch, confirmed.as_ref().map(|(kind, _)| *kind), place_state);
         Ok(confirmed.map(|(kind, detail)| Problem {
-            chunk: suspicion.chunk.or_else(|| again.map(|listed| listed.chunk_index as usize)),
-            node: suspicion.place.map(|place| self.name(place)),
-            ..Problem::of_segment(kind, suspicion.segment, detail)
+            chunk: mismatch.chunk.or_else(|| again.map(|listed| listed.chunk_index as usize)),
+            node: mismatch.place.map(|place| self.name(place)),
+            ..Problem::of_segment(kind, mismatch.segment, detail)
         }))
     }
 
     /// Queues a repair in place if the chunk is missing from a responding node.
-    fn have_made(&self, suspicion: &Suspicion, kind: Option<FsckProblemKind>, place_state: Option<PlaceState>) {
+    fn queue_repair(&self, mismatch: &Mismatch, kind: Option<FsckProblemKind>, place_state: Option<PlaceState>) {
         if kind == Some(FsckProblemKind::MissingChunk)
             && place_state.is_some_and(PlaceState::is_readable)
-            && let (Some(place), Some(chunk)) = (suspicion.place, suspicion.chunk)
+            && let (Some(place), Some(chunk)) = (mismatch.place, mismatch.chunk)
         {
-            self.reconstruction.note_absent(place, DamagedChunk { segment: suspicion.segment, chunk });
+            self.reconstruction.note_absent(place, DamagedChunk { segment: mismatch.segment, chunk });
         }
     }
 
     fn name(&self, place: ChunkPlace) -> String {
         let listing = self.inventories.nodes.iter().map(|inventory| &inventory.node);
-        let known = listing.chain(&self.inventories.silent).find(|node| node.id == place.node);
+        let known = listing.chain(&self.inventories.unresponsive).find(|node| node.id == place.node);
         known.map_or_else(|| place.node.to_string(), |node| node.name.clone())
     }
 
-    async fn list_again(&self, suspicions: &[Suspicion]) -> ListedAgain {
-        let mut again = ListedAgain::new();
+    async fn list_again(&self, mismatches: &[Mismatch]) -> SecondListing {
+        let mut again = SecondListing::new();
         for inventory in &self.inventories.nodes {
             let place = inventory.place();
-            let here = suspicions.iter().filter(|suspicion| suspicion.place == Some(place));
-            let ids = || here.clone().map(|suspicion| suspicion.segment);
+            let here = mismatches.iter().filter(|mismatch| mismatch.place == Some(place));
+            let ids = || here.clone().map(|mismatch| mismatch.segment);
             let (Some(first), Some(last)) = (ids().min(), ids().max()) else { continue };
             if let Some(listed) = self.inventories.list_again(&inventory.node, first, last).await {
                 again.insert(place, listed.into_iter().map(|chunk| (chunk.segment, chunk)).collect());
@@ -224,36 +223,36 @@ impl<'a> SegmentPass<'a> {
         again
     }
 
-    /// Holds problems until their keys are known. Problems beyond `HELD_LIMIT` are reported immediately without a key.
-    async fn hold(&mut self, problems: Vec<Problem>, reporter: &mut Reporter) -> Result<(), Stop> {
-        let room = HELD_LIMIT.saturating_sub(self.held.len()).min(problems.len());
+    /// Holds problems until their keys are known. Problems beyond `MAX_HELD_PROBLEMS` are reported immediately without a key.
+    async fn hold(&mut self, problems: Vec<Problem>, reporter: &mut Reporter) -> Result<(), FsckError> {
+        let room = MAX_HELD_PROBLEMS.saturating_sub(self.held.len()).min(problems.len());
         let mut problems = problems.into_iter();
         self.held.extend(problems.by_ref().take(room));
-        Ok(reporter.tell(problems).await?)
+        Ok(reporter.report(problems).await?)
     }
 
     /// Verifies the use counts of the current batch, and reports the held problems with their keys.
-    async fn settle(&mut self, reporter: &mut Reporter) -> Result<(), Stop> {
+    async fn finish_batch(&mut self, reporter: &mut Reporter) -> Result<(), FsckError> {
         let mut uses = std::mem::take(&mut self.uses);
         for problem in &self.held {
-            uses.want_key(problem.segment.expect("every held problem has a segment"));
+            uses.request_key(problem.segment.expect("every held problem has a segment"));
         }
         let mut next = Some(Bytes::from_static(keys::BLOBS));
         while let Some(start) = next {
             let view = Arc::clone(&self.view);
-            let counted = apart(move || {
+            let counted = run_blocking(move || {
                 let next = uses.count_page(&State(view.as_ref()), &start);
                 (uses, next)
             });
             let outcome;
             (uses, outcome) = counted.await?;
             next = outcome?;
-            reporter.tell([]).await?;
+            reporter.report([]).await?;
         }
-        let wrong = uses.wrong();
+        let wrong_counts = uses.wrong_counts();
         let held = std::mem::take(&mut self.held).into_iter();
         let named = held.map(|problem| Problem { key: problem.segment.and_then(|id| uses.key(id)), ..problem });
-        Ok(reporter.tell(named.chain(wrong)).await?)
+        Ok(reporter.report(named.chain(wrong_counts)).await?)
     }
 }
 

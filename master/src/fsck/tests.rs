@@ -9,16 +9,16 @@ use cairn_proto::records::{Key, Segment};
 use cairn_proto::wire::{self, FsckProblem, FsckProblemKind};
 use tokio::sync::mpsc;
 
-use super::MESSAGES;
+use super::FSCK_CHANNEL_CAPACITY;
 use crate::fakes::{World, kept};
 use crate::keys;
 use crate::state::{State, encode};
 use crate::store::{Command, Epoch, Store};
 
 /// Runs fsck, and returns its problems and final progress.
-async fn look(world: &World) -> (Vec<FsckProblem>, wire::FsckProgress) {
-    let inspection = world.leader.inspector().begin().unwrap();
-    let (sender, mut messages) = mpsc::channel(MESSAGES);
+async fn run_checks(world: &World) -> (Vec<FsckProblem>, wire::FsckProgress) {
+    let inspection = world.leader.fsck_runner().begin().unwrap();
+    let (sender, mut messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     let running = tokio::spawn(inspection.run(sender));
     let (mut problems, mut last) = (Vec::new(), wire::FsckProgress::default());
     while let Some(message) = messages.recv().await {
@@ -42,7 +42,7 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
 }
 
 /// Returns the number of the node that stores a chunk.
-fn keeper(request: &wire::CommitBlobRequest, chunk: usize) -> u8 {
+fn chunk_node(request: &wire::CommitBlobRequest, chunk: usize) -> u8 {
     request.sealed.as_ref().unwrap().chunks[chunk].node[0]
 }
 
@@ -58,7 +58,7 @@ fn record(world: &World, id: SegmentId) -> Segment {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_is_well_has_no_problem_whatever_is_under_way() {
+async fn healthy_cluster_with_open_writes_has_no_problems() {
     let world = World::new(6).await;
     let session = world.session().await;
     for sequence in 1..=7 {
@@ -76,36 +76,49 @@ async fn a_cluster_that_is_well_has_no_problem_whatever_is_under_way() {
         no_replace: false,
     };
     world.leader.blobs().rename(rename).await.unwrap();
-    let (problems, progress) = look(&world).await;
+    let (problems, progress) = run_checks(&world).await;
     assert_eq!(problems, []);
     assert_eq!((progress.keys, progress.blobs, progress.segments), (7, 8, 8));
     assert_eq!((progress.chunks, progress.unchecked_chunks, progress.deleted_blobs), (8 * 6, 0, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn chunks_that_are_missing_different_or_named_by_nothing_are_told_with_their_node_and_key() {
+async fn reports_missing_different_and_orphaned_chunks() {
     let world = World::new(6).await;
     let session = world.session().await;
     let requests =
         [world.put(session, 1, "a").await, world.put(session, 2, "b").await, world.put(session, 3, "c").await];
     let [missing, different, _] = requests.each_ref().map(segment);
-    world.nodes.with(keeper(&requests[0], 2), |node| node.sealed.remove(&missing));
-    world.nodes.with(keeper(&requests[1], 4), |node| node.listed.get_mut(&different).unwrap().cells += 1);
+    world.nodes.with(chunk_node(&requests[0], 2), |node| node.sealed.remove(&missing));
+    world.nodes.with(chunk_node(&requests[1], 4), |node| node.listed.get_mut(&different).unwrap().cells += 1);
     let orphan = SegmentId::generate();
     world.nodes.with(5, |node| node.sealed.insert(orphan, SessionId(999)));
-    let (problems, _) = look(&world).await;
+    let (problems, _) = run_checks(&world).await;
     let told: BTreeSet<(i32, String, Option<u32>, String)> = problems
         .iter()
         .map(|problem| (problem.kind, problem.key.clone(), problem.chunk_index, problem.node.clone()))
         .collect();
     let expected = BTreeSet::from([
-        (FsckProblemKind::MissingChunk.into(), "a".to_owned(), Some(2), format!("node-{}", keeper(&requests[0], 2))),
-        (FsckProblemKind::DifferentChunk.into(), "b".to_owned(), Some(4), format!("node-{}", keeper(&requests[1], 4))),
+        (
+            FsckProblemKind::MissingChunk.into(),
+            "a".to_owned(),
+            Some(2),
+            format!("node-{}", chunk_node(&requests[0], 2)),
+        ),
+        (
+            FsckProblemKind::DifferentChunk.into(),
+            "b".to_owned(),
+            Some(4),
+            format!("node-{}", chunk_node(&requests[1], 4)),
+        ),
         (FsckProblemKind::Orphan.into(), String::new(), Some(0), "node-5".to_owned()),
     ]);
     assert_eq!(told, expected);
     world.leader.reconstruction().round().await.unwrap();
-    assert!(!kinds(&look(&world).await.0).contains(&FsckProblemKind::MissingChunk), "the missing chunk must be rebuilt");
+    assert!(
+        !kinds(&run_checks(&world).await.0).contains(&FsckProblemKind::MissingChunk),
+        "the missing chunk must be rebuilt"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,11 +127,11 @@ async fn a_segment_with_too_few_chunks_is_lost() {
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     for chunk in 0..2 {
-        world.nodes.with(keeper(&request, chunk), |node| node.sealed.clear());
+        world.nodes.with(chunk_node(&request, chunk), |node| node.sealed.clear());
     }
-    assert_eq!(kinds(&look(&world).await.0), [FsckProblemKind::MissingChunk; 2]);
-    world.nodes.with(keeper(&request, 2), |node| node.sealed.clear());
-    let (problems, _) = look(&world).await;
+    assert_eq!(kinds(&run_checks(&world).await.0), [FsckProblemKind::MissingChunk; 2]);
+    world.nodes.with(chunk_node(&request, 2), |node| node.sealed.clear());
+    let (problems, _) = run_checks(&world).await;
     assert_eq!(
         kinds(&problems),
         [
@@ -132,7 +145,7 @@ async fn a_segment_with_too_few_chunks_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hole_is_told_until_it_is_filled() {
+async fn hole_is_reported_until_repaired() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
@@ -140,14 +153,14 @@ async fn a_hole_is_told_until_it_is_filled() {
     let request = world.written(session, 1, "a", &opened, 20_000);
     world.leader.blobs().commit(request).await.unwrap();
     world.leader.collection().round().await.unwrap();
-    let (problems, _) = look(&world).await;
+    let (problems, _) = run_checks(&world).await;
     assert_eq!((kinds(&problems), problems[0].chunk_index), (vec![FsckProblemKind::Hole], Some(1)));
     world.leader.reconstruction().round().await.unwrap();
-    assert_eq!(look(&world).await.0, []);
+    assert_eq!(run_checks(&world).await.0, []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_do_not_answer_are_told_with_what_was_not_looked_at() {
+async fn reports_unresponsive_nodes_and_unchecked_chunks() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -156,7 +169,7 @@ async fn nodes_that_do_not_answer_are_told_with_what_was_not_looked_at() {
     world.nodes.with(3, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
     world.hear_nodes().await;
-    let (problems, progress) = look(&world).await;
+    let (problems, progress) = run_checks(&world).await;
     assert_eq!(kinds(&problems), [FsckProblemKind::UnreachableNode]);
     assert_eq!((problems[0].node.as_str(), progress.unchecked_chunks), ("node-3", 2));
     // Garbage on the unresponsive node cannot be deleted yet.
@@ -167,13 +180,13 @@ async fn nodes_that_do_not_answer_are_told_with_what_was_not_looked_at() {
         tokio::time::advance(Duration::from_secs(8)).await;
         world.hear_nodes().await;
     }
-    let (problems, progress) = look(&world).await;
+    let (problems, progress) = run_checks(&world).await;
     assert_eq!(kinds(&problems), [FsckProblemKind::UnreachableNode, FsckProblemKind::Garbage]);
     assert_eq!((progress.garbage_chunks, progress.unchecked_chunks), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_do_not_name_each_other_are_told() {
+async fn reports_broken_references_between_records() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut requests = Vec::new();
@@ -192,7 +205,7 @@ async fn records_that_do_not_name_each_other_are_told() {
         command.put(keys::blob(BlobId::generate()), &b"\x01\xff"[..]);
     })
     .await;
-    let (problems, _) = look(&world).await;
+    let (problems, _) = run_checks(&world).await;
     let expected = [
         // One for the segment of the removed blob, and one for the segment whose count was changed.
         FsckProblemKind::WrongUses,
@@ -207,20 +220,20 @@ async fn records_that_do_not_name_each_other_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_inspection_is_made_at_a_time() {
+async fn only_one_fsck_runs_at_a_time() {
     let world = World::new(1).await;
-    let first = world.leader.inspector().begin().unwrap();
-    assert!(matches!(world.leader.inspector().begin(), Err(Refusal::NotReady { .. })));
+    let first = world.leader.fsck_runner().begin().unwrap();
+    assert!(matches!(world.leader.fsck_runner().begin(), Err(Refusal::NotReady { .. })));
     drop(first);
-    look(&world).await;
+    run_checks(&world).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn inspection_ends_when_the_client_disconnects() {
+async fn fsck_ends_when_the_client_disconnects() {
     let world = World::new(6).await;
-    let inspection = world.leader.inspector().begin().unwrap();
-    let (sender, messages) = mpsc::channel(MESSAGES);
+    let inspection = world.leader.fsck_runner().begin().unwrap();
+    let (sender, messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     drop(messages);
     inspection.run(sender).await;
-    assert!(world.leader.inspector().begin().is_ok());
+    assert!(world.leader.fsck_runner().begin().is_ok());
 }

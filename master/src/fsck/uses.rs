@@ -13,7 +13,7 @@ use crate::state::{State, decode_blob};
 
 /// The recorded and the actual use counts of a batch of segments.
 #[derive(Debug, Default)]
-pub(super) struct Uses {
+pub(super) struct UseCounts {
     counts: HashMap<SegmentId, Count>,
     /// For each segment with a problem, the key of a blob that uses it.
     keys: HashMap<SegmentId, Option<String>>,
@@ -25,7 +25,7 @@ struct Count {
     found: u64,
 }
 
-impl Uses {
+impl UseCounts {
     /// Adds a segment to the batch.
     pub(super) fn expect(&mut self, segment: &Segment) {
         self.counts.insert(segment.id, Count { recorded: segment.uses, found: 0 });
@@ -37,7 +37,7 @@ impl Uses {
     }
 
     /// Requests that the blob scan finds a key for `segment`.
-    pub(super) fn want_key(&mut self, segment: SegmentId) {
+    pub(super) fn request_key(&mut self, segment: SegmentId) {
         self.keys.insert(segment, None);
     }
 
@@ -67,13 +67,14 @@ impl Uses {
     }
 
     /// Returns a problem for each segment whose recorded use count is wrong, sorted by segment id.
-    pub(super) fn wrong(&self) -> Vec<Problem> {
-        let wrong = self.counts.iter().filter(|(_, count)| count.recorded != count.found);
+    pub(super) fn wrong_counts(&self) -> Vec<Problem> {
+        let wrong_counts = self.counts.iter().filter(|(_, count)| count.recorded != count.found);
         let problem = |(id, count): (&SegmentId, &Count)| {
-            let why = format!("the segment's actual use count is {}, but its record says {}", count.found, count.recorded);
+            let why =
+                format!("the segment's actual use count is {}, but its record says {}", count.found, count.recorded);
             Problem::of_segment(FsckProblemKind::WrongUses, *id, why)
         };
-        let mut problems: Vec<Problem> = wrong.map(problem).collect();
+        let mut problems: Vec<Problem> = wrong_counts.map(problem).collect();
         problems.sort_unstable_by_key(|problem| problem.segment);
         problems
     }

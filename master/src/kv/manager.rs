@@ -2,7 +2,7 @@ use bytes::Bytes;
 use cairn_proto::records::Key;
 use cairn_proto::{Refusal, VALUE_LIMIT_BYTES, wire};
 
-use super::listing::list_page;
+use super::list::list_page;
 use crate::failure::Failure;
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
@@ -12,11 +12,11 @@ use crate::store::{Expected, StoreSession};
 ///
 /// Writes are blind: they do not depend on the previous value. So only the Raft log orders concurrent writes to one
 /// key, and they do not force each other to be replanned.
-pub struct Values {
+pub struct KeyValueManager {
     ledger: Ledger,
 }
 
-impl Values {
+impl KeyValueManager {
     /// Creates the key-value manager for one election.
     pub fn new(ledger: Ledger) -> Self {
         Self { ledger }
@@ -24,7 +24,7 @@ impl Values {
 
     /// Returns the value of a key by a linearizable read.
     pub async fn get(&self, request: wire::GetValueRequest) -> Result<wire::GetValueResponse, Failure> {
-        let key = checked(request.key)?;
+        let key = parse_key(request.key)?;
         let view = self.ledger.linearizable_view().await?;
         let value = view.get(&keys::value(&key))?.map(|found| found.value);
         Ok(wire::GetValueResponse { value, applied_index: view.applied_index() })
@@ -40,11 +40,11 @@ impl Values {
     /// Sets the value of a key.
     pub async fn put(&self, request: wire::PutValueRequest) -> Result<wire::PutValueResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let key = checked(request.key)?;
+        let key = parse_key(request.key)?;
         check_length(&key, request.value.len())?;
         let plan = |session: &mut StoreSession| {
             let place = keys::value(&key);
-            if let Err(full) = self.ledger.check_room() {
+            if let Err(full) = self.ledger.check_free_space() {
                 // Values cannot be deleted, so writing a shorter value is the only way to free space.
                 let found = session.view().get(&place)?;
                 if found.is_none_or(|found| request.value.len() > found.value.len()) {
@@ -60,10 +60,10 @@ impl Values {
     /// Appends to the value of a key.
     pub async fn append(&self, request: wire::AppendValueRequest) -> Result<wire::AppendValueResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let key = checked(request.key)?;
+        let key = parse_key(request.key)?;
         check_length(&key, request.suffix.len())?;
         let plan = |session: &mut StoreSession| {
-            self.ledger.check_room()?;
+            self.ledger.check_free_space()?;
             plan_append(session, &key, &request.suffix)
         };
         self.ledger.transact_once(id, plan).await
@@ -82,7 +82,7 @@ fn plan_append(session: &mut StoreSession, key: &Key, suffix: &Bytes) -> Result<
     Ok(wire::AppendValueResponse::default())
 }
 
-fn checked(key: String) -> Result<Key, Refusal> {
+fn parse_key(key: String) -> Result<Key, Refusal> {
     Key::try_from(key).map_err(|error| Refusal::InvalidKey { why: error.to_string() })
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, VALUE_LIMIT_BYTES, wire};
 
-use super::Values;
+use super::KeyValueManager;
 use crate::fakes::refusal;
 use crate::keys;
 use crate::ledger::Ledger;
@@ -16,7 +16,7 @@ use crate::store::{Command, Epoch, MemoryStore};
 
 struct Service {
     store: Arc<MemoryStore>,
-    values: Values,
+    values: KeyValueManager,
     client: SessionId,
 }
 
@@ -27,7 +27,7 @@ impl Service {
         let mut command = Command::new();
         command.put_at_index(keys::SESSIONS, encode(&SessionRecord::default()));
         let client = SessionId(ledger.commit(command).await.unwrap());
-        Self { store, values: Values::new(ledger), client }
+        Self { store, values: KeyValueManager::new(ledger), client }
     }
 
     fn id(&self, sequence: u64) -> wire::RequestId {
@@ -50,7 +50,7 @@ impl Service {
 }
 
 #[tokio::test]
-async fn values_are_set_added_to_and_read() {
+async fn put_append_and_get_round_trip() {
     let service = Service::new().await;
     assert_eq!(service.get("a").await, None);
     service.values.append(service.append_request(1, b"x")).await.unwrap();
@@ -62,7 +62,7 @@ async fn values_are_set_added_to_and_read() {
 }
 
 #[tokio::test]
-async fn a_request_that_is_sent_again_applies_once() {
+async fn retried_append_applies_once() {
     let service = Service::new().await;
     let first = service.values.append(service.append_request(1, b"x")).await.unwrap();
     let again = service.values.append(service.append_request(1, b"x")).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_request_that_is_sent_again_applies_once() {
 }
 
 #[tokio::test]
-async fn appends_of_one_key_at_once_all_apply() {
+async fn concurrent_appends_all_apply() {
     let service = Arc::new(Service::new().await);
     let mut running = tokio::task::JoinSet::new();
     for sequence in 1..=64 {
@@ -85,7 +85,7 @@ async fn appends_of_one_key_at_once_all_apply() {
 }
 
 #[tokio::test]
-async fn a_client_without_a_record_changes_nothing() {
+async fn put_without_a_session_is_refused() {
     let mut service = Service::new().await;
     service.client = SessionId(99);
     let refused = refusal(service.values.put(service.put_request(1, b"x")).await);
@@ -94,7 +94,7 @@ async fn a_client_without_a_record_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_value_that_would_grow_too_long_is_refused_for_good() {
+async fn refusal_of_an_oversized_value_is_final() {
     let service = Service::new().await;
     let long = vec![b'x'; VALUE_LIMIT_BYTES];
     let refused = refusal(service.values.put(service.put_request(1, &[long.as_slice(), b"x"].concat())).await);
@@ -118,7 +118,7 @@ async fn invalid_keys_and_ids_are_refused() {
 }
 
 #[tokio::test]
-async fn a_deposed_master_reads_nothing() {
+async fn deposed_master_refuses_reads() {
     let service = Service::new().await;
     service.store.depose(Epoch(2));
     let refused = refusal(service.values.get(wire::GetValueRequest { key: "a".to_owned() }).await);
@@ -126,7 +126,7 @@ async fn a_deposed_master_reads_nothing() {
 }
 
 #[tokio::test]
-async fn a_master_that_has_lost_the_majority_reads_nothing() {
+async fn master_without_quorum_refuses_reads() {
     let service = Service::new().await;
     service.values.put(service.put_request(1, b"x")).await.unwrap();
     service.store.lose_read_index();
@@ -135,7 +135,7 @@ async fn a_master_that_has_lost_the_majority_reads_nothing() {
 }
 
 #[tokio::test]
-async fn without_room_a_value_may_only_get_shorter() {
+async fn full_disk_allows_only_shrinking_a_value() {
     let service = Service::new().await;
     service.values.put(service.put_request(1, b"value")).await.unwrap();
     service.store.set_shortage(Some("master-2 is full"));
@@ -152,7 +152,7 @@ async fn without_room_a_value_may_only_get_shorter() {
 }
 
 #[tokio::test]
-async fn pages_list_each_entry_under_a_prefix_once_and_fit_a_message() {
+async fn pagination_lists_each_entry_once_within_the_message_limit() {
     let service = Service::new().await;
     let small = (0..1500).map(|number| (format!("p/small-{number:04}"), 1));
     let large = (0..5).map(|number| (format!("p/large-{number}"), VALUE_LIMIT_BYTES));

@@ -21,7 +21,9 @@ impl TryFrom<Option<wire::RequestId>> for RequestId {
         let invalid = |why: String| Refusal::InvalidRequest { why };
         let id = id.ok_or_else(|| invalid("request id is missing".to_owned()))?;
         if id.sequence < id.lowest_unanswered {
-            return Err(Refusal::OutcomeUnknown { why: format!("the client has already acknowledged the response to request {}", id.sequence) });
+            return Err(Refusal::OutcomeUnknown {
+                why: format!("the client has already acknowledged the response to request {}", id.sequence),
+            });
         }
         if id.sequence - id.lowest_unanswered >= SLOTS_PER_CLIENT {
             return Err(invalid(format!("too many requests in flight; the limit is {SLOTS_PER_CLIENT} per session")));

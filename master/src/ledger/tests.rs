@@ -16,18 +16,18 @@ use crate::store::{
 };
 
 /// An in-memory store that yields before applying each command, and counts commands.
-struct BusyStore {
+struct YieldingStore {
     inner: MemoryStore,
     commands: AtomicU64,
     applied: AtomicU64,
-    most_under_way: AtomicU64,
+    max_in_flight: AtomicU64,
 }
 
 #[async_trait]
-impl Store for BusyStore {
+impl Store for YieldingStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
-        let under_way = self.commands.fetch_add(1, Ordering::Relaxed) + 1 - self.applied.load(Ordering::Relaxed);
-        self.most_under_way.fetch_max(under_way, Ordering::Relaxed);
+        let in_flight = self.commands.fetch_add(1, Ordering::Relaxed) + 1 - self.applied.load(Ordering::Relaxed);
+        self.max_in_flight.fetch_max(in_flight, Ordering::Relaxed);
         yield_now().await;
         self.applied.fetch_add(1, Ordering::Relaxed);
         self.inner.commit(epoch, command).await
@@ -58,12 +58,12 @@ impl Store for BusyStore {
     }
 }
 
-fn busy() -> (Arc<BusyStore>, Ledger) {
-    let store = Arc::new(BusyStore {
+fn busy() -> (Arc<YieldingStore>, Ledger) {
+    let store = Arc::new(YieldingStore {
         inner: MemoryStore::elected(),
         commands: AtomicU64::new(0),
         applied: AtomicU64::new(0),
-        most_under_way: AtomicU64::new(0),
+        max_in_flight: AtomicU64::new(0),
     });
     (Arc::clone(&store), Ledger::new(store, Epoch(1)))
 }
@@ -72,63 +72,63 @@ fn number(view: &dyn View, key: &[u8]) -> u64 {
     State(view).number(key).unwrap().map_or(0, |found| found.record)
 }
 
-fn count_up(session: &mut StoreSession, key: &'static [u8]) -> u64 {
+fn increment(session: &mut StoreSession, key: &'static [u8]) -> u64 {
     let value = number(session, key) + 1;
     session.put(key, encode(&NumberRecord { value }));
     value
 }
 
 #[tokio::test]
-async fn sessions_that_change_one_record_take_turns_and_waste_no_command() {
+async fn writers_of_one_record_are_serialized_without_conflicts() {
     let (store, ledger) = busy();
     let mut running = JoinSet::new();
     for _ in 0..100 {
         let ledger = ledger.clone();
-        running.spawn(async move { ledger.transact(|session| Ok(count_up(session, b"count"))).await.unwrap() });
+        running.spawn(async move { ledger.transact(|session| Ok(increment(session, b"count"))).await.unwrap() });
     }
     let mut results: Vec<u64> = running.join_all().await.into_iter().map(|done| done.result).collect();
     results.sort_unstable();
     assert_eq!(results, (1..=100).collect::<Vec<_>>());
     assert_eq!(store.commands.load(Ordering::Relaxed), 100);
-    assert_eq!(store.most_under_way.load(Ordering::Relaxed), 1);
+    assert_eq!(store.max_in_flight.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
-async fn sessions_that_rest_on_a_record_do_not_wait_for_each_other() {
+async fn readers_of_one_record_commit_concurrently() {
     let (store, ledger) = busy();
     let rest_on = |key: &'static [u8]| {
         ledger.transact(move |session| {
             number(session, b"shared");
-            Ok(count_up(session, key))
+            Ok(increment(session, key))
         })
     };
     let (first, second) = tokio::join!(rest_on(b"first"), rest_on(b"second"));
     assert_eq!((first.unwrap().result, second.unwrap().result), (1, 1));
-    assert_eq!(store.most_under_way.load(Ordering::Relaxed), 2);
+    assert_eq!(store.max_in_flight.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test]
-async fn a_session_that_comes_to_other_keys_when_planned_anew_waits_for_those() {
+async fn replanned_command_waits_for_its_new_keys() {
     let (_store, ledger) = busy();
     let (one, two) = (&b"one"[..], &b"two"[..]);
     let follow = |session: &mut StoreSession| {
         let key = if number(session, b"count") == 0 { one } else { two };
-        Ok(count_up(session, key))
+        Ok(increment(session, key))
     };
     let (counted, other, followed) = tokio::join!(
-        ledger.transact(|session| Ok(count_up(session, b"count"))),
-        ledger.transact(|session| Ok(count_up(session, two))),
+        ledger.transact(|session| Ok(increment(session, b"count"))),
+        ledger.transact(|session| Ok(increment(session, two))),
         ledger.transact(follow)
     );
     assert_eq!((counted.unwrap().result, other.unwrap().result, followed.unwrap().result), (1, 1, 2));
 }
 
 #[tokio::test]
-async fn a_change_from_outside_the_queue_only_costs_another_try() {
+async fn write_that_bypasses_the_queue_causes_a_retry() {
     let (store, ledger) = busy();
     let mut first = true;
     let plan = |session: &mut StoreSession| {
-        let value = count_up(session, b"count");
+        let value = increment(session, b"count");
         if std::mem::take(&mut first) {
             let mut command = Command::new();
             command.put(&b"count"[..], encode(&NumberRecord { value: 41 }));
@@ -153,9 +153,9 @@ async fn cancelled_transaction_leaves_the_command_queue() {
     let mut command = Command::new();
     command.put(&b"count"[..], "1");
     let held = ledger.queue.enter(crate::store::Claims::of(&command));
-    let waiting = ledger.transact(|session| Ok(count_up(session, b"count")));
+    let waiting = ledger.transact(|session| Ok(increment(session, b"count")));
     assert!(waiting.now_or_never().is_none());
     drop(held);
-    assert_eq!(ledger.transact(|session| Ok(count_up(session, b"count"))).await.unwrap().result, 1);
+    assert_eq!(ledger.transact(|session| Ok(increment(session, b"count"))).await.unwrap().result, 1);
     assert_eq!(ledger.queue.keys(), 0);
 }

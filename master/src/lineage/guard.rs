@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::Lineage;
-use super::reviewed::{add_reviewed, set_reviewed};
+use super::reviewed_nodes::{add_reviewed, set_reviewed};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -37,15 +37,15 @@ pub struct StateGuard {
     is_own_recorded: AtomicBool,
     cluster_epoch: AtomicU64,
     /// The highest cluster epoch that any node has reported.
-    told_cluster_epoch: AtomicU64,
+    highest_node_epoch: AtomicU64,
     lineage: Lineage,
-    older: Mutex<Option<Noticed>>,
+    older: Mutex<Option<DetectedRollback>>,
     to_record: Notify,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Noticed {
-    what: OlderState,
+struct DetectedRollback {
+    evidence: OlderState,
     is_recorded: bool,
 }
 
@@ -56,7 +56,7 @@ impl StateGuard {
         let state = State(view.as_ref());
         let cluster_epoch = recorded_cluster_epoch(&state)?;
         let older = state.message::<OlderState>(keys::OLDER_STATE)?;
-        let older = older.map(|found| Noticed { what: found.record, is_recorded: true });
+        let older = older.map(|found| DetectedRollback { evidence: found.record, is_recorded: true });
         let own = ElectionRecord {
             epoch: ledger.epoch().0,
             id: BootId::generate().to_wire(),
@@ -71,7 +71,7 @@ impl StateGuard {
             own,
             is_own_recorded: AtomicBool::new(false),
             cluster_epoch: AtomicU64::new(cluster_epoch),
-            told_cluster_epoch: AtomicU64::new(0),
+            highest_node_epoch: AtomicU64::new(0),
             lineage,
             older: Mutex::new(older),
             to_record: Notify::new(),
@@ -101,7 +101,7 @@ impl StateGuard {
     /// lineage.
     pub fn compare(&self, node: &str, told: Option<&StateMark>) {
         let Some(told) = told else { return };
-        self.told_cluster_epoch.fetch_max(told.cluster_epoch, Ordering::SeqCst);
+        self.highest_node_epoch.fetch_max(told.cluster_epoch, Ordering::SeqCst);
         let is_included = match told.cluster_epoch.cmp(&self.cluster_epoch()) {
             std::cmp::Ordering::Less => true,
             std::cmp::Ordering::Equal => self.lineage.includes(told),
@@ -119,8 +119,9 @@ impl StateGuard {
         if older.is_none() {
             let index = self.own.found_index.max(self.ledger.latest_index());
             let noticed_at_ms = self.clock.unix_ms();
-            let what = OlderState { node: node.to_owned(), told_index, index, noticed_at_ms, ..OlderState::default() };
-            *older = Some(Noticed { what, is_recorded: false });
+            let evidence =
+                OlderState { node: node.to_owned(), told_index, index, noticed_at_ms, ..OlderState::default() };
+            *older = Some(DetectedRollback { evidence, is_recorded: false });
             self.to_record.notify_one();
         }
     }
@@ -132,7 +133,7 @@ impl StateGuard {
 
     /// Returns the evidence that this state is older, until an administrator accepts the state.
     pub fn older(&self) -> Option<OlderState> {
-        self.older.lock().as_ref().map(|noticed| noticed.what.clone())
+        self.older.lock().as_ref().map(|noticed| noticed.evidence.clone())
     }
 
     /// Stores this election and any detected rollback, retrying on failure, until `stop` is cancelled.
@@ -157,19 +158,19 @@ impl StateGuard {
         }
         let cluster_epoch = self.cluster_epoch();
         let unrecorded = self.older.lock().clone().filter(|noticed| !noticed.is_recorded);
-        if let Some(Noticed { what, .. }) = unrecorded {
+        if let Some(DetectedRollback { evidence, .. }) = unrecorded {
             let plan = |session: &mut StoreSession| {
                 // An administrator may have accepted the state concurrently.
                 if recorded_cluster_epoch(&State(session))? == cluster_epoch {
-                    session.put(keys::OLDER_STATE, encode(&what));
+                    session.put(keys::OLDER_STATE, encode(&evidence));
                 }
                 Ok(())
             };
             self.ledger.transact(plan).await?;
             tracing::error!(
-                node = what.node,
-                told_index = what.told_index,
-                index = what.index,
+                node = evidence.node,
+                told_index = evidence.told_index,
+                index = evidence.index,
                 "the masters' state is older than a state that this node has seen; no chunks are deleted \
                  until you run `cairn master accept-older-state`"
             );
@@ -189,7 +190,7 @@ impl StateGuard {
         }
         let plan = |session: &mut StoreSession| {
             let recorded = recorded_cluster_epoch(&State(session))?;
-            let next = recorded.max(self.told_cluster_epoch.load(Ordering::SeqCst)) + 1;
+            let next = recorded.max(self.highest_node_epoch.load(Ordering::SeqCst)) + 1;
             session.put(keys::CLUSTER_EPOCH, encode(&NumberRecord { value: next }));
             session.delete(keys::OLDER_STATE);
             set_reviewed(session, reviewed);

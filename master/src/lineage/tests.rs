@@ -24,7 +24,7 @@ fn mark(lease_epoch: u64, id: u8, index: u64) -> StateMark {
 }
 
 #[test]
-fn a_state_goes_on_from_all_that_its_elections_have_told() {
+fn lineage_includes_marks_of_its_own_elections() {
     let state = lineage(&[(1, 1, 10), (2, 2, 500), (4, 4, 900)]);
     for told in [mark(1, 1, 10), mark(1, 1, 500), mark(2, 2, 900), mark(4, 4, 5000)] {
         assert!(state.includes(&told), "{told:?}");
@@ -32,7 +32,7 @@ fn a_state_goes_on_from_all_that_its_elections_have_told() {
 }
 
 #[test]
-fn a_state_that_was_put_back_is_older_whatever_it_counts_anew() {
+fn rollback_is_detected_despite_higher_indexes() {
     // A copy from index 400 of the first election, followed by two new elections and more commands than were lost.
     let state = lineage(&[(1, 1, 10), (2, 8, 400), (3, 9, 9000)]);
     assert!(state.includes(&mark(1, 1, 400)));
@@ -43,7 +43,7 @@ fn a_state_that_was_put_back_is_older_whatever_it_counts_anew() {
 }
 
 #[test]
-fn elections_of_long_ago_are_told_by_their_epochs() {
+fn dropped_elections_are_compared_by_epoch_and_index() {
     let mut state = Lineage::default();
     for epoch in 1..=ELECTIONS_LIMIT as u64 + 2 {
         state.add(election(epoch, 7, 100 * epoch));
@@ -54,46 +54,46 @@ fn elections_of_long_ago_are_told_by_their_epochs() {
 }
 
 /// Runs two heartbeat rounds. A node reports its previous mark before it stores the new one.
-async fn tell(world: &World) {
+async fn exchange_marks(world: &World) {
     world.leader.state_guard().write_records().await.unwrap();
     world.hear_nodes().await;
     world.hear_nodes().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_master_goes_on_and_is_not_taken_for_an_older_one() {
+async fn normal_election_is_not_flagged_as_rollback() {
     let world = World::new(6).await;
-    tell(&world).await;
+    exchange_marks(&world).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    tell(&world).await;
+    exchange_marks(&world).await;
     assert!(world.nodes.with(1, |node| node.told.is_some()));
     let next = world.elect_again().await;
     assert_eq!(next.leader.status().await.unwrap().older_state, None);
-    tell(&next).await;
+    exchange_marks(&next).await;
     assert_eq!(next.nodes.with(1, |node| node.told.clone().unwrap().lease_epoch), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn masters_that_were_put_back_delete_and_write_nothing_until_that_is_accepted() {
+async fn rollback_blocks_writes_and_deletions_until_accepted() {
     let world = World::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     let segment = cairn_proto::ids::SegmentId::from_wire(&request.extents[0].segment).unwrap();
-    tell(&world).await;
+    exchange_marks(&world).await;
     let told = world.nodes.with(1, |node| node.told.clone());
 
     let older = World::on(elected_store().await, world.nodes.clone(), Epoch(1), settings());
     for number in 1..=6 {
         older.leader.nodes().join(None, older.nodes.info(number)).await.unwrap();
     }
-    tell(&older).await;
+    exchange_marks(&older).await;
     let noticed = older.leader.status().await.unwrap().older_state.unwrap();
     assert!(noticed.told_index == told.clone().unwrap().index && noticed.node.starts_with("node-"), "{noticed:?}");
     older.leader.state_guard().write_records().await.unwrap();
     let older = older.elect_again_unheard();
     assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the flag must survive an election");
-    tell(&older).await;
+    exchange_marks(&older).await;
     older.sweep().await;
     assert_eq!((older.nodes.holders(segment), older.nodes.with(1, |node| node.told.clone())), (6, told));
     let other = older.session().await;
@@ -108,7 +108,7 @@ async fn masters_that_were_put_back_delete_and_write_nothing_until_that_is_accep
     while sweep.round().await.unwrap() {}
     older.leader.collection().round().await.unwrap();
     assert_eq!(older.nodes.holders(segment), 0, "the orphan must be deleted");
-    tell(&older).await;
+    exchange_marks(&older).await;
     assert_eq!(older.nodes.with(1, |node| node.told.clone().unwrap().cluster_epoch), 2);
     assert_eq!(older.elect_again().await.leader.status().await.unwrap().older_state, None);
 }

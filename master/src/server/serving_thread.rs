@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{DRAIN_DEADLINE, RunError, STREAMS_PER_CONNECTION};
+use super::{DRAIN_TIMEOUT, RunError, STREAMS_PER_CONNECTION};
 
 /// A thread with its own runtime that serves connections received through a channel.
 pub(super) struct ServingThread {
@@ -48,7 +48,7 @@ fn run(
     stop: CancellationToken,
 ) {
     let incoming = ReceiverStream::new(connections).map(TcpStream::from_std);
-    runtime.block_on(transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE));
+    runtime.block_on(transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT));
     // Dropping the runtime waits for blocking tasks, which may use the store. The store cancels their scans at
     // shutdown.
     drop(runtime);

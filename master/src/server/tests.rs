@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::divided::CONNECTIONS_BESIDE_RAFT;
+use super::two_threads::RAFT_THREAD_CONNECTIONS;
 use super::{ListeningMaster, RunError, serve, services};
 use crate::clock::SystemClock;
 use crate::config::Config;
@@ -28,44 +28,44 @@ use crate::nodes::GrpcNodeClient;
 use crate::state::encode;
 use crate::store::{Command, Epoch, LeaderStatus, MemoryStore, Store};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Alone;
+struct SingleMaster;
 
-impl Group for Alone {
+impl Group for SingleMaster {
     fn masters(&self) -> Vec<wire::MasterStatus> {
         vec![wire::MasterStatus { id: 1, name: "master-1".into(), elected: true, ..Default::default() }]
     }
 }
 
-struct Running {
+struct TestMaster {
     address: String,
     stop: CancellationToken,
 }
 
-impl Drop for Running {
+impl Drop for TestMaster {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
-async fn start(store: Arc<dyn Store>, settings: Settings) -> Running {
-    let around = Dependencies {
+async fn start(store: Arc<dyn Store>, settings: Settings) -> TestMaster {
+    let dependencies = Dependencies {
         store,
         clock: Arc::new(SystemClock),
         node_client: Arc::new(GrpcNodeClient::new(Arc::new(TcpConnector))),
     };
-    let leadership = Arc::new(Leadership::new(around, settings));
+    let leadership = Arc::new(Leadership::new(dependencies, settings));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
-    tokio::spawn(serve(services(&leadership, Arc::new(Alone)), listener, stop.clone()));
+    tokio::spawn(serve(services(&leadership, Arc::new(SingleMaster)), listener, stop.clone()));
     let until = stop.clone();
     tokio::spawn(async move { leadership.follow(until).await });
-    Running { address, stop }
+    TestMaster { address, stop }
 }
 
-async fn channel(master: &Running) -> Channel {
+async fn channel(master: &TestMaster) -> Channel {
     Channel::from_shared(format!("http://{}", master.address)).unwrap().connect().await.unwrap()
 }
 
@@ -75,7 +75,7 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> Refusal {
 }
 
 /// Retries a request while the master is not ready or not elected.
-async fn ready<T, W: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -> W) -> T {
+async fn retry_until_ready<T, W: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -> W) -> T {
     let asking = async {
         loop {
             match ask().await {
@@ -87,15 +87,15 @@ async fn ready<T, W: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.expect("the master becomes ready in time")
+    tokio::time::timeout(TEST_TIMEOUT, asking).await.expect("the master becomes ready in time")
 }
 
-async fn join_six(master: &Running, nodes: &FakeNodes) {
+async fn join_six(master: &TestMaster, nodes: &FakeNodes) {
     let registry = RegistryClient::new(channel(master).await);
     for number in 1..=6 {
         let node = FakeNodeService::start(nodes, number).await;
         let request = wire::JoinRequest { cluster: bytes::Bytes::new(), node: Some(node) };
-        ready(|| {
+        retry_until_ready(|| {
             let (mut registry, request) = (registry.clone(), request.clone());
             async move { registry.join(request).await }
         })
@@ -104,7 +104,7 @@ async fn join_six(master: &Running, nodes: &FakeNodes) {
 }
 
 /// Waits until every node has responded to a heartbeat.
-async fn nodes_heard(client: &MetadataClient) {
+async fn wait_for_nodes(client: &MetadataClient) {
     let heard = async {
         loop {
             let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
@@ -113,7 +113,7 @@ async fn nodes_heard(client: &MetadataClient) {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, heard).await.expect("all six nodes respond in time");
+    tokio::time::timeout(TEST_TIMEOUT, heard).await.expect("all six nodes respond in time");
 }
 
 /// Polls the status until it shows `keys` keys. The counts in a status may be stale.
@@ -126,7 +126,7 @@ async fn status_with(client: &MetadataClient, keys: u64) -> wire::GetStatusRespo
             }
         }
     };
-    tokio::time::timeout(PATIENCE, counted).await.expect("the keys are counted")
+    tokio::time::timeout(TEST_TIMEOUT, counted).await.expect("the keys are counted")
 }
 
 async fn open(client: &mut MetadataClient, session: u64, sequence: u64) -> wire::OpenTransactionResponse {
@@ -139,18 +139,18 @@ async fn open(client: &mut MetadataClient, session: u64, sequence: u64) -> wire:
 }
 
 /// Writes, reads, deletes and collects one blob through a single master.
-async fn the_life_of_a_blob(master: &Running) {
+async fn run_blob_lifecycle(master: &TestMaster) {
     let nodes = FakeNodes::default();
     join_six(master, &nodes).await;
     let mut client = MetadataClient::new(channel(master).await);
-    let session = ready(|| {
+    let session = retry_until_ready(|| {
         let mut client = client.clone();
         async move { client.open_session(wire::OpenSessionRequest::default()).await }
     })
     .await
     .into_inner()
     .session;
-    nodes_heard(&client).await;
+    wait_for_nodes(&client).await;
     let opened = open(&mut client, session, 1).await;
     let request = written(&nodes, SessionId(session), 1, "a", &opened, 300_000);
     let key = || Some(wire::look_up_request::Target::Key("a".into()));
@@ -184,7 +184,7 @@ async fn the_life_of_a_blob(master: &Running) {
             client.heartbeat(heartbeat).await.unwrap();
         }
     };
-    tokio::time::timeout(PATIENCE, collected).await.expect("the blob is collected");
+    tokio::time::timeout(TEST_TIMEOUT, collected).await.expect("the blob is collected");
 
     let late = open(&mut client, session, 3).await;
     let late = written(&nodes, SessionId(session), 3, "a", &late, 5000);
@@ -193,14 +193,14 @@ async fn the_life_of_a_blob(master: &Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blob_lives_on_a_store_in_memory() {
+async fn blob_lifecycle_on_memory_store() {
     let cluster = wire::ClusterSettings { collection_grace_ms: Some(300), ..settings().cluster };
     let settings = Settings { cluster, ..settings() };
-    the_life_of_a_blob(&start(elected_store().await, settings).await).await;
+    run_blob_lifecycle(&start(elected_store().await, settings).await).await;
 }
 
 /// Runs a complete single-master group on `dir`.
-async fn run_alone(dir: &std::path::Path) -> (Running, tokio::task::JoinHandle<Result<(), RunError>>) {
+async fn run_single_master(dir: &std::path::Path) -> (TestMaster, tokio::task::JoinHandle<Result<(), RunError>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let text = format!(
@@ -214,42 +214,42 @@ async fn run_alone(dir: &std::path::Path) -> (Running, tokio::task::JoinHandle<R
     let running = tokio::spawn(async move {
         ListeningMaster::start_on(Environment::default(), &config, listener).await?.run_until(until).await
     });
-    (Running { address, stop }, running)
+    (TestMaster { address, stop }, running)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blob_lives_on_a_replicated_store() {
+async fn blob_lifecycle_on_replicated_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, running) = run_alone(dir.path()).await;
-    the_life_of_a_blob(&master).await;
+    let (master, running) = run_single_master(dir.path()).await;
+    run_blob_lifecycle(&master).await;
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
 /// Idle connections fill the Raft thread's slots, so the second thread serves the test's requests.
 #[tokio::test]
-async fn a_blob_lives_on_a_master_of_one_thread_whoever_serves_it() {
+async fn blob_lifecycle_on_the_second_serving_thread() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, running) = run_alone(dir.path()).await;
+    let (master, running) = run_single_master(dir.path()).await;
     let mut first = Vec::new();
-    for _ in 0..CONNECTIONS_BESIDE_RAFT {
+    for _ in 0..RAFT_THREAD_CONNECTIONS {
         first.push(channel(&master).await);
     }
-    the_life_of_a_blob(&master).await;
+    run_blob_lifecycle(&master).await;
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_comes_back_with_its_sessions_and_keys() {
+async fn sessions_and_keys_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, running) = run_alone(dir.path()).await;
+    let (master, running) = run_single_master(dir.path()).await;
     let client = MetadataClient::new(channel(&master).await);
     let open = || {
         let mut client = client.clone();
         async move { client.open_session(wire::OpenSessionRequest::default()).await }
     };
-    let session = ready(open).await.into_inner();
+    let session = retry_until_ready(open).await.into_inner();
     let request = wire::CommitBlobRequest {
         request: Some(wire::RequestId { client: session.session, sequence: 1, lowest_unanswered: 1 }),
         key: "empty".into(),
@@ -260,15 +260,15 @@ async fn a_master_comes_back_with_its_sessions_and_keys() {
     };
     let first = client.clone().commit_blob(request.clone()).await.unwrap().into_inner();
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
 
-    let (master, running) = run_alone(dir.path()).await;
+    let (master, running) = run_single_master(dir.path()).await;
     let client = MetadataClient::new(channel(&master).await);
     let commit = || {
         let (mut client, request) = (client.clone(), request.clone());
         async move { client.commit_blob(request).await }
     };
-    assert_eq!(ready(commit).await.into_inner(), first, "the stored response must survive a restart");
+    assert_eq!(retry_until_ready(commit).await.into_inner(), first, "the stored response must survive a restart");
     let leader = client.clone().get_leader(wire::GetLeaderRequest {}).await.unwrap().into_inner();
     assert_eq!((leader.address.as_str(), leader.lease.unwrap().master), (master.address.as_str(), 1));
     let status = client.clone().get_status(wire::GetStatusRequest {}).await.unwrap().into_inner();
@@ -276,11 +276,11 @@ async fn a_master_comes_back_with_its_sessions_and_keys() {
     assert!(status.masters[0].elected && status.masters[0].raft_leader);
     assert_eq!(status.masters[0].state(), wire::MasterState::Active);
     master.stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.expect("the master stops in time").unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, running).await.expect("the master stops in time").unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_master_that_is_not_elected_names_the_one_that_is() {
+async fn unelected_master_redirects_to_the_elected_master() {
     let elected = Some("127.0.0.1:7002".to_owned());
     let store = elected_store().await;
     store.set_leader_status(LeaderStatus::Following { elected: elected.clone() });
@@ -290,9 +290,9 @@ async fn a_master_that_is_not_elected_names_the_one_that_is() {
     assert_eq!(refused, Refusal::NotElected { elected: "127.0.0.1:7002".into() });
     store.set_leader_status(LeaderStatus::Elected {
         epoch: Epoch(3),
-        serve_until: tokio::time::Instant::now() + PATIENCE,
+        serve_until: tokio::time::Instant::now() + TEST_TIMEOUT,
     });
-    ready(|| {
+    retry_until_ready(|| {
         let mut client = client.clone();
         async move { client.list(wire::ListRequest::default()).await }
     })
@@ -304,7 +304,7 @@ async fn a_master_that_is_not_elected_names_the_one_that_is() {
 }
 
 #[tokio::test]
-async fn a_watcher_is_told_over_the_wire_what_changes_and_at_the_end_who_is_elected() {
+async fn watch_streams_changes_and_ends_with_a_redirect() {
     let store = elected_store().await;
     let master = start(store.clone(), settings()).await;
     let client = MetadataClient::new(channel(&master).await);
@@ -312,7 +312,7 @@ async fn a_watcher_is_told_over_the_wire_what_changes_and_at_the_end_who_is_elec
         let mut client = client.clone();
         async move { client.watch(wire::WatchRequest { pattern: "a*".into(), after_index: None }).await }
     };
-    let mut messages = ready(watch).await.into_inner();
+    let mut messages = retry_until_ready(watch).await.into_inner();
     let begin = messages.message().await.unwrap().unwrap();
     assert_eq!(begin.changes, []);
     for (key, write) in [("b", true), ("ab", true), ("ab", false)] {
@@ -340,12 +340,12 @@ async fn a_watcher_is_told_over_the_wire_what_changes_and_at_the_end_who_is_elec
             }
         }
     };
-    let ended = tokio::time::timeout(PATIENCE, ended).await.expect("the watch ends in time");
+    let ended = tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("the watch ends in time");
     assert_eq!(ended, Some(Refusal::NotElected { elected: "127.0.0.1:7002".into() }));
 }
 
 #[tokio::test]
-async fn a_master_whose_lease_is_over_serves_nothing() {
+async fn master_with_expired_lease_refuses_requests() {
     let leader_status = LeaderStatus::Elected { epoch: Epoch(1), serve_until: tokio::time::Instant::now() };
     let master = start(Arc::new(MemoryStore::new(leader_status)), settings()).await;
     let mut client = MetadataClient::new(channel(&master).await);
@@ -354,17 +354,17 @@ async fn a_master_whose_lease_is_over_serves_nothing() {
 }
 
 #[tokio::test]
-async fn a_peer_that_connects_and_says_nothing_does_not_hold_up_the_stop() {
-    let around = Dependencies {
+async fn idle_connection_does_not_block_shutdown() {
+    let dependencies = Dependencies {
         store: Arc::new(MemoryStore::elected()),
         clock: Arc::new(SystemClock),
         node_client: Arc::new(GrpcNodeClient::new(Arc::new(TcpConnector))),
     };
-    let leadership = Arc::new(Leadership::new(around, settings()));
+    let leadership = Arc::new(Leadership::new(dependencies, settings()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let stop = CancellationToken::new();
-    let serving = tokio::spawn(serve(services(&leadership, Arc::new(Alone)), listener, stop.clone()));
+    let serving = tokio::spawn(serve(services(&leadership, Arc::new(SingleMaster)), listener, stop.clone()));
     let _silent = tokio::net::TcpStream::connect(address).await.unwrap();
     stop.cancel();
     tokio::time::timeout(Duration::from_secs(5), serving).await.expect("the master stops in time").unwrap().unwrap();

@@ -26,22 +26,25 @@ impl AccessService {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl Access for AccessService {
     async fn list_access_keys(
         &self,
         _request: Request<wire::ListAccessKeysRequest>,
-    ) -> Answer<wire::ListAccessKeysResponse> {
+    ) -> RpcResult<wire::ListAccessKeysResponse> {
         self.0.read(|leader: Arc<LeaderState>| async move { leader.access_keys().list().await }).await
     }
 
-    async fn put_access_key(&self, request: Request<wire::PutAccessKeyRequest>) -> Answer<wire::PutAccessKeyResponse> {
+    async fn put_access_key(
+        &self,
+        request: Request<wire::PutAccessKeyRequest>,
+    ) -> RpcResult<wire::PutAccessKeyResponse> {
         let caller = Caller::of(&request);
         let key = request.into_inner().key.unwrap_or_default();
         let put = |leader: Arc<LeaderState>| async move {
-            caller.commands(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
+            caller.log_command(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
             leader.access_keys().put(key).await
         };
         self.0.change(put).await

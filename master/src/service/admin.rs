@@ -12,7 +12,7 @@ use super::command_log::Caller;
 use crate::store::{AdministrationError, ChangeError, ReplicatedStore};
 
 /// Timeout for one call. The operation continues afterwards, and a retry returns its outcome.
-const CALL_DEADLINE: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The gRPC service for administering the group of masters.
 pub struct AdminService {
@@ -37,10 +37,13 @@ impl AdminService {
         W: Future<Output = Result<T, AdministrationError>> + Send + 'static,
     {
         let running = tokio::spawn(work(Arc::clone(&self.store)));
-        match timeout(CALL_DEADLINE, running).await {
+        match timeout(CALL_TIMEOUT, running).await {
             Ok(Ok(answer)) => Ok(answer.map_err(refusal)?),
             Ok(Err(panic)) => Err(Status::internal(panic.to_string())),
-            Err(_) => Err(Refusal::NotReady { why: "the change is still in progress; retry to get its result".to_owned() }.into()),
+            Err(_) => {
+                Err(Refusal::NotReady { why: "the change is still in progress; retry to get its result".to_owned() }
+                    .into())
+            }
         }
     }
 }
@@ -61,7 +64,7 @@ impl Admin for AdminService {
     ) -> Result<Response<wire::AddMasterResponse>, Status> {
         let caller = Caller::of(&request);
         let address = request.into_inner().address;
-        caller.commands("add master", &address);
+        caller.log_command("add master", &address);
         let master = self.run(|store| async move { store.add_master(&address).await }).await?;
         Ok(Response::new(wire::AddMasterResponse { master }))
     }
@@ -72,7 +75,7 @@ impl Admin for AdminService {
     ) -> Result<Response<wire::RemoveMasterResponse>, Status> {
         let caller = Caller::of(&request);
         let master = request.into_inner().master;
-        caller.commands("remove master", master);
+        caller.log_command("remove master", master);
         self.run(move |store| async move { store.remove_master(master).await }).await?;
         Ok(Response::new(wire::RemoveMasterResponse {}))
     }
@@ -83,7 +86,7 @@ impl Admin for AdminService {
     ) -> Result<Response<wire::TransferElectedResponse>, Status> {
         let caller = Caller::of(&request);
         let master = request.into_inner().master;
-        caller.commands("transfer leadership", master);
+        caller.log_command("transfer leadership", master);
         self.run(move |store| async move { store.transfer_to(master).await }).await?;
         Ok(Response::new(wire::TransferElectedResponse {}))
     }
@@ -91,7 +94,7 @@ impl Admin for AdminService {
     type BackupStream = BoxStream<'static, Result<wire::SnapshotPiece, Status>>;
 
     async fn backup(&self, request: Request<wire::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        Caller::of(&request).commands("back up", "masters");
+        Caller::of(&request).log_command("back up", "masters");
         self.store.require_elected().map_err(refusal)?;
         // Verifying a large state takes longer than the client's response timeout, so it runs inside the stream.
         let store = Arc::clone(&self.store);

@@ -13,7 +13,7 @@ impl Caller {
     }
 
     /// Writes a command to the audit trail before it runs. The transport logs another line if the command fails.
-    pub(super) fn commands(&self, command: &str, what: impl Display) {
+    pub(super) fn log_command(&self, command: &str, what: impl Display) {
         let (identity, address, by, what) = (self.0.identity(), self.0.address(), self.0.agent(), what.to_string());
         tracing::info!(target: AUDIT_TARGET, identity, address, by, command, what, "an administrator's command");
     }

@@ -14,9 +14,9 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log;
 use super::request_gate::RequestGate;
-use crate::blobs::Origin;
+use crate::blobs::CommitPermissions;
 use crate::failure::Failure;
-use crate::fsck::MESSAGES;
+use crate::fsck::FSCK_CHANNEL_CAPACITY;
 use crate::group::{Group, addresses};
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
@@ -55,7 +55,7 @@ fn peer_of<T>(request: &Request<T>) -> Peer {
 }
 
 /// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
-fn may<T>(request: &Request<T>, right: Right, key: &str) -> bool {
+fn has_right<T>(request: &Request<T>, right: Right, key: &str) -> bool {
     request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
 }
 
@@ -71,16 +71,16 @@ fn overwrite_audit<T>(request: &Request<T>, call: &'static str, is_denied: bool)
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl Metadata for MetadataService {
-    async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> Answer<wire::OpenSessionResponse> {
+    async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
         let opener = peer_of(&request);
         self.gate.change(|leader| async move { leader.open_session(request.into_inner(), opener).await }).await
     }
 
-    async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> Answer<wire::HeartbeatResponse> {
+    async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> RpcResult<wire::HeartbeatResponse> {
         let masters = addresses(self.group.as_ref());
         let beat = |leader: Arc<LeaderState>| async move {
             let rights = leader.rights(peer_of(&request))?;
@@ -89,7 +89,10 @@ impl Metadata for MetadataService {
         self.gate.read(beat).await
     }
 
-    async fn close_session(&self, request: Request<wire::CloseSessionRequest>) -> Answer<wire::CloseSessionResponse> {
+    async fn close_session(
+        &self,
+        request: Request<wire::CloseSessionRequest>,
+    ) -> RpcResult<wire::CloseSessionResponse> {
         let session = SessionId(request.into_inner().session);
         let close = move |leader: Arc<LeaderState>| async move {
             leader.close_session(session).await?;
@@ -101,7 +104,7 @@ impl Metadata for MetadataService {
     async fn open_transaction(
         &self,
         request: Request<wire::OpenTransactionRequest>,
-    ) -> Answer<wire::OpenTransactionResponse> {
+    ) -> RpcResult<wire::OpenTransactionResponse> {
         let request = OpenRequest::try_from(request.into_inner())?;
         self.gate.read(|leader| async move { leader.open_transaction(request).await }).await
     }
@@ -109,7 +112,7 @@ impl Metadata for MetadataService {
     async fn replace_target(
         &self,
         request: Request<wire::ReplaceTargetRequest>,
-    ) -> Answer<wire::ReplaceTargetResponse> {
+    ) -> RpcResult<wire::ReplaceTargetResponse> {
         let request = ReplaceRequest::try_from(request.into_inner())?;
         self.gate.read(|leader| async move { leader.replace_target(request).await }).await
     }
@@ -117,7 +120,7 @@ impl Metadata for MetadataService {
     async fn abort_transaction(
         &self,
         request: Request<wire::AbortTransactionRequest>,
-    ) -> Answer<wire::AbortTransactionResponse> {
+    ) -> RpcResult<wire::AbortTransactionResponse> {
         let request = AbortRequest::try_from(request.into_inner())?;
         let abort = |leader: Arc<LeaderState>| async move {
             leader.abort_transaction(request).await?;
@@ -126,10 +129,10 @@ impl Metadata for MetadataService {
         self.gate.change(abort).await
     }
 
-    async fn commit_blob(&self, request: Request<wire::CommitBlobRequest>) -> Answer<wire::CommitBlobResponse> {
-        let origin = Origin {
-            names_source: matches!(peer_of(&request), Peer::Key(_)),
-            may_replace: may(&request, Right::Delete, &request.get_ref().key),
+    async fn commit_blob(&self, request: Request<wire::CommitBlobRequest>) -> RpcResult<wire::CommitBlobResponse> {
+        let origin = CommitPermissions {
+            requires_source: matches!(peer_of(&request), Peer::Key(_)),
+            may_replace: has_right(&request, Right::Delete, &request.get_ref().key),
         };
         let precondition = Precondition::try_from(request.get_ref().precondition.clone());
         let only_creates = matches!(precondition, Ok(Precondition::Absent));
@@ -141,28 +144,28 @@ impl Metadata for MetadataService {
         self.gate.change(commit).await
     }
 
-    async fn look_up(&self, request: Request<wire::LookUpRequest>) -> Answer<wire::LookUpResponse> {
+    async fn look_up(&self, request: Request<wire::LookUpRequest>) -> RpcResult<wire::LookUpResponse> {
         self.gate.read(|leader| async move { leader.blobs().look_up(request.into_inner()).await }).await
     }
 
-    async fn list(&self, request: Request<wire::ListRequest>) -> Answer<wire::ListResponse> {
+    async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
         self.gate.read(|leader| async move { leader.blobs().list(request.into_inner()).await }).await
     }
 
     type WatchStream = BoxStream<'static, Result<wire::WatchResponse, Status>>;
 
-    async fn watch(&self, request: Request<wire::WatchRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<wire::WatchRequest>) -> RpcResult<Self::WatchStream> {
         let (caller, request) = (request.extensions().get::<Caller>().cloned(), request.into_inner());
         let start = literal_start(&request.pattern).to_owned();
         let request = WatchRequest::try_from(request)?;
         let watcher = self.gate.read(|leader| async move { Ok(leader.watchers().admit(request)?) }).await?.into_inner();
         // Recheck for each message, because the access key may be disabled during the watch.
-        let may_go_on = move || caller.as_ref().is_none_or(|caller| caller.may(Right::List, &start));
-        let messages = messages(watcher, self.gate.clone()).take_while(move |_| ready(may_go_on()));
+        let is_still_allowed = move || caller.as_ref().is_none_or(|caller| caller.may(Right::List, &start));
+        let messages = messages(watcher, self.gate.clone()).take_while(move |_| ready(is_still_allowed()));
         Ok(Response::new(messages.boxed()))
     }
 
-    async fn delete(&self, request: Request<wire::DeleteRequest>) -> Answer<wire::DeleteResponse> {
+    async fn delete(&self, request: Request<wire::DeleteRequest>) -> RpcResult<wire::DeleteResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
         self.gate.change(|leader| async move { leader.blobs().on_behalf_of(by).delete(request).await }).await
     }
@@ -170,12 +173,12 @@ impl Metadata for MetadataService {
     async fn set_attributes(
         &self,
         request: Request<wire::SetAttributesRequest>,
-    ) -> Answer<wire::SetAttributesResponse> {
+    ) -> RpcResult<wire::SetAttributesResponse> {
         self.gate.change(|leader| async move { leader.blobs().set_attributes(request.into_inner()).await }).await
     }
 
-    async fn rename(&self, request: Request<wire::RenameRequest>) -> Answer<wire::RenameResponse> {
-        let may_replace = may(&request, Right::Delete, &request.get_ref().to);
+    async fn rename(&self, request: Request<wire::RenameRequest>) -> RpcResult<wire::RenameResponse> {
+        let may_replace = has_right(&request, Right::Delete, &request.get_ref().to);
         let audit = overwrite_audit(&request, "Rename", !may_replace && !request.get_ref().no_replace);
         let (by, mut request) = (Requester::of(&request), request.into_inner());
         request.no_replace |= !may_replace;
@@ -184,7 +187,7 @@ impl Metadata for MetadataService {
             .await
     }
 
-    async fn change_names(&self, request: Request<wire::ChangeNamesRequest>) -> Answer<wire::ChangeNamesResponse> {
+    async fn change_names(&self, request: Request<wire::ChangeNamesRequest>) -> RpcResult<wire::ChangeNamesResponse> {
         let (by, request) = (Requester::of(&request), request.into_inner());
         let size_bytes = request.encoded_len();
         self.gate
@@ -195,7 +198,7 @@ impl Metadata for MetadataService {
             .await
     }
 
-    async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> Answer<wire::GetStatusResponse> {
+    async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> RpcResult<wire::GetStatusResponse> {
         let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
         let status = |leader: Arc<LeaderState>| async move {
             let mut status = leader.status().await?;
@@ -211,13 +214,16 @@ impl Metadata for MetadataService {
     async fn get_heal_status(
         &self,
         _request: Request<wire::GetHealStatusRequest>,
-    ) -> Answer<wire::GetHealStatusResponse> {
+    ) -> RpcResult<wire::GetHealStatusResponse> {
         self.gate.read(|leader| async move { Ok(leader.reconstruction().report()) }).await
     }
 
-    async fn start_healing(&self, request: Request<wire::StartHealingRequest>) -> Answer<wire::StartHealingResponse> {
+    async fn start_healing(
+        &self,
+        request: Request<wire::StartHealingRequest>,
+    ) -> RpcResult<wire::StartHealingResponse> {
         let start = |leader: Arc<LeaderState>| async move {
-            command_log::Caller::of(&request).commands("heal", "cluster");
+            command_log::Caller::of(&request).log_command("heal", "cluster");
             leader.start_healing().await
         };
         self.gate.change(start).await
@@ -225,10 +231,10 @@ impl Metadata for MetadataService {
 
     type FsckStream = ReceiverStream<Result<wire::FsckResponse, Status>>;
 
-    async fn fsck(&self, request: Request<wire::FsckRequest>) -> Answer<Self::FsckStream> {
-        let begun = self.gate.read(|leader| async move { Ok(leader.inspector().begin()?) }).await?.into_inner();
-        command_log::Caller::of(&request).commands("fsck", "cluster");
-        let (messages, stream) = mpsc::channel(MESSAGES);
+    async fn fsck(&self, request: Request<wire::FsckRequest>) -> RpcResult<Self::FsckStream> {
+        let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner().begin()?) }).await?.into_inner();
+        command_log::Caller::of(&request).log_command("fsck", "cluster");
+        let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
         tokio::spawn(begun.run(messages));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -236,26 +242,26 @@ impl Metadata for MetadataService {
     async fn get_scrub_status(
         &self,
         _request: Request<wire::GetScrubStatusRequest>,
-    ) -> Answer<wire::GetScrubStatusResponse> {
+    ) -> RpcResult<wire::GetScrubStatusResponse> {
         let status = |leader: Arc<LeaderState>| async move {
             Ok(wire::GetScrubStatusResponse { nodes: leader.nodes().scrubs() })
         };
         self.gate.read(status).await
     }
 
-    async fn start_scrubs(&self, request: Request<wire::StartScrubsRequest>) -> Answer<wire::StartScrubsResponse> {
+    async fn start_scrubs(&self, request: Request<wire::StartScrubsRequest>) -> RpcResult<wire::StartScrubsResponse> {
         let start = |leader: Arc<LeaderState>| async move {
             let nodes = match request.get_ref().nodes.len() {
                 0 => "all nodes".to_owned(),
                 count => format!("{count} of the nodes"),
             };
-            command_log::Caller::of(&request).commands("scrub", nodes);
+            command_log::Caller::of(&request).log_command("scrub", nodes);
             Ok(leader.nodes().start_scrubs(request.into_inner()).await)
         };
         self.gate.change(start).await
     }
 
-    async fn get_leader(&self, _request: Request<wire::GetLeaderRequest>) -> Answer<wire::GetLeaderResponse> {
+    async fn get_leader(&self, _request: Request<wire::GetLeaderRequest>) -> RpcResult<wire::GetLeaderResponse> {
         let leader = self.leader().map_err(|failure| failure.into_status(None))?;
         Ok(Response::new(leader))
     }

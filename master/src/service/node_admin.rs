@@ -35,11 +35,11 @@ fn name_of(leader: &LeaderState, id: NodeId) -> String {
     leader.nodes().info(id).map_or_else(|| id.to_string(), |node| node.name)
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl NodeAdmin for NodeAdminService {
-    async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> Answer<wire::ListNodesResponse> {
+    async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> RpcResult<wire::ListNodesResponse> {
         let list = |leader: Arc<LeaderState>| async move {
             Ok(wire::ListNodesResponse { nodes: leader.administration().list().await? })
         };
@@ -49,7 +49,7 @@ impl NodeAdmin for NodeAdminService {
     async fn list_node_events(
         &self,
         request: Request<wire::ListNodeEventsRequest>,
-    ) -> Answer<wire::ListNodeEventsResponse> {
+    ) -> RpcResult<wire::ListNodeEventsResponse> {
         let id = node(&request.into_inner().node)?;
         let list = |leader: Arc<LeaderState>| async move {
             Ok(wire::ListNodeEventsResponse { events: leader.nodes().events(id)? })
@@ -57,12 +57,12 @@ impl NodeAdmin for NodeAdminService {
         self.0.read(list).await
     }
 
-    async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> Answer<wire::GetActivityResponse> {
+    async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> RpcResult<wire::GetActivityResponse> {
         let events = request.into_inner().events as usize;
         self.0.read(|leader: Arc<LeaderState>| async move { leader.nodes().activity(events) }).await
     }
 
-    async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> Answer<wire::PlanDrainResponse> {
+    async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
         let id = node(&request.into_inner().node)?;
         self.0.read(|leader: Arc<LeaderState>| async move { leader.administration().tell_drain(id).await }).await
     }
@@ -70,31 +70,37 @@ impl NodeAdmin for NodeAdminService {
     async fn set_node_intent(
         &self,
         request: Request<wire::SetNodeIntentRequest>,
-    ) -> Answer<wire::SetNodeIntentResponse> {
+    ) -> RpcResult<wire::SetNodeIntentResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let (id, wanted) = (node(&request.node)?, request.intent());
         let maintenance = Duration::from_millis(request.maintenance_ms);
         let change = move |leader: Arc<LeaderState>| async move {
-            caller.commands(wanted.as_str_name(), name_of(&leader, id));
+            caller.log_command(wanted.as_str_name(), name_of(&leader, id));
             let node = leader.administration().set_intent(id, wanted, maintenance).await?;
             Ok(wire::SetNodeIntentResponse { node: Some(node) })
         };
         self.0.change(change).await
     }
 
-    async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> Answer<wire::PlanRemovalResponse> {
+    async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {
         let id = node(&request.into_inner().node)?;
         self.0.read(|leader: Arc<LeaderState>| async move { leader.administration().tell_removal(id).await }).await
     }
 
-    async fn get_rebalance(&self, _request: Request<wire::GetRebalanceRequest>) -> Answer<wire::GetRebalanceResponse> {
+    async fn get_rebalance(
+        &self,
+        _request: Request<wire::GetRebalanceRequest>,
+    ) -> RpcResult<wire::GetRebalanceResponse> {
         self.0.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing().report()?) }).await
     }
 
-    async fn set_rebalance(&self, request: Request<wire::SetRebalanceRequest>) -> Answer<wire::SetRebalanceResponse> {
+    async fn set_rebalance(
+        &self,
+        request: Request<wire::SetRebalanceRequest>,
+    ) -> RpcResult<wire::SetRebalanceResponse> {
         let caller = Caller::of(&request);
         let stopped = request.into_inner().stopped;
-        caller.commands("rebalance", if stopped { "stop" } else { "start" });
+        caller.log_command("rebalance", if stopped { "stop" } else { "start" });
         let change = move |leader: Arc<LeaderState>| async move {
             leader.rebalancing().set_stopped(stopped).await?;
             Ok(wire::SetRebalanceResponse {})
@@ -105,8 +111,8 @@ impl NodeAdmin for NodeAdminService {
     async fn accept_older_state(
         &self,
         request: Request<wire::AcceptOlderStateRequest>,
-    ) -> Answer<wire::AcceptOlderStateResponse> {
-        Caller::of(&request).commands("accept older state", "masters");
+    ) -> RpcResult<wire::AcceptOlderStateResponse> {
+        Caller::of(&request).log_command("accept older state", "masters");
         let reviewed = request.into_inner().reviewed;
         let reviewed = reviewed.map(|reviewed| reviewed.nodes.iter().map(|id| node(id)).collect()).transpose()?;
         let accept = |leader: Arc<LeaderState>| async move {
@@ -116,25 +122,25 @@ impl NodeAdmin for NodeAdminService {
         self.0.change(accept).await
     }
 
-    async fn list_orphans(&self, request: Request<wire::ListOrphansRequest>) -> Answer<wire::ListOrphansResponse> {
+    async fn list_orphans(&self, request: Request<wire::ListOrphansRequest>) -> RpcResult<wire::ListOrphansResponse> {
         let start_after = SegmentId::from_wire_opt(&request.into_inner().start_after).map_err(Refusal::from)?;
         self.0.read(|leader: Arc<LeaderState>| async move { leader.adoption().list(start_after).await }).await
     }
 
-    async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> Answer<wire::AdoptOrphanResponse> {
+    async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
         let caller = Caller::of(&request);
         let wire::AdoptOrphanRequest { segment, keep_both } = request.into_inner();
         let segment = SegmentId::from_wire(&segment).map_err(Refusal::from)?;
-        caller.commands("adopt", segment);
+        caller.log_command("adopt", segment);
         let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, keep_both).await };
         self.0.change(adopt).await
     }
 
-    async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> Answer<wire::RemoveNodeResponse> {
+    async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> RpcResult<wire::RemoveNodeResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let id = node(&request.node)?;
         let change = move |leader: Arc<LeaderState>| async move {
-            caller.commands(if request.accept_loss { "remove by force" } else { "remove" }, name_of(&leader, id));
+            caller.log_command(if request.accept_loss { "remove by force" } else { "remove" }, name_of(&leader, id));
             let cost = leader.administration().remove(id, request.accept_loss).await?;
             let (chunks, blobs, lost_blobs) = (cost.chunks, cost.blobs, cost.lost_blobs);
             Ok(wire::RemoveNodeResponse { chunks, blobs, lost_blobs })

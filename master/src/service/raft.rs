@@ -17,11 +17,11 @@ use crate::store::{
 };
 
 /// Timeout for receiving the next piece of a snapshot.
-const PIECE_DEADLINE: Duration = Duration::from_secs(10);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of snapshots received concurrently.
 const SNAPSHOT_LIMIT: usize = 1;
 
-type AppendAnswers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
+type AppendResponses = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
 
 /// The gRPC service for Raft traffic between masters.
 pub struct RaftService {
@@ -43,7 +43,7 @@ impl RaftService {
         RaftServer::new(self).message_limit(BULK_MESSAGE_LIMIT_BYTES)
     }
 
-    async fn receive(&self, pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Received, Status> {
+    async fn receive(&self, pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<ReceivedSnapshot, Status> {
         let first = next_piece(pieces).await?.and_then(|piece| piece.piece);
         let Some(Piece::Header(header)) = first else {
             return Err(invalid("the snapshot stream does not start with a header"));
@@ -60,11 +60,11 @@ impl RaftService {
             receiver = blocking(move |_| receiver.take(piece).map(|()| receiver)).await?;
         }
         let (files, _) = blocking(move |cancel| receiver.finish_verified(cancel)).await?;
-        Ok(Received { vote: header.vote, meta: header.meta, files })
+        Ok(ReceivedSnapshot { vote: header.vote, meta: header.meta, files })
     }
 }
 
-struct Received {
+struct ReceivedSnapshot {
     vote: Option<wire::RaftVote>,
     meta: Option<wire::SnapshotMeta>,
     files: SnapshotFiles,
@@ -81,7 +81,7 @@ impl Raft for RaftService {
         self.group.append(request).await.map(Response::new).map_err(refuse)
     }
 
-    type StreamAppendStream = AppendAnswers;
+    type StreamAppendStream = AppendResponses;
 
     /// Ends the stream when Raft stops, because an open stream would delay the server's shutdown.
     async fn stream_append(
@@ -146,7 +146,7 @@ impl Raft for RaftService {
 }
 
 async fn next_piece(pieces: &mut MessageStream<wire::SnapshotPiece>) -> Result<Option<wire::SnapshotPiece>, Status> {
-    let next = tokio::time::timeout(PIECE_DEADLINE, pieces.message()).await;
+    let next = tokio::time::timeout(PIECE_TIMEOUT, pieces.message()).await;
     next.map_err(|_| Status::deadline_exceeded("timed out waiting for the next piece of the snapshot"))?
 }
 

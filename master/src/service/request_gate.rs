@@ -13,7 +13,7 @@ use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
 /// Timeout for any request. A mutation that times out continues in the background.
-const REQUEST_DEADLINE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Memory budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
 /// during a client's 2 s attempt timeout, after which the client resends the request anyway.
@@ -27,12 +27,12 @@ const CHANGE_BYTES: usize = 16 << 10;
 pub(super) struct RequestGate {
     leadership: Arc<Leadership>,
     /// The unused part of the memory budget, in bytes.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
 }
 
 impl RequestGate {
     pub(super) fn new(leadership: Arc<Leadership>) -> Self {
-        Self { leadership, room: Arc::new(Semaphore::new(CHANGES_LIMIT_BYTES)) }
+        Self { leadership, budget: Arc::new(Semaphore::new(CHANGES_LIMIT_BYTES)) }
     }
 
     pub(super) fn leadership(&self) -> &Leadership {
@@ -46,7 +46,7 @@ impl RequestGate {
         W: Future<Output = Result<T, Failure>>,
     {
         let leader = self.leadership.leader()?;
-        let answer = self.answer(work(Arc::clone(&leader))).await?;
+        let answer = self.respond(work(Arc::clone(&leader))).await?;
         leader.require_leader()?;
         Ok(answer)
     }
@@ -72,29 +72,32 @@ impl RequestGate {
         W: Future<Output = Result<T, Failure>> + Send + 'static,
     {
         let work = work(self.leadership.leader()?);
-        let room = self.take_room(value_bytes)?;
+        let budget = self.reserve_memory(value_bytes)?;
         // The mutation, not the request, holds the permit: after a disconnect and a retry, both attempts use memory.
         let running = DetachOnDrop::new(work.map(move |answer| {
-            drop(room);
+            drop(budget);
             answer
         }));
-        self.answer(running).await
+        self.respond(running).await
     }
 
     /// Awaits `work` under the request timeout, and converts its result into a gRPC response.
-    async fn answer<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
-        match timeout(REQUEST_DEADLINE, work).await {
+    async fn respond<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
+        match timeout(REQUEST_TIMEOUT, work).await {
             Ok(answer) => answer.map(Response::new).map_err(|failure| self.status(failure)),
-            Err(_) => Err(too_slow().into()),
+            Err(_) => Err(request_timed_out().into()),
         }
     }
 
     /// Reserves memory for a mutation. Fails instead of waiting, because a waiting request would already use the
     /// memory.
-    fn take_room(&self, value_bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+    fn reserve_memory(&self, value_bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
         let bytes = u32::try_from(CHANGE_BYTES + value_bytes).unwrap_or(u32::MAX);
-        Arc::clone(&self.room).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
-            why: format!("the master is overloaded: in-flight changes have reached the limit of {} MiB", CHANGES_LIMIT_BYTES >> 20),
+        Arc::clone(&self.budget).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
+            why: format!(
+                "the master is overloaded: in-flight changes have reached the limit of {} MiB",
+                CHANGES_LIMIT_BYTES >> 20
+            ),
         })
     }
 
@@ -104,8 +107,8 @@ impl RequestGate {
     }
 }
 
-fn too_slow() -> Refusal {
-    Refusal::NotReady { why: format!("the request timed out after {REQUEST_DEADLINE:?}; try again") }
+fn request_timed_out() -> Refusal {
+    Refusal::NotReady { why: format!("the request timed out after {REQUEST_TIMEOUT:?}; try again") }
 }
 
 #[cfg(test)]
@@ -125,8 +128,8 @@ mod tests {
 
     async fn gate() -> RequestGate {
         let (store, node_client) = (elected_store().await, Arc::new(FakeNodes::default()));
-        let around = Dependencies { store, clock: Arc::new(SystemClock), node_client };
-        let leadership = Arc::new(Leadership::new(around, settings()));
+        let dependencies = Dependencies { store, clock: Arc::new(SystemClock), node_client };
+        let leadership = Arc::new(Leadership::new(dependencies, settings()));
         let following = Arc::clone(&leadership);
         tokio::spawn(async move { following.follow(CancellationToken::new()).await });
         while leadership.leader().is_err() {
@@ -136,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_take_room_until_they_are_through_whoever_waits_for_them() {
+    async fn abandoned_mutation_holds_its_memory_until_done() {
         let gate = gate().await;
         let (finish, finished) = oneshot::channel();
         let work = |_| async {
@@ -150,7 +153,7 @@ mod tests {
         let refused = gate.change_with(1, |_| async { Ok(()) }).await.unwrap_err();
         assert!(matches!(Refusal::from_status(&refused), Some(Refusal::NotReady { .. })), "{refused}");
         finish.send(()).unwrap();
-        drop(gate.room.acquire_many(u32::try_from(CHANGES_LIMIT_BYTES).unwrap()).await.unwrap());
+        drop(gate.budget.acquire_many(u32::try_from(CHANGES_LIMIT_BYTES).unwrap()).await.unwrap());
         gate.change_with(1, |_| async { Ok(()) }).await.expect("the whole budget is available again");
     }
 }

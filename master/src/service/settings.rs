@@ -25,21 +25,21 @@ impl SettingsService {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[async_trait]
 impl Settings for SettingsService {
-    async fn get_settings(&self, _request: Request<wire::GetSettingsRequest>) -> Answer<wire::GetSettingsResponse> {
+    async fn get_settings(&self, _request: Request<wire::GetSettingsRequest>) -> RpcResult<wire::GetSettingsResponse> {
         self.0.read(|leader: Arc<LeaderState>| async move { leader.cluster_settings().get().await }).await
     }
 
     async fn change_settings(
         &self,
         request: Request<wire::ChangeSettingsRequest>,
-    ) -> Answer<wire::ChangeSettingsResponse> {
+    ) -> RpcResult<wire::ChangeSettingsResponse> {
         let (caller, request) = (Caller::of(&request), request.into_inner());
         let change = |leader: Arc<LeaderState>| async move {
-            caller.commands("change settings", describe(&request.change.unwrap_or_default()));
+            caller.log_command("change settings", describe(&request.change.unwrap_or_default()));
             leader.cluster_settings().change(request).await
         };
         self.0.change(change).await

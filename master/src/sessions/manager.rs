@@ -4,7 +4,7 @@ use std::time::Duration;
 use cairn_proto::ids::SessionId;
 use cairn_proto::{Refusal, wire};
 
-use super::{Report, Session, SessionTable};
+use super::{ReadReport, Session, SessionTable};
 use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::keys;
@@ -38,13 +38,13 @@ impl Sessions {
         found: Vec<(SessionId, SessionRecord)>,
         timeout: Duration,
     ) -> Self {
-        let told = |record: &SessionRecord| match record.timeout_ms {
+        let recorded_timeout = |record: &SessionRecord| match record.timeout_ms {
             0 => timeout,
-            told_ms => Duration::from_millis(told_ms),
+            recorded_ms => Duration::from_millis(recorded_ms),
         };
         let session = |(id, record): (SessionId, SessionRecord)| {
             let open_file_timeout = Duration::from_millis(record.open_file_timeout_ms);
-            (id, Session::found(id, told(&record), clock.now()).keeping_open_files(open_file_timeout))
+            (id, Session::loaded(id, recorded_timeout(&record), clock.now()).with_open_file_timeout(open_file_timeout))
         };
         let table = SessionTable::new(found.into_iter().map(session));
         Self { ledger, clock, table, timeout }
@@ -70,7 +70,8 @@ impl Sessions {
         open_file_timeout: Duration,
     ) -> Result<SessionId, Failure> {
         if host.len() > PURPOSE_LIMIT_BYTES || purpose.len() > PURPOSE_LIMIT_BYTES {
-            let why = format!("the session's host or purpose is too long; the limit is {PURPOSE_LIMIT_BYTES} bytes each");
+            let why =
+                format!("the session's host or purpose is too long; the limit is {PURPOSE_LIMIT_BYTES} bytes each");
             return Err(Refusal::InvalidRequest { why }.into());
         }
         if self.table.len() >= SESSIONS_LIMIT {
@@ -90,13 +91,14 @@ impl Sessions {
         let mut command = Command::new();
         command.put_at_index(keys::SESSIONS, encode(&record));
         let id = SessionId(self.ledger.commit(command).await?);
-        self.table.insert(id, Session::new(id, self.timeout, self.clock.now()).keeping_open_files(open_file_timeout));
+        self.table
+            .insert(id, Session::new(id, self.timeout, self.clock.now()).with_open_file_timeout(open_file_timeout));
         Ok(id)
     }
 
     /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
-    pub fn hear(&self, id: SessionId, report: Report) -> Result<(), Refusal> {
-        self.table.hear(id, self.clock.now(), report)
+    pub fn record_heartbeat(&self, id: SessionId, report: ReadReport) -> Result<(), Refusal> {
+        self.table.record_heartbeat(id, self.clock.now(), report)
     }
 
     /// Closes a session at its client's request. Succeeds if the session has already ended.
@@ -139,14 +141,14 @@ impl Sessions {
                 Ok(())
             }
             Err(error) => {
-                self.table.keep(id);
+                self.table.cancel_ending(id);
                 Err(error.into())
             }
         }
     }
 }
 
-impl TryFrom<&wire::HeartbeatRequest> for Report {
+impl TryFrom<&wire::HeartbeatRequest> for ReadReport {
     type Error = Refusal;
 
     fn try_from(request: &wire::HeartbeatRequest) -> Result<Self, Refusal> {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// A heartbeat's report of the segments that the client may still read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct ReadReport {
     /// The log index up to which the report is complete.
     pub as_of_index: u64,
     /// Segments that open handles may still read.
@@ -22,10 +22,10 @@ pub struct Session {
     /// heartbeat.
     open_file_timeout: Duration,
     /// The time of the last heartbeat, or of the election if that was later.
-    last_heard: Instant,
+    last_heartbeat: Instant,
     /// Whether a command that ends the session is in flight. Heartbeats are then refused.
     ending: bool,
-    report: Report,
+    report: ReadReport,
     /// Whether the session predates this election and has not sent a heartbeat since.
     is_unreported: bool,
 }
@@ -34,11 +34,11 @@ impl Session {
     /// Creates a session whose timeout starts at `now`. A client cannot have seen blobs that were deleted before it
     /// registered, so the session starts with an empty report as of its own log index.
     pub fn new(id: SessionId, timeout: Duration, now: Instant) -> Self {
-        let report = Report { as_of_index: id.0, open_segments: HashSet::new() };
+        let report = ReadReport { as_of_index: id.0, open_segments: HashSet::new() };
         Self {
             timeout,
             open_file_timeout: Duration::ZERO,
-            last_heard: now,
+            last_heartbeat: now,
             ending: false,
             report,
             is_unreported: false,
@@ -46,13 +46,13 @@ impl Session {
     }
 
     /// Creates a session that was loaded from its record at an election.
-    pub fn found(id: SessionId, timeout: Duration, now: Instant) -> Self {
+    pub fn loaded(id: SessionId, timeout: Duration, now: Instant) -> Self {
         Self { is_unreported: true, ..Self::new(id, timeout, now) }
     }
 
     /// Lets the session keep its open files for `open_file_timeout` without a heartbeat.
     #[must_use]
-    pub fn keeping_open_files(self, open_file_timeout: Duration) -> Self {
+    pub fn with_open_file_timeout(self, open_file_timeout: Duration) -> Self {
         Self { open_file_timeout, ..self }
     }
 
@@ -63,20 +63,20 @@ impl Session {
 
     /// Returns whether both the session timeout and the open file timeout have passed.
     pub fn is_expired(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.last_heard) >= self.timeout.max(self.open_file_timeout)
+        now.saturating_duration_since(self.last_heartbeat) >= self.timeout.max(self.open_file_timeout)
     }
 
     /// Returns whether the session has sent no heartbeat since the election, and `period` has not yet passed.
     pub fn is_awaited(&self, now: Instant, period: Duration) -> bool {
-        self.is_unreported && now.saturating_duration_since(self.last_heard) < period
+        self.is_unreported && now.saturating_duration_since(self.last_heartbeat) < period
     }
 
     /// Records a heartbeat, and its report unless a newer report is known. Returns false if the session is ending.
-    pub fn hear(&mut self, now: Instant, report: Report) -> bool {
+    pub fn record_heartbeat(&mut self, now: Instant, report: ReadReport) -> bool {
         if self.ending {
             return false;
         }
-        self.last_heard = now;
+        self.last_heartbeat = now;
         self.is_unreported = false;
         if report.as_of_index >= self.report.as_of_index {
             self.report = report;
@@ -86,7 +86,7 @@ impl Session {
 
     /// Returns whether the session timeout has passed since the last heartbeat.
     pub fn is_overdue(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.last_heard) >= self.timeout
+        now.saturating_duration_since(self.last_heartbeat) >= self.timeout
     }
 
     /// Returns whether a command that ends the session is in flight.
@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// Returns whether the client has seen the deletion at log `index` and reads none of `segments`.
-    pub fn is_past(&self, index: u64, segments: &[SegmentId]) -> bool {
+    pub fn has_released(&self, index: u64, segments: &[SegmentId]) -> bool {
         self.report.as_of_index >= index && !self.reads_any(segments)
     }
 
@@ -112,24 +112,24 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::{Report, Session};
+    use super::{ReadReport, Session};
     use cairn_proto::ids::{SegmentId, SessionId};
     use std::time::Duration;
     use tokio::time::Instant;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
-    fn report(as_of_index: u64, open: &[SegmentId]) -> Report {
-        Report { as_of_index, open_segments: open.iter().copied().collect() }
+    fn report(as_of_index: u64, open: &[SegmentId]) -> ReadReport {
+        ReadReport { as_of_index, open_segments: open.iter().copied().collect() }
     }
 
     #[test]
-    fn silence_for_the_timeout_is_overdue() {
+    fn session_is_overdue_after_its_timeout() {
         let start = Instant::now();
         let mut session = Session::new(SessionId(5), TIMEOUT, start);
         assert!(!session.is_overdue(start + Duration::from_secs(29)));
         assert!(session.is_overdue(start + TIMEOUT));
-        assert!(session.hear(start + Duration::from_secs(29), report(9, &[])));
+        assert!(session.record_heartbeat(start + Duration::from_secs(29), report(9, &[])));
         assert!(!session.is_overdue(start + Duration::from_secs(58)));
     }
 
@@ -138,21 +138,21 @@ mod tests {
         let now = Instant::now();
         let mut session = Session::new(SessionId(5), TIMEOUT, now);
         session.set_ending(true);
-        assert!(!session.hear(now, report(9, &[])));
+        assert!(!session.record_heartbeat(now, report(9, &[])));
     }
 
     #[test]
-    fn a_deletion_waits_for_a_report_past_it_that_names_no_segment_of_it() {
+    fn deleted_segment_is_released_only_by_a_later_report() {
         let now = Instant::now();
         let segment = SegmentId::generate();
         let mut session = Session::new(SessionId(5), TIMEOUT, now);
-        assert!(session.is_past(5, &[segment]), "deleted before the client registered");
-        assert!(!session.is_past(6, &[segment]));
-        session.hear(now, report(6, &[segment]));
-        assert!(!session.is_past(6, &[segment]));
-        session.hear(now, report(7, &[]));
-        assert!(session.is_past(6, &[segment]));
-        session.hear(now, report(6, &[segment]));
-        assert!(session.is_past(6, &[segment]), "an older report must not replace a newer one");
+        assert!(session.has_released(5, &[segment]), "deleted before the client registered");
+        assert!(!session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(6, &[segment]));
+        assert!(!session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(7, &[]));
+        assert!(session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(6, &[segment]));
+        assert!(session.has_released(6, &[segment]), "an older report must not replace a newer one");
     }
 }

@@ -6,7 +6,7 @@ use cairn_proto::ids::{SegmentId, SessionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::session::{Report, Session};
+use super::session::{ReadReport, Session};
 
 /// The in-memory table of live sessions, with one entry per `session/` record.
 #[derive(Debug, Default)]
@@ -37,8 +37,8 @@ impl SessionTable {
     }
 
     /// Records a heartbeat. Fails with `SessionExpired` if the session has ended or is ending.
-    pub fn hear(&self, id: SessionId, now: Instant, report: Report) -> Result<(), Refusal> {
-        let heard = self.0.lock().get_mut(&id).is_some_and(|session| session.hear(now, report));
+    pub fn record_heartbeat(&self, id: SessionId, now: Instant, report: ReadReport) -> Result<(), Refusal> {
+        let heard = self.0.lock().get_mut(&id).is_some_and(|session| session.record_heartbeat(now, report));
         if heard { Ok(()) } else { Err(expired(id)) }
     }
 
@@ -62,7 +62,7 @@ impl SessionTable {
     }
 
     /// Undoes [`Self::begin_ending`] after the command failed.
-    pub fn keep(&self, id: SessionId) {
+    pub fn cancel_ending(&self, id: SessionId) {
         if let Some(session) = self.0.lock().get_mut(&id) {
             session.set_ending(false);
         }
@@ -73,10 +73,10 @@ impl SessionTable {
     /// A dormant session protects only the segments that it last reported. Otherwise one silent mount would stop the
     /// garbage collection of the whole cluster for as long as it keeps its open files.
     pub fn all_past(&self, index: u64, segments: &[SegmentId], now: Instant) -> bool {
-        let is_past = |session: &Session| {
-            session.is_past(index, segments) || (session.is_dormant(now) && !session.reads_any(segments))
+        let has_released = |session: &Session| {
+            session.has_released(index, segments) || (session.is_dormant(now) && !session.reads_any(segments))
         };
-        self.0.lock().values().all(is_past)
+        self.0.lock().values().all(has_released)
     }
 
     /// Returns whether a session is overdue or has ended.

@@ -12,7 +12,7 @@ use crate::leader_state::Settings;
 use crate::store::CommitError;
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_keep_a_session_alive_and_silence_ends_it() {
+async fn session_expires_without_heartbeats() {
     let world = World::new(1).await;
     let session = world.session().await;
     for _ in 0..5 {
@@ -42,7 +42,7 @@ async fn a_new_master_grants_a_full_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_keeps_the_timeout_that_it_was_told_whoever_is_elected() {
+async fn session_keeps_its_timeout_across_elections() {
     let world = World::new(1).await;
     let session = world.session().await;
     let hasty = Settings { session_timeout: Duration::from_secs(1), ..settings() };
@@ -55,7 +55,7 @@ async fn a_session_keeps_the_timeout_that_it_was_told_whoever_is_elected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn numbers_of_sessions_are_never_used_again() {
+async fn session_ids_are_never_reused() {
     let world = World::new(1).await;
     let first = world.session().await;
     world.leader.close_session(first).await.unwrap();
@@ -65,7 +65,7 @@ async fn numbers_of_sessions_are_never_used_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_whose_end_did_not_commit_lives_on() {
+async fn session_survives_a_failed_close() {
     let world = World::new(1).await;
     let session = world.session().await;
     world.store.fail_next(CommitError::Unavailable { why: "no leader".to_owned() });
@@ -100,7 +100,7 @@ async fn stay_silent(world: &World, time: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_mount_keeps_its_writes_and_names_until_the_open_file_timeout() {
+async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
     let world = World::new(6).await;
     let mount = mount_session(&world).await;
     let opened = world.open(mount, 1, "held", true).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_silent_mount_keeps_its_writes_and_names_until_the_open_file_timeout()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_mount_delays_only_the_collection_of_the_blobs_that_it_reads() {
+async fn unresponsive_mount_protects_only_the_blobs_it_reads() {
     let world = World::new(6).await;
     let (mount, other) = (mount_session(&world).await, world.session().await);
     let read = world.put(other, 1, "read").await.sealed.unwrap().id;

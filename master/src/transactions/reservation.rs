@@ -1,10 +1,10 @@
 /// Maximum space reserved on a node beyond the bytes already sent.
-const AHEAD_LIMIT_BYTES: u64 = 64 << 20;
+const MAX_RESERVATION_BYTES: u64 = 64 << 20;
 
 /// Returns the space to reserve on each node of a transaction: one cell at first, then as much as was already sent, up
 /// to a limit. The node itself accounts for the bytes already sent.
 pub fn reserved_bytes(sent_bytes: u64, cell_size_bytes: u64) -> u64 {
-    sent_bytes.clamp(cell_size_bytes, AHEAD_LIMIT_BYTES.max(cell_size_bytes))
+    sent_bytes.clamp(cell_size_bytes, MAX_RESERVATION_BYTES.max(cell_size_bytes))
 }
 
 #[cfg(test)]

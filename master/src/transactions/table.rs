@@ -19,7 +19,7 @@ const TRANSACTIONS_PER_SESSION_LIMIT: usize = 16_384;
 struct Tables {
     open: BTreeMap<TransactionId, OpenTransaction>,
     /// The keys locked by exclusive transactions.
-    held: HashMap<Key, TransactionId>,
+    locked_keys: HashMap<Key, TransactionId>,
     /// The total space that open transactions reserve on each node.
     reserved: HashMap<NodeId, u64>,
 }
@@ -30,42 +30,42 @@ pub struct TransactionTable(Mutex<Tables>);
 
 /// The result of [`TransactionTable::begin`].
 #[derive(Debug)]
-pub enum Begun<'a> {
+pub enum BeginOutcome<'a> {
     /// The transaction is already open.
-    Open(Box<OpenTransaction>),
+    Existing(Box<OpenTransaction>),
     /// The transaction is new. If it is exclusive, the guard holds the lock on its key.
-    New(NameClaim<'a>),
+    New(KeyLockGuard<'a>),
 }
 
 /// A guard that locks the key of an exclusive transaction while it is being opened. Dropping the guard releases the
 /// lock, unless opening succeeded.
 #[derive(Debug)]
-pub struct NameClaim<'a> {
+pub struct KeyLockGuard<'a> {
     table: &'a TransactionTable,
     id: TransactionId,
     key: Option<Key>,
 }
 
-impl NameClaim<'_> {
+impl KeyLockGuard<'_> {
     /// Adds the opened transaction to the table, which takes over the key lock.
-    pub fn opened(mut self, transaction: OpenTransaction) {
+    pub fn finish(mut self, transaction: OpenTransaction) {
         self.key = None;
         self.table.insert(self.id, transaction);
     }
 }
 
-impl Drop for NameClaim<'_> {
+impl Drop for KeyLockGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
-            self.table.0.lock().release_name(&key, self.id);
+            self.table.0.lock().unlock_key(&key, self.id);
         }
     }
 }
 
 impl Tables {
-    fn release_name(&mut self, key: &Key, id: TransactionId) {
-        if self.held.get(key) == Some(&id) {
-            self.held.remove(key);
+    fn unlock_key(&mut self, key: &Key, id: TransactionId) {
+        if self.locked_keys.get(key) == Some(&id) {
+            self.locked_keys.remove(key);
         }
     }
 
@@ -89,7 +89,7 @@ impl Tables {
     fn insert(&mut self, id: TransactionId, transaction: OpenTransaction) {
         self.remove(id);
         if transaction.exclusive {
-            self.held.entry(transaction.key.clone()).or_insert(id);
+            self.locked_keys.entry(transaction.key.clone()).or_insert(id);
         }
         self.add_reservation(&transaction);
         self.open.insert(id, transaction);
@@ -97,37 +97,40 @@ impl Tables {
 
     fn remove(&mut self, id: TransactionId) -> Option<OpenTransaction> {
         let transaction = self.open.remove(&id)?;
-        self.release_name(&transaction.key, id);
+        self.unlock_key(&transaction.key, id);
         self.subtract_reservation(&transaction);
         Some(transaction)
     }
 }
 
-fn of(session: SessionId) -> RangeInclusive<TransactionId> {
+fn session_range(session: SessionId) -> RangeInclusive<TransactionId> {
     TransactionId { session, sequence: 0 }..=TransactionId { session, sequence: u64::MAX }
 }
 
 impl TransactionTable {
     /// Starts opening a transaction. Returns the existing transaction for a retry. Otherwise locks `key` if `exclusive`
     /// is set, and fails with `KeyExists` if another transaction holds the lock.
-    pub fn begin(&self, id: TransactionId, key: &Key, exclusive: bool) -> Result<Begun<'_>, Refusal> {
+    pub fn begin(&self, id: TransactionId, key: &Key, exclusive: bool) -> Result<BeginOutcome<'_>, Refusal> {
         let mut tables = self.0.lock();
         if let Some(open) = tables.open.get(&id) {
-            return Ok(Begun::Open(Box::new(open.clone())));
+            return Ok(BeginOutcome::Existing(Box::new(open.clone())));
         }
-        if tables.open.range(of(id.session)).count() >= TRANSACTIONS_PER_SESSION_LIMIT {
-            let why = format!("session {} has reached the limit of {TRANSACTIONS_PER_SESSION_LIMIT} files open for writing", id.session);
+        if tables.open.range(session_range(id.session)).count() >= TRANSACTIONS_PER_SESSION_LIMIT {
+            let why = format!(
+                "session {} has reached the limit of {TRANSACTIONS_PER_SESSION_LIMIT} files open for writing",
+                id.session
+            );
             return Err(Refusal::NotReady { why });
         }
         let mut claimed = None;
         if exclusive {
-            if tables.held.get(key).is_some_and(|holder| *holder != id) {
+            if tables.locked_keys.get(key).is_some_and(|holder| *holder != id) {
                 return Err(Refusal::KeyExists { key: key.to_string() });
             }
-            tables.held.insert(key.clone(), id);
+            tables.locked_keys.insert(key.clone(), id);
             claimed = Some(key.clone());
         }
-        Ok(Begun::New(NameClaim { table: self, id, key: claimed }))
+        Ok(BeginOutcome::New(KeyLockGuard { table: self, id, key: claimed }))
     }
 
     /// Inserts or replaces an open transaction.
@@ -142,7 +145,7 @@ impl TransactionTable {
 
     /// Returns the exclusive transaction that holds the lock on `key`.
     pub fn holder(&self, key: &Key) -> Option<TransactionId> {
-        self.0.lock().held.get(key).copied()
+        self.0.lock().locked_keys.get(key).copied()
     }
 
     /// Removes a transaction, and releases its space reservation and key lock.
@@ -153,7 +156,7 @@ impl TransactionTable {
     /// Removes all transactions of a session.
     pub fn remove_session(&self, session: SessionId) {
         let mut tables = self.0.lock();
-        let ids: Vec<TransactionId> = tables.open.range(of(session)).map(|(id, _)| *id).collect();
+        let ids: Vec<TransactionId> = tables.open.range(session_range(session)).map(|(id, _)| *id).collect();
         for id in ids {
             tables.remove(id);
         }
@@ -161,14 +164,14 @@ impl TransactionTable {
 
     /// Records that a heartbeat reported the transaction, and updates its reservation. Returns false if the transaction
     /// is not in the table.
-    pub fn named(&self, id: TransactionId, segment: SegmentId, sent_bytes: u64, now: Instant) -> bool {
+    pub fn mark_reported(&self, id: TransactionId, segment: SegmentId, sent_bytes: u64, now: Instant) -> bool {
         let mut tables = self.0.lock();
         let Some(mut transaction) = tables.open.get(&id).filter(|open| open.segment == segment).cloned() else {
             return false;
         };
         tables.subtract_reservation(&transaction);
         transaction.sent_bytes = transaction.sent_bytes.max(sent_bytes);
-        transaction.last_named = now;
+        transaction.last_reported = now;
         tables.add_reservation(&transaction);
         tables.open.insert(id, transaction);
         true
@@ -184,7 +187,7 @@ impl TransactionTable {
     /// Lists the transactions of one session, or of all, with their nodes and the space reserved on each.
     pub fn segment_nodes(&self, session: Option<SessionId>) -> Vec<(TransactionId, Arc<SegmentNodes>, u64)> {
         let tables = self.0.lock();
-        let open = session.map_or_else(|| tables.open.range(..), |session| tables.open.range(of(session)));
+        let open = session.map_or_else(|| tables.open.range(..), |session| tables.open.range(session_range(session)));
         open.filter_map(|(id, open)| Some((*id, open.nodes.clone()?, open.reserved_bytes()))).collect()
     }
 
@@ -206,12 +209,12 @@ impl TransactionTable {
 
     /// Removes the session's transactions that have not been reported for `after`, releasing their reservations and key
     /// locks. Such a transaction can still be reported again or commit, because a commit depends only on records.
-    pub fn forget_unnamed(&self, session: SessionId, now: Instant, after: Duration) {
+    pub fn remove_unreported(&self, session: SessionId, now: Instant, after: Duration) {
         let mut tables = self.0.lock();
         let stale: Vec<TransactionId> = tables
             .open
-            .range(of(session))
-            .filter(|(_, open)| now.saturating_duration_since(open.last_named) >= after)
+            .range(session_range(session))
+            .filter(|(_, open)| now.saturating_duration_since(open.last_reported) >= after)
             .map(|(id, _)| *id)
             .collect();
         for id in stale {
@@ -244,7 +247,7 @@ impl TransactionTable {
 
 #[cfg(test)]
 mod tests {
-    use super::{Begun, OpenTransaction, TransactionTable};
+    use super::{BeginOutcome, OpenTransaction, TransactionTable};
     use cairn_proto::Refusal;
     use cairn_proto::ids::{IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
     use cairn_proto::records::{ChunkPlace, Key};
@@ -267,26 +270,28 @@ mod tests {
             nodes: None,
             sent_bytes: 0,
             cell_size_bytes: 100,
-            answer: None,
-            last_named: Instant::now(),
+            response: None,
+            last_reported: Instant::now(),
         }
     }
 
     #[test]
-    fn a_name_is_held_from_the_claim_to_the_end() {
+    fn key_stays_locked_until_the_transaction_ends() {
         let table = TransactionTable::default();
         let key = Key::try_from("a").unwrap();
-        let Begun::New(claim) = table.begin(id(1, 1), &key, true).unwrap() else { panic!("expected a new transaction") };
+        let BeginOutcome::New(claim) = table.begin(id(1, 1), &key, true).unwrap() else {
+            panic!("expected a new transaction")
+        };
         assert_eq!(table.begin(id(2, 1), &key, true).unwrap_err(), Refusal::KeyExists { key: "a".to_owned() });
-        assert!(matches!(table.begin(id(2, 2), &key, false).unwrap(), Begun::New(_)));
-        claim.opened(transaction("a", &[], true));
+        assert!(matches!(table.begin(id(2, 2), &key, false).unwrap(), BeginOutcome::New(_)));
+        claim.finish(transaction("a", &[], true));
         assert!(table.begin(id(2, 1), &key, true).is_err());
         table.remove(id(1, 1));
         assert!(table.begin(id(2, 1), &key, true).is_ok());
     }
 
     #[test]
-    fn a_claim_that_is_dropped_gives_the_name_back() {
+    fn dropping_the_guard_unlocks_the_key() {
         let table = TransactionTable::default();
         let key = Key::try_from("a").unwrap();
         drop(table.begin(id(1, 1), &key, true).unwrap());
@@ -294,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn reservations_follow_what_was_sent_and_end_at_zero() {
+    fn reservations_track_sent_bytes_and_are_released() {
         let table = TransactionTable::default();
         let nodes = [NodeId::generate(), NodeId::generate()];
         let first = transaction("a", &nodes, false);
@@ -302,7 +307,7 @@ mod tests {
         table.insert(id(1, 1), first);
         table.insert(id(1, 2), transaction("b", &nodes[..1], false));
         assert_eq!((table.reserved_bytes(nodes[0]), table.reserved_bytes(nodes[1])), (200, 100));
-        assert!(table.named(id(1, 1), segment, 1000, Instant::now()));
+        assert!(table.mark_reported(id(1, 1), segment, 1000, Instant::now()));
         assert_eq!((table.reserved_bytes(nodes[0]), table.reserved_bytes(nodes[1])), (1100, 1000));
         table.remove_session(SessionId(1));
         assert_eq!((table.reserved_bytes(nodes[0]), table.reserved_bytes(nodes[1])), (0, 0));
@@ -310,16 +315,16 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_is_not_named_for_long_gives_its_room_back() {
+    fn unreported_transaction_releases_its_reservation() {
         let table = TransactionTable::default();
         let node = NodeId::generate();
         let (named, silent) = (transaction("a", &[node], false), transaction("b", &[node], false));
-        let (segment, start, grace) = (named.segment, silent.last_named, Duration::from_secs(30));
+        let (segment, start, grace) = (named.segment, silent.last_reported, Duration::from_secs(30));
         table.insert(id(1, 1), named);
         table.insert(id(1, 2), silent);
         let later = start + grace;
-        table.named(id(1, 1), segment, 0, later);
-        table.forget_unnamed(SessionId(1), later, grace);
+        table.mark_reported(id(1, 1), segment, 0, later);
+        table.remove_unreported(SessionId(1), later, grace);
         assert!(table.get(id(1, 1)).is_some() && table.get(id(1, 2)).is_none());
         assert_eq!(table.reserved_bytes(node), 100);
     }

@@ -1,7 +1,7 @@
 //! Tests of opening transactions: placement, refusals, and recovery after an election.
 
 mod redundancy;
-mod replacing;
+mod replacement;
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -33,7 +33,7 @@ async fn a_transaction_gets_distinct_nodes_that_admitted_its_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_transaction_gets_the_same_answer() {
+async fn retried_open_gets_the_same_response() {
     let world = World::new(8).await;
     let session = world.session().await;
     let first = world.open(session, 1, "a", true).await.unwrap();
@@ -75,7 +75,7 @@ async fn a_node_that_does_not_admit_in_time_is_replaced_or_becomes_a_hole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_too_few_nodes_opening_is_refused_at_once_naming_them() {
+async fn open_with_too_few_nodes_fails_and_lists_them() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.nodes.with(3, |node| node.up = false);
@@ -94,7 +94,7 @@ async fn with_too_few_nodes_opening_is_refused_at_once_naming_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn full_nodes_are_no_space_and_reservations_count() {
+async fn reservations_count_against_free_space() {
     let world = World::new(6).await;
     let session = world.session().await;
     for number in 1..=6 {
@@ -109,7 +109,7 @@ async fn full_nodes_are_no_space_and_reservations_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_refuse_because_they_are_full_are_no_space_either() {
+async fn full_nodes_cause_no_space() {
     let world = World::new(6).await;
     let session = world.session().await;
     for number in 1..=2 {
@@ -132,11 +132,14 @@ async fn preconditions_are_checked_when_opening() {
     let other = world.session().await;
     assert_eq!(refusal(world.open(other, 1, "b", true).await), Refusal::KeyExists { key: "b".into() });
     world.leader.close_session(session).await.unwrap();
-    assert!(world.open(other, 1, "closing the session must release its key lock", true).await.is_ok(), "the name is free when its holder is gone");
+    assert!(
+        world.open(other, 1, "closing the session must release its key lock", true).await.is_ok(),
+        "the name is free when its holder is gone"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_is_gone_opens_nothing() {
+async fn open_fails_after_the_session_ends() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.leader.close_session(session).await.unwrap();
@@ -146,7 +149,7 @@ async fn a_session_that_is_gone_opens_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_to_avoid_are_avoided_where_others_serve() {
+async fn avoided_nodes_are_used_only_if_needed() {
     let world = World::new(6).await;
     let session = world.session().await;
     let request = |sequence, avoid: &[u8]| wire::OpenTransactionRequest {
@@ -164,7 +167,7 @@ async fn nodes_to_avoid_are_avoided_where_others_serve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn further_transactions_have_segments_and_room_of_their_own_and_hold_no_name() {
+async fn advance_transactions_reserve_space_but_lock_no_key() {
     let world = World::new(6).await;
     let session = world.session().await;
     let absent = wire::Precondition { condition: Some(wire::precondition::Condition::Absent(wire::Absent {})) };
@@ -215,7 +218,7 @@ fn heartbeat(session: SessionId, transactions: Vec<wire::OpenTransactionState>) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_tell_the_next_master_what_is_open() {
+async fn heartbeats_restore_transactions_after_an_election() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", true).await.unwrap();
@@ -232,7 +235,7 @@ async fn heartbeats_tell_the_next_master_what_is_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_heartbeat_older_than_the_commit_opens_nothing_again() {
+async fn stale_heartbeat_does_not_reopen_a_committed_transaction() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -243,7 +246,7 @@ async fn a_heartbeat_older_than_the_commit_opens_nothing_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_names_only_its_own_transactions() {
+async fn session_cannot_report_foreign_transactions() {
     let world = World::new(6).await;
     let (session, other) = (world.session().await, world.session().await);
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -259,7 +262,7 @@ async fn a_session_names_only_its_own_transactions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_go_once_into_each_remote_datacenter_and_other_chunks_are_sent() {
+async fn only_replicas_are_relayed_within_remote_datacenters() {
     let world = World::new(0).await;
     let label = |value: &str| wire::Label { key: "datacenter".to_owned(), value: value.to_owned() };
     for number in 1..=6_u8 {

@@ -27,9 +27,9 @@ pub struct OpenTransaction {
     pub cell_size_bytes: u64,
     /// The response to the open request, kept for retries. `None` if the transaction was restored from a heartbeat or
     /// opened in advance.
-    pub answer: Option<wire::OpenTransactionResponse>,
+    pub response: Option<wire::OpenTransactionResponse>,
     /// The time at which the transaction was opened or last reported.
-    pub last_named: Instant,
+    pub last_reported: Instant,
 }
 
 impl OpenTransaction {

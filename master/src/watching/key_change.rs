@@ -4,12 +4,12 @@ use cairn_proto::wire::ChangeKind;
 
 use crate::blobs::Pattern;
 use crate::failure::StateError;
-use crate::state::{decode_entry, key_text};
+use crate::state::{decode_entry, decode_key};
 use crate::store::Change;
 
 /// Converts a record change into a watch event. Returns `None` if the key does not match `pattern`.
 pub(super) fn key_change(change: &Change, pattern: &Pattern) -> Result<Option<wire::KeyChange>, StateError> {
-    let key = key_text(&change.key)?;
+    let key = decode_key(&change.key)?;
     if !pattern.matches(key) {
         return Ok(None);
     }

@@ -18,7 +18,7 @@ fn watch(world: &World, pattern: &str, after_index: Option<u64>) -> Watcher {
     world.leader.watchers().admit(WatchRequest::try_from(request).unwrap()).unwrap()
 }
 
-fn told(message: &wire::WatchResponse) -> Vec<(&str, ChangeKind)> {
+fn changes_of(message: &wire::WatchResponse) -> Vec<(&str, ChangeKind)> {
     message.changes.iter().map(|change| (change.key.as_str(), change.kind())).collect()
 }
 
@@ -45,7 +45,7 @@ async fn rename(world: &World, client: u64, sequence: u64, from: &str, to: &str)
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_kind_of_change_is_told_once_in_the_order_of_the_log() {
+async fn each_change_is_delivered_once_in_log_order() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -63,7 +63,7 @@ async fn each_kind_of_change_is_told_once_in_the_order_of_the_log() {
     assert!(world.delete(session, 6, "b").await.is_err(), "a refusal changes no key");
     let all = catch_up(&world, &mut watcher).await;
     let expected = [("a", Created), ("a", Replaced), ("a", Attributes), ("a", Removed), ("b", Created), ("b", Removed)];
-    assert_eq!(told(&all), expected);
+    assert_eq!(changes_of(&all), expected);
     assert_eq!(all.changes[1].entry.as_ref().unwrap().blob, again.blob);
     assert_eq!(all.changes[2].entry.as_ref().unwrap().attributes.unwrap().mode, 0o600);
     assert_eq!(all.changes[5].entry, None);
@@ -72,7 +72,7 @@ async fn each_kind_of_change_is_told_once_in_the_order_of_the_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_begins_with_how_far_the_state_is_and_hears_so_every_second() {
+async fn progress_is_sent_initially_and_every_second() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -88,7 +88,7 @@ async fn a_watcher_begins_with_how_far_the_state_is_and_hears_so_every_second() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_is_told_without_waiting_for_the_next_progress() {
+async fn change_is_delivered_immediately() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -97,11 +97,11 @@ async fn a_change_is_told_without_waiting_for_the_next_progress() {
     tokio::task::yield_now().await;
     world.put(session, 1, "a").await;
     let message = waiting.await.unwrap().expect("the change wakes the watcher").unwrap();
-    assert_eq!(told(&message), [("a", Created)]);
+    assert_eq!(changes_of(&message), [("a", Created)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_keys_that_match_are_told() {
+async fn only_matching_keys_are_delivered() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "photo-*", None);
@@ -110,13 +110,13 @@ async fn only_keys_that_match_are_told() {
     }
     rename(&world, session.0, 5, "photo-1", "gone").await;
     let all = catch_up(&world, &mut watcher).await;
-    assert_eq!(told(&all), [("photo-1", Created), ("photo-2", Created), ("photo-1", Removed)]);
+    assert_eq!(changes_of(&all), [("photo-1", Created), ("photo-2", Created), ("photo-1", Removed)]);
     let malformed = wire::WatchRequest { pattern: "[a".to_owned(), after_index: None };
     assert!(matches!(WatchRequest::try_from(malformed), Err(Refusal::InvalidRequest { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_that_comes_back_goes_on_where_it_was_also_at_the_next_master() {
+async fn watch_resumes_after_an_election() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -127,22 +127,25 @@ async fn a_watcher_that_comes_back_goes_on_where_it_was_also_at_the_next_master(
     let world = world.elect_again().await;
     world.put(session, 3, "c").await;
     let mut watcher = watch(&world, "", Some(seen));
-    assert_eq!(told(&catch_up(&world, &mut watcher).await), [("b", Created), ("c", Created)]);
+    assert_eq!(changes_of(&catch_up(&world, &mut watcher).await), [("b", Created), ("c", Created)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_that_has_seen_more_than_this_master_waits_for_it() {
+async fn watcher_ahead_of_the_master_waits() {
     let world = World::new(6).await;
     let session = world.session().await;
     let ahead = world.store.view().unwrap().applied_index() + 1;
     let mut watcher = watch(&world, "", Some(ahead));
-    assert!(timeout(Duration::from_secs(5), watcher.next()).await.is_err(), "there is no change after the watcher's position");
+    assert!(
+        timeout(Duration::from_secs(5), watcher.next()).await.is_err(),
+        "there is no change after the watcher's position"
+    );
     world.delete(session, 1, "nothing").await.unwrap_err();
     assert_eq!(watcher.next().await.unwrap().applied_index, ahead);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_whose_history_is_gone_is_told_so() {
+async fn watch_fails_if_its_history_is_lost() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -157,7 +160,7 @@ async fn a_watcher_whose_history_is_gone_is_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_that_is_too_slow_loses_the_history_and_holds_up_nobody() {
+async fn slow_watcher_loses_history_without_blocking_others() {
     let world = World::new(6).await;
     let (mut slow, mut quick) = (watch(&world, "", None), watch(&world, "", None));
     slow.next().await.unwrap();
@@ -174,7 +177,7 @@ async fn a_watcher_that_is_too_slow_loses_the_history_and_holds_up_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_ends_at_once_when_its_master_is_not_elected_any_more() {
+async fn watch_ends_when_the_master_is_deposed() {
     let world = World::new(6).await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
@@ -186,7 +189,7 @@ async fn a_watcher_ends_at_once_when_its_master_is_not_elected_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_told_after_the_lease_ran_out() {
+async fn watch_fails_after_the_lease_expires() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -200,7 +203,7 @@ async fn nothing_is_told_after_the_lease_ran_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_key_costs_one_message_for_many_changes_and_none_is_lost() {
+async fn frequent_changes_are_batched_without_loss() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
@@ -212,7 +215,7 @@ async fn a_busy_key_costs_one_message_for_many_changes_and_none_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn watchers_above_the_limit_are_refused_until_one_is_gone() {
+async fn watcher_limit_is_enforced() {
     let world = World::new(6).await;
     let mut all = Vec::new();
     let refused = loop {

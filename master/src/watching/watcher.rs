@@ -18,7 +18,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of changes scanned for one message.
 const PAGE_CHANGES: usize = 512;
 /// Minimum interval between messages with changes, so that frequent changes are batched.
-const GATHERING: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A cursor into the change history for one watch.
 ///
@@ -34,8 +34,8 @@ pub struct Watcher {
     /// The log index up to which all changes were scanned.
     position: u64,
     progress_at: Instant,
-    look_at: Instant,
-    _place: OwnedSemaphorePermit,
+    next_read_at: Instant,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Watcher {
@@ -43,7 +43,7 @@ impl Watcher {
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         request: WatchRequest,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Self {
         let history = ledger.changes();
         let now = Instant::now();
@@ -56,8 +56,8 @@ impl Watcher {
             clock,
             pattern: request.pattern,
             progress_at: now,
-            look_at: now,
-            _place: place,
+            next_read_at: now,
+            _permit: permit,
         }
     }
 
@@ -65,7 +65,7 @@ impl Watcher {
     /// or if unread changes were dropped from the history.
     pub async fn next(&mut self) -> Result<wire::WatchResponse, Failure> {
         loop {
-            sleep_until(self.look_at).await;
+            sleep_until(self.next_read_at).await;
             self.noticed.mark_unchanged();
             let page = self.history.after(self.position, PAGE_CHANGES).map_err(lost)?;
             // Check the lease after reading: if it is still valid, no other master can have committed a change.
@@ -76,7 +76,7 @@ impl Watcher {
             if page.is_cut {
                 tokio::task::yield_now().await;
             } else {
-                self.news().await;
+                self.wait_for_change().await;
             }
         }
     }
@@ -93,14 +93,14 @@ impl Watcher {
         }
         self.progress_at = now + PROGRESS_INTERVAL;
         if !changes.is_empty() && !page.is_cut {
-            self.look_at = now + GATHERING;
+            self.next_read_at = now + BATCH_INTERVAL;
         }
         Ok(Some(wire::WatchResponse { changes, applied_index: self.position }))
     }
 
     /// Waits until any key changes, the election status changes, or a progress message is due.
-    async fn news(&mut self) {
-        let due = self.progress_at.max(Instant::now() + GATHERING);
+    async fn wait_for_change(&mut self) {
+        let due = self.progress_at.max(Instant::now() + BATCH_INTERVAL);
         // A closed channel means that this master is stopping, which the next lease check reports.
         tokio::select! {
             _ = self.noticed.changed() => {}

@@ -14,19 +14,19 @@ const WATCHERS_LIMIT: usize = 1024;
 pub struct Watchers {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Watchers {
     /// Creates the watcher manager for one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>) -> Self {
-        Self { ledger, clock, places: Arc::new(Semaphore::new(WATCHERS_LIMIT)) }
+        Self { ledger, clock, permits: Arc::new(Semaphore::new(WATCHERS_LIMIT)) }
     }
 
     /// Creates a watcher, or fails with `TooManyWatchers`. The watcher counts against the limit until it is dropped.
     pub fn admit(&self, request: WatchRequest) -> Result<Watcher, Refusal> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| Refusal::TooManyWatchers { limit: WATCHERS_LIMIT.to_string() })?;
-        Ok(Watcher::new(self.ledger.clone(), Arc::clone(&self.clock), request, place))
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| Refusal::TooManyWatchers { limit: WATCHERS_LIMIT.to_string() })?;
+        Ok(Watcher::new(self.ledger.clone(), Arc::clone(&self.clock), request, permit))
     }
 }

@@ -14,8 +14,8 @@ use crate::leadership::Leadership;
 
 async fn leadership() -> Arc<Leadership> {
     let (store, node_client) = (elected_store().await, Arc::new(FakeNodes::default()));
-    let around = Dependencies { store, clock: Arc::new(SystemClock), node_client };
-    let leadership = Arc::new(Leadership::new(around, settings()));
+    let dependencies = Dependencies { store, clock: Arc::new(SystemClock), node_client };
+    let leadership = Arc::new(Leadership::new(dependencies, settings()));
     let following = Arc::clone(&leadership);
     tokio::spawn(async move { following.follow(CancellationToken::new()).await });
     while leadership.leader().is_err() {
@@ -43,15 +43,17 @@ fn key(name: &str) -> AccessKey {
 }
 
 #[track_caller]
-fn assert_denied(answer: Result<(), Refusal>, said: &str) {
+fn assert_denied(answer: Result<(), Refusal>, expected_text: &str) {
     match answer {
-        Err(Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why }) => assert!(why.contains(said), "{why}"),
-        other => panic!("expected a refusal that contains {said:?}, got {other:?}"),
+        Err(Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why }) => {
+            assert!(why.contains(expected_text), "{why}");
+        }
+        other => panic!("expected a refusal that contains {expected_text:?}, got {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn each_kind_of_peer_has_its_own_calls() {
+async fn each_peer_kind_is_limited_to_its_roles() {
     let leadership = leadership().await;
     let guard = AccessGuard::new(Arc::clone(&leadership), false);
     let boss = put(&leadership, AccessKey { administrator: true, ..key("boss") }).await;
@@ -74,7 +76,7 @@ async fn each_kind_of_peer_has_its_own_calls() {
 }
 
 #[tokio::test]
-async fn an_access_key_reaches_as_far_as_its_prefixes() {
+async fn access_key_is_limited_to_its_prefixes() {
     let leadership = leadership().await;
     let guard = AccessGuard::new(Arc::clone(&leadership), false);
     let grants = vec![Grant { prefix: "photos/".to_owned(), read: true, list: true, ..Grant::default() }];
@@ -93,7 +95,7 @@ async fn an_access_key_reaches_as_far_as_its_prefixes() {
 }
 
 #[tokio::test]
-async fn a_session_is_for_whoever_opened_it() {
+async fn only_the_opener_can_use_a_session() {
     let leadership = leadership().await;
     let guard = AccessGuard::new(Arc::clone(&leadership), false);
     let (one, other) = (put(&leadership, key("one")).await, put(&leadership, key("other")).await);
@@ -113,14 +115,14 @@ async fn a_session_is_for_whoever_opened_it() {
 }
 
 #[tokio::test]
-async fn a_master_that_is_not_elected_takes_no_access_key_for_what_it_cannot_look_up() {
-    let around = Dependencies {
+async fn unelected_master_redirects_access_key_holders() {
+    let dependencies = Dependencies {
         store: elected_store().await,
         clock: Arc::new(SystemClock),
         node_client: Arc::new(FakeNodes::default()),
     };
     // `Leadership::follow` is not running, so this master is never elected.
-    let guard = AccessGuard::new(Arc::new(Leadership::new(around, settings())), false);
+    let guard = AccessGuard::new(Arc::new(Leadership::new(dependencies, settings())), false);
     let key = Peer::Key(AccessKeyId::generate());
     for role in [Role::Client, Role::Administrator] {
         let refused = guard.admit(key, &needs(role)).unwrap_err();
@@ -142,7 +144,7 @@ async fn master_that_is_not_elected_redirects_a_revoked_administrator() {
 }
 
 #[tokio::test]
-async fn while_a_cluster_changes_over_strangers_may_do_what_they_could() {
+async fn plaintext_mode_admits_unauthenticated_peers() {
     let guard = AccessGuard::new(leadership().await, true);
     for role in [Role::Member, Role::Client, Role::Administrator, Role::Node, Role::Master] {
         assert_eq!(guard.admit(Peer::Stranger, &needs(role)), Ok(()));

@@ -11,22 +11,22 @@ use crate::fakes::{ledger, refusal};
 use crate::nodes::SegmentTokens;
 
 #[derive(Debug, Default)]
-struct SetClock(AtomicU64);
+struct ManualClock(AtomicU64);
 
-impl WallClock for SetClock {
+impl WallClock for ManualClock {
     fn unix_ms(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl Clock for SetClock {
+impl Clock for ManualClock {
     fn now(&self) -> Instant {
         Instant::now()
     }
 }
 
-fn access_keys() -> (AccessKeys, Arc<SetClock>) {
-    let (ledger, clock) = (ledger(), Arc::new(SetClock::default()));
+fn access_keys() -> (AccessKeys, Arc<ManualClock>) {
+    let (ledger, clock) = (ledger(), Arc::new(ManualClock::default()));
     let tokens = Arc::new(SegmentTokens::load(ledger.clone(), true).unwrap());
     (AccessKeys::new(ledger, Arc::clone(&clock) as Arc<dyn Clock>, tokens), clock)
 }
@@ -36,7 +36,7 @@ fn key(expires_at_ms: Option<u64>) -> AccessKey {
 }
 
 #[tokio::test]
-async fn client_that_knows_no_expiry_does_not_remove_it() {
+async fn update_without_expiry_keeps_the_stored_expiry() {
     let ((keys, _), job) = (access_keys(), key(Some(1000)));
     for (sent, recorded) in [(Some(1000), Some(1000)), (None, Some(1000)), (Some(0), None)] {
         keys.put(AccessKey { expires_at_ms: sent, ..job.clone() }).await.unwrap();
@@ -45,7 +45,7 @@ async fn client_that_knows_no_expiry_does_not_remove_it() {
 }
 
 #[tokio::test]
-async fn expiry_ends_tokens_once_and_survives_a_clock_that_goes_back() {
+async fn expiry_revokes_tokens_once_and_survives_clock_rollback() {
     let ((keys, clock), segment) = (access_keys(), SegmentId::generate());
     keys.put(key(Some(1000))).await.unwrap();
     keys.tokens.revoke().await.unwrap();

@@ -5,7 +5,7 @@ use cairn_proto::records::{KeyEntry, StampedEntry};
 use cairn_proto::wire::name_change::Change;
 use cairn_proto::{Refusal, wire};
 
-use super::{prepared, request_id};
+use super::{prepare_commit, request_id};
 use crate::fakes::refusal;
 use crate::keys;
 use crate::store::{Command, Epoch, Store};
@@ -32,8 +32,8 @@ fn request(id: wire::RequestId, changes: impl IntoIterator<Item = wire::NameChan
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_made_in_order_by_one_command_and_refused_ones_leave_no_trace() {
-    let (world, session, _) = prepared(6).await;
+async fn batch_applies_in_order_and_skips_refused_changes() {
+    let (world, session, _) = prepare_commit(6).await;
     for (sequence, key) in (2..).zip(["a", "b", "c"]) {
         world.put(session, sequence, key).await;
     }
@@ -59,12 +59,16 @@ async fn changes_are_made_in_order_by_one_command_and_refused_ones_leave_no_trac
     let now = world.look_up("a").await.unwrap().entry.unwrap();
     assert_eq!((now.blob, now.attributes.unwrap().mode), (entry.blob.to_wire(), 0o600));
     assert_eq!((world.count(keys::KEYS), world.count(keys::DELETED)), (1, 1));
-    assert_eq!(world.leader.blobs().change_names(request).await.unwrap(), reply, "a retry must not apply the changes again");
+    assert_eq!(
+        world.leader.blobs().change_names(request).await.unwrap(),
+        reply,
+        "a retry must not apply the changes again"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_record_holds_up_its_own_change_alone() {
-    let (world, session, _) = prepared(6).await;
+async fn damaged_record_fails_only_its_own_change() {
+    let (world, session, _) = prepare_commit(6).await;
     world.put(session, 2, "a").await;
     let mut damage = Command::new();
     damage.put(keys::key(&"damaged".try_into().unwrap()), "no record");
@@ -76,16 +80,16 @@ async fn a_damaged_record_holds_up_its_own_change_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_changes_than_one_command_takes_are_refused() {
-    let (world, session, _) = prepared(6).await;
+async fn oversized_batch_is_refused() {
+    let (world, session, _) = prepare_commit(6).await;
     let changes = (0..257).map(|number| delete(&number.to_string()));
     let refused = refusal(world.leader.blobs().change_names(request(request_id(session, 2), changes)).await);
     assert!(matches!(refused, Refusal::InvalidRequest { .. }), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_change_raises_the_change_time_whatever_the_clocks_say() {
-    let (world, session, _) = prepared(6).await;
+async fn change_time_increases_despite_clock_skew() {
+    let (world, session, _) = prepare_commit(6).await;
     let first = world.put(session, 2, "a").await;
     let changed =
         async |key| StampedEntry::try_from(world.look_up(key).await.unwrap().entry.unwrap()).unwrap().changed.0;

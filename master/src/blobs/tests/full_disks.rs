@@ -2,12 +2,12 @@
 
 use cairn_proto::Refusal;
 
-use super::{prepared, rename};
+use super::{prepare_commit, rename};
 use crate::fakes::refusal;
 
 #[tokio::test(start_paused = true)]
-async fn without_room_nothing_new_is_taken_and_files_are_read_renamed_and_deleted() {
-    let (world, _, written) = prepared(6).await;
+async fn full_disk_refuses_writes_but_allows_reads_and_deletions() {
+    let (world, _, written) = prepare_commit(6).await;
     // The first session retries its commit later, so a second session sends the other requests.
     let session = world.session().await;
     world.put(session, 2, "kept").await;
@@ -17,7 +17,11 @@ async fn without_room_nothing_new_is_taken_and_files_are_read_renamed_and_delete
     let full = Refusal::NoSpace { what: "master-2 is full".to_owned() };
     let blobs = world.leader.blobs();
     assert_eq!(refusal(world.open(session, 4, "new", false).await), full);
-    assert_eq!(refusal(blobs.commit(written.clone()).await), full, "a transaction that was opened earlier must be refused too");
+    assert_eq!(
+        refusal(blobs.commit(written.clone()).await),
+        full,
+        "a transaction that was opened earlier must be refused too"
+    );
     assert_eq!(refusal(blobs.rename(rename(session, 5, "kept", "a longer name", false)).await), full);
 
     blobs.rename(rename(session, 6, "kept", "home", false)).await.unwrap();

@@ -18,7 +18,7 @@ fn exists(key: &str) -> Refusal {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clients_are_told() {
+async fn open_session_reports_write_once() {
     let told = async |world: World| {
         world.leader.open_session(wire::OpenSessionRequest::default(), Peer::Stranger).await.unwrap().write_once
     };
@@ -27,7 +27,7 @@ async fn clients_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_exists_is_neither_opened_nor_committed_again() {
+async fn existing_key_cannot_be_opened_or_committed() {
     let world = write_once().await;
     let session = world.session().await;
     let opened = world.open(session, 2, "a", false).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_key_that_exists_is_neither_opened_nor_committed_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_commits_its_own_file_again_and_nobody_elses() {
+async fn session_can_recommit_only_its_own_file() {
     let world = write_once().await;
     let session = world.session().await;
     let first = world.put(session, 1, "a").await;
@@ -56,7 +56,7 @@ async fn a_session_commits_its_own_file_again_and_nobody_elses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_rename_replaces_and_a_deleted_key_is_free() {
+async fn rename_cannot_overwrite_but_can_reuse_a_deleted_key() {
     let world = write_once().await;
     let session = world.session().await;
     let (first, _) = (world.put(session, 1, "a").await, world.put(session, 2, "b").await);

@@ -26,7 +26,7 @@ async fn restoring_and_degraded(world: &World) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_counts_before_the_client_knows_of_it_and_until_the_chunk_is_restored() {
+async fn node_restart_degrades_a_write_until_the_chunk_is_restored() {
     let world = World::new(6).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();

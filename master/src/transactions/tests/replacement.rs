@@ -23,11 +23,11 @@ async fn replace(
     session: SessionId,
     opened: &wire::OpenTransactionResponse,
 ) -> Result<wire::NodeInfo, Failure> {
-    replace_as_of(world, session, opened, Vec::new()).await
+    replace_with_boots(world, session, opened, Vec::new()).await
 }
 
 /// Requests a replacement for the first node, reporting the given boot ids.
-async fn replace_as_of(
+async fn replace_with_boots(
     world: &World,
     session: SessionId,
     opened: &wire::OpenTransactionResponse,
@@ -39,11 +39,11 @@ async fn replace_as_of(
         avoid_nodes: Vec::new(),
         boots,
     };
-    world.leader.replace_target(request.try_into().unwrap()).await.map(|answer| answer.target.unwrap())
+    world.leader.replace_target(request.try_into().unwrap()).await.map(|response| response.target.unwrap())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_node_is_replaced_by_one_that_has_no_chunk_and_admitted_the_session() {
+async fn replacement_is_an_unused_node_that_admitted_the_session() {
     let world = World::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -58,7 +58,7 @@ async fn a_lost_node_is_replaced_by_one_that_has_no_chunk_and_admitted_the_sessi
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_master_replaces_what_it_did_not_open() {
+async fn replacement_works_after_an_election() {
     let world = World::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -87,7 +87,7 @@ async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_admit_is_passed_over() {
+async fn replacement_skips_a_node_that_fails_admission() {
     let world = World::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -97,7 +97,7 @@ async fn a_node_that_does_not_admit_is_passed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_another_node_it_is_refused() {
+async fn replacement_fails_without_a_spare_node() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -106,26 +106,29 @@ async fn without_another_node_it_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_node_that_was_started_again_is_chosen_and_none_that_keeps_its_chunk() {
+async fn restarted_node_can_replace_itself() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let boots: Vec<Bytes> = opened.targets.iter().map(|target| target.boot.clone()).collect();
-    let refused = refusal(replace_as_of(&world, session, &opened, boots.clone()).await);
+    let refused = refusal(replace_with_boots(&world, session, &opened, boots.clone()).await);
     assert!(matches!(refused, Refusal::TooFewNodes { .. }), "{refused}");
     for number in 1..=6 {
         world.nodes.with(number, |node| node.boot = BootId::generate());
     }
     world.hear_nodes().await;
-    let target = replace_as_of(&world, session, &opened, boots).await.unwrap();
+    let target = replace_with_boots(&world, session, &opened, boots).await.unwrap();
     assert_eq!(target.id, opened.targets[0].id);
     world.nodes.with(target.id[0], |node| assert_eq!(target.boot, node.boot.to_wire()));
     let refused = refusal(replace(&world, session, &opened).await);
-    assert!(matches!(refused, Refusal::TooFewNodes { .. }), "a format 1 client must not get the same node twice: {refused}");
+    assert!(
+        matches!(refused, Refusal::TooFewNodes { .. }),
+        "a format 1 client must not get the same node twice: {refused}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_that_ended_gets_no_node() {
+async fn replacement_fails_for_an_ended_transaction() {
     let world = World::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();

@@ -12,7 +12,7 @@ const SKIPPED_SERIALS: u64 = 1 << 32;
 ///
 /// The command raises the cluster epoch, so that nodes accept this master's requests. It also flags the state, so that
 /// orphans are kept until an administrator has reviewed them.
-pub fn consequences(view: &dyn View, cause: String, unix_ms: u64) -> Result<Command, ReadError> {
+pub fn mark_state_older(view: &dyn View, cause: String, unix_ms: u64) -> Result<Command, ReadError> {
     let number = |key| {
         let found = State(view).number(key).map_err(|error| ReadError::Damaged { what: error.to_string() })?;
         Ok::<_, ReadError>(found.map(|found| found.record))

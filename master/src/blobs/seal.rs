@@ -43,8 +43,8 @@ pub(super) fn check_sealed(
 
 fn check_chunks(segment: &Segment, layout: &Layout, allowed_holes: usize) -> Result<(), Refusal> {
     for (index, chunk) in segment.chunks.iter().enumerate() {
-        let least = layout.chunk_size(segment.length_bytes, index);
-        if chunk.cells < least.cells || chunk.length_bytes < least.length_bytes {
+        let expected = layout.chunk_size(segment.length_bytes, index);
+        if chunk.cells < expected.cells || chunk.length_bytes < expected.length_bytes {
             return Err(invalid(format!("chunk {index} has too few cells for the segment's length")));
         }
     }

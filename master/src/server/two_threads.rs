@@ -10,53 +10,53 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use super::placed_socket::PlacedSocket;
 use super::serving_thread::ServingThread;
-use super::{DRAIN_DEADLINE, RunError, STREAMS_PER_CONNECTION};
+use super::slot_socket::SlotSocket;
+use super::{DRAIN_TIMEOUT, RunError, STREAMS_PER_CONNECTION};
 
 /// Maximum number of connections served on the Raft thread. With few connections, a thread handoff per request adds
 /// more latency than the second thread saves. Other masters connect early, so they usually get one of these slots.
-pub(super) const CONNECTIONS_BESIDE_RAFT: usize = 32;
+pub(super) const RAFT_THREAD_CONNECTIONS: usize = 32;
 /// Capacity of the channel that passes connections to the second thread.
-const HANDED_OVER_LIMIT: usize = 16;
+const HANDOVER_QUEUE_LENGTH: usize = 16;
 
 /// Serves over TCP on this thread and a second thread until `stop` is cancelled, then briefly drains in-flight
 /// requests.
 pub(super) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
     let stop_thread = stop.child_token();
     let _stopped_with_this = stop_thread.clone().drop_guard();
-    let (handed_over, connections) = mpsc::channel(HANDED_OVER_LIMIT);
+    let (handed_over, connections) = mpsc::channel(HANDOVER_QUEUE_LENGTH);
     let thread = ServingThread::start(services.clone(), connections, stop_thread)?;
-    let here = Box::pin(kept_here(transport::tcp_incoming(listener), handed_over));
-    let serving = transport::serve_tcp(services, STREAMS_PER_CONNECTION, here, stop, DRAIN_DEADLINE);
+    let here = Box::pin(local_connections(transport::tcp_incoming(listener), handed_over));
+    let serving = transport::serve_tcp(services, STREAMS_PER_CONNECTION, here, stop, DRAIN_TIMEOUT);
     tokio::try_join!(serving.map(Ok), thread.ended())?;
     Ok(())
 }
 
 /// Yields incoming connections while this thread has a free slot, and sends the others to `handed_over`. Ends when that
 /// channel closes.
-fn kept_here(
+fn local_connections(
     incoming: TcpIncoming,
     handed_over: mpsc::Sender<std::net::TcpStream>,
-) -> impl Stream<Item = io::Result<PlacedSocket>> {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_BESIDE_RAFT));
+) -> impl Stream<Item = io::Result<SlotSocket>> {
+    let slots = Arc::new(Semaphore::new(RAFT_THREAD_CONNECTIONS));
     stream::unfold((incoming, handed_over), move |(mut incoming, handed_over)| {
-        let places = Arc::clone(&places);
+        let slots = Arc::clone(&slots);
         async move {
-            let kept = next_here(&mut incoming, &handed_over, &places).await?;
+            let kept = next_local_connection(&mut incoming, &handed_over, &slots).await?;
             Some((kept, (incoming, handed_over)))
         }
     })
 }
 
-async fn next_here(
+async fn next_local_connection(
     incoming: &mut TcpIncoming,
     handed_over: &mpsc::Sender<std::net::TcpStream>,
-    places: &Arc<Semaphore>,
-) -> Option<io::Result<PlacedSocket>> {
+    slots: &Arc<Semaphore>,
+) -> Option<io::Result<SlotSocket>> {
     loop {
-        let accepted = match (incoming.next().await?, Arc::clone(places).try_acquire_owned()) {
-            (Ok(socket), Ok(place)) => return Some(Ok(PlacedSocket::new(socket, place))),
+        let accepted = match (incoming.next().await?, Arc::clone(slots).try_acquire_owned()) {
+            (Ok(socket), Ok(slot)) => return Some(Ok(SlotSocket::new(socket, slot))),
             (accepted, _) => accepted.and_then(TcpStream::into_std),
         };
         match accepted {

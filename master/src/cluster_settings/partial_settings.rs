@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::wire;
 
 /// Merges two sets of settings. Values in `first` take precedence over those in `second`.
-pub fn merged(first: &wire::ClusterSettings, second: &wire::ClusterSettings) -> wire::ClusterSettings {
+pub fn merge_settings(first: &wire::ClusterSettings, second: &wire::ClusterSettings) -> wire::ClusterSettings {
     wire::ClusterSettings {
         data: first.data.or(second.data),
         code: first.code.or(second.code),
@@ -29,11 +29,11 @@ pub fn texts(settings: &wire::ClusterSettings) -> Vec<(&'static str, String)> {
     });
     let all = [
         ("layout", layout),
-        ("cell_size", settings.cell_size_bytes.map(|bytes| size_text(bytes.into()))),
-        ("stripe_size", settings.stripe_size_bytes.map(size_text)),
+        ("cell_size", settings.cell_size_bytes.map(|bytes| format_size(bytes.into()))),
+        ("stripe_size", settings.stripe_size_bytes.map(format_size)),
         ("overwrite", overwrite),
-        ("collection_grace", settings.collection_grace_ms.map(time_text)),
-        ("repair_grace", settings.repair_grace_ms.map(time_text)),
+        ("collection_grace", settings.collection_grace_ms.map(format_duration)),
+        ("repair_grace", settings.repair_grace_ms.map(format_duration)),
         ("log_deletions", settings.log_deletions.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
     ];
     all.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
@@ -46,12 +46,12 @@ pub fn describe(settings: &wire::ClusterSettings) -> String {
 }
 
 /// Formats a size in the largest unit that divides it exactly.
-fn size_text(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let whole = units.into_iter().find(|(unit, _)| bytes > 0 && bytes.is_multiple_of(*unit));
     whole.map_or_else(|| format!("{bytes}B"), |(unit, name)| format!("{}{name}", bytes / unit))
 }
 
-fn time_text(ms: u64) -> String {
+fn format_duration(ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(ms)).to_string()
 }

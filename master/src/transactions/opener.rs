@@ -4,94 +4,43 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::late_node::NOT_ANSWERING;
-use cairn_proto::records::{ChunkPlace, Key, Precondition, checked_layout, wire_layout};
+use cairn_proto::records::{ChunkPlace, Key, Precondition, wire_layout};
 use cairn_proto::{Refusal, wire};
 use futures_util::future::join_all;
 
-use super::{Begun, OpenTransaction, SegmentNodes, TransactionTable};
+use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
 use crate::clock::Clock;
 use crate::cluster_settings::ClusterSettings;
 use crate::failure::Failure;
 use crate::leader_state::Settings;
 use crate::ledger::Ledger;
-use crate::nodes::Nodes;
-use crate::scheduler::{Candidate, CannotPlace, Placement, Score, place, plan_transfer};
+use crate::nodes::{Member, Nodes};
+use crate::scheduler::{Candidate, CannotPlace, Placement, Score, place, place_beside, plan_transfer};
 use crate::serials::Serials;
 use crate::sessions::Sessions;
 use crate::state::State;
-use crate::stripes::Stripes;
+use crate::stripes::StripedLocks;
 
 /// Maximum number of placement attempts when chosen nodes fail to admit the session.
-pub(super) const PLACEMENT_TRIES: usize = 4;
-/// Maximum number of nodes that a client may ask to avoid.
-pub(super) const AVOIDED_LIMIT: usize = 255;
-/// Maximum number of locality labels of a client.
-const LABELS_LIMIT: usize = 64;
-/// Maximum number of additional transactions that one request may open in advance.
-const FURTHER_LIMIT: u32 = 16;
-
-/// A request to open a transaction that has passed all checks that need no state.
-#[derive(Debug, Clone, PartialEq)]
-pub struct OpenRequest {
-    /// The transaction id, chosen by the client.
-    pub transaction: TransactionId,
-    /// The key that the transaction will commit under.
-    pub key: Key,
-    /// The condition that the key must meet.
-    pub precondition: Precondition,
-    /// The requested layout, or `None` for the cluster's default.
-    pub layout: Option<Layout>,
-    /// Nodes on which this client's requests recently failed.
-    pub avoid: Vec<NodeId>,
-    /// Number of additional transactions to open in advance, for keys that are not known yet.
-    pub further: u32,
-    /// The client's locality labels, widest failure domain first.
-    pub locality: Vec<(String, String)>,
-}
-
-impl TryFrom<wire::OpenTransactionRequest> for OpenRequest {
-    type Error = Refusal;
-
-    fn try_from(request: wire::OpenTransactionRequest) -> Result<Self, Refusal> {
-        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
-        if request.avoid_nodes.len() > AVOIDED_LIMIT {
-            return Err(invalid("the request lists too many nodes to avoid"));
-        }
-        if request.further > FURTHER_LIMIT {
-            return Err(invalid("the request opens too many transactions in advance"));
-        }
-        if request.locality.len() > LABELS_LIMIT {
-            return Err(invalid("the request has too many locality labels"));
-        }
-        Ok(Self {
-            transaction: request.transaction.ok_or_else(|| invalid("the transaction id is missing"))?.into(),
-            key: request.key.try_into()?,
-            precondition: request.precondition.try_into()?,
-            layout: request.layout.as_ref().map(checked_layout).transpose()?,
-            avoid: request.avoid_nodes.iter().map(|id| NodeId::from_wire(id)).collect::<Result<_, _>>()?,
-            further: request.further,
-            locality: request.locality.into_iter().map(|label| (label.key, label.value)).collect(),
-        })
-    }
-}
+const MAX_PLACEMENT_ATTEMPTS: usize = 4;
 
 /// Opens transactions and replaces their lost nodes.
 ///
 /// Opening checks the precondition, locks the key, places the chunks, reserves space and has the nodes admit the
 /// session. It writes to the Raft log only when a new range of serials is needed.
-pub struct Opener {
+pub struct TransactionOpener {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     serials: Arc<Serials>,
     sessions: Arc<Sessions>,
-    pub(super) nodes: Arc<Nodes>,
-    pub(super) table: Arc<TransactionTable>,
-    pub(super) score: Score,
+    nodes: Arc<Nodes>,
+    table: Arc<TransactionTable>,
+    score: Score,
     datacenter_labels: Vec<String>,
-    opening: Stripes,
+    opening: StripedLocks,
 }
 
-impl Opener {
+impl TransactionOpener {
     /// Creates the opener for one election.
     pub(crate) fn new(
         ledger: Ledger,
@@ -103,7 +52,7 @@ impl Opener {
         settings: &Settings,
     ) -> Self {
         let (score, datacenter_labels) = (settings.score, settings.datacenter_labels.clone());
-        let opening = Stripes::default();
+        let opening = StripedLocks::default();
         Self { ledger, clock, serials, sessions, nodes, table, score, datacenter_labels, opening }
     }
 
@@ -114,37 +63,38 @@ impl Opener {
         let _opening = self.opening.lock(id).await;
         let exclusive = request.precondition == Precondition::Absent;
         let claim = match self.table.begin(id, &request.key, exclusive)? {
-            Begun::Open(open) => return Ok(answered_before(id, &request.key, *open)?),
-            Begun::New(claim) => claim,
+            BeginOutcome::Existing(open) => return Ok(previous_response(id, &request.key, *open)?),
+            BeginOutcome::New(claim) => claim,
         };
-        self.ledger.check_room()?;
+        self.ledger.check_free_space()?;
         // The key is locked from here on, so no other exclusive writer can create it after this check.
         let cluster = self.check_precondition(&request)?;
         self.nodes.first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
-        let placed = self.placed(&request, &layout).await?;
-        let further = self.open_further(&request, &layout).await;
+        let placed = self.place_segment(&request, &layout).await?;
+        let further = self.open_in_advance(&request, &layout).await;
         let wire::OpenedSegment { segment, targets, relayed, file } = placed.clone();
         let layout_answer = Some(wire_layout(&layout));
-        let answer = wire::OpenTransactionResponse { segment, layout: layout_answer, targets, further, relayed, file };
-        claim.opened(OpenTransaction {
+        let response =
+            wire::OpenTransactionResponse { segment, layout: layout_answer, targets, further, relayed, file };
+        claim.finish(OpenTransaction {
             exclusive,
-            answer: Some(answer.clone()),
-            ..self.opened(&request.key, &layout, &placed)?
+            response: Some(response.clone()),
+            ..self.new_transaction(&request.key, &layout, &placed)?
         });
         // If the session ended concurrently, its cleanup ran before these transactions were added.
         self.sessions.table().check(id.session).inspect_err(|_| self.table.remove_session(id.session))?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Opens up to `request.further` transactions in advance, stopping at the first failure. Unused ones are dropped
     /// later, because heartbeats do not report them.
-    async fn open_further(&self, request: &OpenRequest, layout: &Layout) -> Vec<wire::OpenedSegment> {
+    async fn open_in_advance(&self, request: &OpenRequest, layout: &Layout) -> Vec<wire::OpenedSegment> {
         let mut further = Vec::new();
         let TransactionId { session, sequence } = request.transaction;
         let numbers = (1..=u64::from(request.further)).map_while(|ahead| sequence.checked_add(ahead));
         for id in numbers.map(|sequence| TransactionId { session, sequence }) {
-            match self.open_one_further(id, request, layout).await {
+            match self.open_one_in_advance(id, request, layout).await {
                 Ok(opened) => further.push(opened),
                 Err(error) => {
                     tracing::debug!(transaction = %id, %error, "cannot open a transaction in advance");
@@ -155,32 +105,37 @@ impl Opener {
         further
     }
 
-    async fn open_one_further(
+    async fn open_one_in_advance(
         &self,
         id: TransactionId,
         request: &OpenRequest,
         layout: &Layout,
     ) -> Result<wire::OpenedSegment, Failure> {
-        let Begun::New(claim) = self.table.begin(id, &request.key, false)? else {
+        let BeginOutcome::New(claim) = self.table.begin(id, &request.key, false)? else {
             return Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }.into());
         };
-        let placed = self.placed(request, layout).await?;
-        claim.opened(self.opened(&request.key, layout, &placed)?);
+        let placed = self.place_segment(request, layout).await?;
+        claim.finish(self.new_transaction(&request.key, layout, &placed)?);
         Ok(placed)
     }
 
     /// Places a new segment on nodes that have admitted the session.
-    async fn placed(&self, request: &OpenRequest, layout: &Layout) -> Result<wire::OpenedSegment, Failure> {
-        let targets = self.targets(request, layout).await?;
+    async fn place_segment(&self, request: &OpenRequest, layout: &Layout) -> Result<wire::OpenedSegment, Failure> {
+        let targets = self.choose_targets(request, layout).await?;
         let targets = targets.iter().map(|target| self.target_info(*target)).collect::<Result<Vec<_>, _>>()?;
-        let relayed = self.relayed(request, layout, &targets);
+        let relayed = self.transfer_plan(request, layout, &targets);
         let file = self.serials.next().await?;
         Ok(wire::OpenedSegment { segment: SegmentId::generate().to_wire(), targets, relayed, file })
     }
 
     /// Returns the transfer plan. Only replicas can be relayed between nodes; the client must send each erasure-coded
     /// chunk itself.
-    fn relayed(&self, request: &OpenRequest, layout: &Layout, targets: &[wire::NodeInfo]) -> Vec<wire::RelayedChunk> {
+    fn transfer_plan(
+        &self,
+        request: &OpenRequest,
+        layout: &Layout,
+        targets: &[wire::NodeInfo],
+    ) -> Vec<wire::RelayedChunk> {
         if layout.data() > 1 {
             return Vec::new();
         }
@@ -202,14 +157,18 @@ impl Opener {
         let entry = State(view.as_ref()).entry(&request.key)?.map(|found| found.record);
         request.precondition.check(&request.key, entry.as_ref())?;
         let cluster = State(view.as_ref()).cluster_settings()?;
-        cluster.overwrite.check_opening(&request.key, entry.as_ref(), request.precondition)?;
+        cluster.overwrite.check_open(&request.key, entry.as_ref(), request.precondition)?;
         Ok(cluster)
     }
 
     /// Chooses a node for each chunk and has it admit the session. Repeats the placement without the nodes that fail.
-    async fn targets(&self, request: &OpenRequest, layout: &Layout) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
+    async fn choose_targets(
+        &self,
+        request: &OpenRequest,
+        layout: &Layout,
+    ) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
         let mut failed: HashSet<NodeId> = HashSet::new();
-        for _ in 0..PLACEMENT_TRIES {
+        for _ in 0..MAX_PLACEMENT_ATTEMPTS {
             let placement = self.place(request, layout, &failed).map_err(Refusal::from)?;
             let admitted = join_all(placement.iter().map(|chunk| self.admit(request.transaction, *chunk))).await;
             if let Ok(targets) = admitted.iter().copied().collect::<Result<Vec<_>, _>>() {
@@ -217,7 +176,10 @@ impl Opener {
             }
             failed.extend(admitted.into_iter().filter_map(Result::err));
         }
-        Err(Refusal::NotReady { why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned() }.into())
+        Err(Refusal::NotReady {
+            why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned(),
+        }
+        .into())
     }
 
     async fn admit(&self, id: TransactionId, chunk: Option<NodeId>) -> Result<Option<(NodeId, BootId)>, NodeId> {
@@ -245,13 +207,21 @@ impl Opener {
             .or_else(|_| place(&candidates, &missing, layout, room, self.score, random))
     }
 
-    pub(super) fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
+    fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
         let Some((node, boot)) = target else { return Ok(wire::NodeInfo::default()) };
-        let info = self.nodes.info(node).ok_or_else(|| Refusal::NotReady { why: format!("node {node} is no longer registered") })?;
+        let info = self
+            .nodes
+            .info(node)
+            .ok_or_else(|| Refusal::NotReady { why: format!("node {node} is no longer registered") })?;
         Ok(wire::NodeInfo { boot: boot.to_wire(), ..info })
     }
 
-    fn opened(&self, key: &Key, layout: &Layout, placed: &wire::OpenedSegment) -> Result<OpenTransaction, Refusal> {
+    fn new_transaction(
+        &self,
+        key: &Key,
+        layout: &Layout,
+        placed: &wire::OpenedSegment,
+    ) -> Result<OpenTransaction, Refusal> {
         let mut at = Vec::with_capacity(placed.targets.len());
         for target in placed.targets.iter().filter(|target| !target.id.is_empty()) {
             let (node, incarnation) = (NodeId::from_wire(&target.id)?, IncarnationId::from_wire(&target.incarnation)?);
@@ -262,22 +232,72 @@ impl Opener {
             key: key.clone(),
             exclusive: false,
             places: at,
-            nodes: Some(Arc::new(SegmentNodes::placed(&placed.targets)?)),
+            nodes: Some(Arc::new(SegmentNodes::from_targets(&placed.targets)?)),
             sent_bytes: 0,
             cell_size_bytes: layout.cell_size_bytes() as u64,
-            answer: None,
-            last_named: self.clock.now(),
+            response: None,
+            last_reported: self.clock.now(),
         })
+    }
+
+    /// Chooses a replacement node for an open transaction and adds it to the transaction's locations. If the commit
+    /// does not use the node, its chunk becomes garbage.
+    pub async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
+        let transaction = request.open.id;
+        self.nodes.first_round().await;
+        let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
+        let used = request.open.nodes.iter().copied();
+        let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
+            .filter(|node| request.may_have_cells(*node, boot_of(*node)))
+            .partition(|node| request.is_reusable(*node));
+        for _ in 0..MAX_PLACEMENT_ATTEMPTS {
+            let node = self.choose_replacement(request, &failed, &reusable)?;
+            let Ok(boot) = self.nodes.admit(transaction.session, node).await else {
+                failed.insert(node);
+                continue;
+            };
+            let info = self.target_info(Some((node, boot)))?;
+            let place = self.nodes.table().get(node).map(|member| member.place());
+            if place.is_none_or(|place| !self.table.add_place(transaction, request.open.segment, place)) {
+                return Err(Refusal::InvalidRequest { why: format!("transaction {transaction} is not open") }.into());
+            }
+            return Ok(info);
+        }
+        Err(Refusal::NotReady { why: "cannot replace the lost node: the chosen nodes failed repeatedly".to_owned() }
+            .into())
+    }
+
+    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and uses a
+    /// `reusable` node only as a last resort.
+    fn choose_replacement(
+        &self,
+        request: &ReplaceRequest,
+        failed: &HashSet<NodeId>,
+        reusable: &HashSet<NodeId>,
+    ) -> Result<NodeId, Refusal> {
+        let (mut candidates, missing) = self.nodes.candidates();
+        candidates.retain(|candidate| !failed.contains(&candidate.node));
+        let empty: Vec<Candidate> =
+            candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
+        let wanted: Vec<Candidate> =
+            empty.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+        let kept = self.nodes.keepers(request.kept.iter().copied());
+        let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
+        let random = &mut rand::rng();
+        place_beside(&kept, &wanted, &missing, room, self.score, random)
+            .or_else(|_| place_beside(&kept, &empty, &missing, room, self.score, random))
+            .or_else(|_| place_beside(&kept, &candidates, &missing, room, self.score, random))
+            .map_err(Refusal::from)
     }
 }
 
-fn answered_before(
+fn previous_response(
     id: TransactionId,
     key: &Key,
     open: OpenTransaction,
 ) -> Result<wire::OpenTransactionResponse, Refusal> {
-    match open.answer {
-        Some(answer) if open.key == *key => Ok(answer),
+    match open.response {
+        Some(response) if open.key == *key => Ok(response),
         _ => Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }),
     }
 }

@@ -2,7 +2,7 @@ use cairn_proto::ids::BlobId;
 use cairn_proto::records::{Blob, BlobState, Key};
 use cairn_proto::wire;
 
-use crate::access::{Cause, Removal};
+use crate::access::{RemovalCause, RemovedBlob};
 use crate::failure::Failure;
 use crate::keys;
 use crate::records::DeletedRecord;
@@ -11,30 +11,30 @@ use crate::store::StoreSession;
 
 /// The blobs that one command marks deleted.
 #[derive(Debug)]
-pub struct Retired {
+pub struct DeletedBlobs {
     now_ms: u64,
-    removals: Vec<Removal>,
+    removals: Vec<RemovedBlob>,
 }
 
-impl Retired {
+impl DeletedBlobs {
     /// Runs `plan`, and queues the blobs that it deletes for garbage collection under the command's log index. `now_ms`
     /// is the informational deletion time in milliseconds since 1970.
-    pub fn by<R>(
+    pub fn collect<R>(
         session: &mut StoreSession,
         now_ms: u64,
         plan: impl FnOnce(&mut StoreSession, &mut Self) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
-        let mut retired = Self { now_ms, removals: Vec::new() };
-        let result = plan(session, &mut retired)?;
-        if !retired.removals.is_empty() {
-            let blobs: Vec<BlobId> = retired.removals.iter().map(|removal| removal.blob).collect();
+        let mut deleted_blobs = Self { now_ms, removals: Vec::new() };
+        let result = plan(session, &mut deleted_blobs)?;
+        if !deleted_blobs.removals.is_empty() {
+            let blobs: Vec<BlobId> = deleted_blobs.removals.iter().map(|removal| removal.blob).collect();
             session.put_at_index(keys::DELETED, encode(&DeletedRecord::of(&blobs)));
         }
         Ok(result)
     }
 
     /// Returns the blobs marked deleted so far.
-    pub(super) fn removals(&self) -> &[Removal] {
+    pub(super) fn removals(&self) -> &[RemovedBlob] {
         &self.removals
     }
 
@@ -47,7 +47,7 @@ impl Retired {
         session: &mut StoreSession,
         id: BlobId,
         key: &Key,
-        cause: Cause,
+        cause: RemovalCause,
     ) -> Result<(), Failure> {
         let found = State(session).blob(id)?;
         let Some(stored) = found.filter(|found| found.record.state == BlobState::Live) else {
@@ -56,7 +56,7 @@ impl Retired {
         };
         let deleted = Blob { state: BlobState::Deleted { index: 0, at_ms: self.now_ms }, ..stored.record };
         session.put(keys::blob(id), encode(&wire::Blob::from(&deleted)));
-        self.removals.push(Removal { key: key.clone(), blob: id, cause });
+        self.removals.push(RemovedBlob { key: key.clone(), blob: id, cause });
         Ok(())
     }
 }

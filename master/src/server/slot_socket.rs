@@ -9,14 +9,14 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// A TCP connection that holds one of the Raft thread's connection slots until it is closed.
-pub(super) struct PlacedSocket {
+pub(super) struct SlotSocket {
     socket: TcpStream,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
-impl PlacedSocket {
-    pub(super) fn new(socket: TcpStream, place: OwnedSemaphorePermit) -> Self {
-        Self { socket, _place: place }
+impl SlotSocket {
+    pub(super) fn new(socket: TcpStream, slot: OwnedSemaphorePermit) -> Self {
+        Self { socket, _slot: slot }
     }
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
@@ -24,19 +24,19 @@ impl PlacedSocket {
     }
 }
 
-impl AsFd for PlacedSocket {
+impl AsFd for SlotSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-impl AsyncRead for PlacedSocket {
+impl AsyncRead for SlotSocket {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.socket().poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for PlacedSocket {
+impl AsyncWrite for SlotSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.socket().poll_write(context, bytes)
     }

@@ -8,13 +8,14 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
+use super::error::{FsckError, run_blocking};
 use super::inventories::Inventories;
-use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, forget_named};
+use super::keys_and_blobs::{CheckedPage, check_blobs, check_keys, remove_referenced};
 use super::problem::Problem;
-use super::reporter::{Reporter, Unheard};
+use super::reporter::Reporter;
 use super::segments::SegmentPass;
 use crate::clock::Clock;
-use crate::failure::{Failure, StateError};
+use crate::failure::StateError;
 use crate::garbage::garbage_places;
 use crate::jobs::Reconstruction;
 use crate::keys;
@@ -22,61 +23,34 @@ use crate::ledger::Ledger;
 use crate::nodes::Nodes;
 use crate::records::GarbageRecord;
 use crate::state::{State, damaged, decode, decode_deleted};
-use crate::store::{ReadError, View};
+use crate::store::View;
 
 /// Maximum number of concurrent checks. Each check reads every record and lists every node.
-const INSPECTIONS: usize = 1;
+const MAX_CONCURRENT_RUNS: usize = 1;
 /// Capacity of the channel that carries fsck responses to the client.
-pub const MESSAGES: usize = 4;
+pub const FSCK_CHANNEL_CAPACITY: usize = 4;
 /// Maximum number of blobs to look for in one scan of all keys. The scan is needed for blobs that are no longer under
 /// the key they were committed under.
-const ELSEWHERE_LIMIT: usize = 1 << 18;
-
-/// Why an inspection ends early.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Stop {
-    #[error(transparent)]
-    Unheard(#[from] Unheard),
-    #[error(transparent)]
-    Failed(#[from] Failure),
-}
-
-impl From<StateError> for Stop {
-    fn from(error: StateError) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
-impl From<ReadError> for Stop {
-    fn from(error: ReadError) -> Self {
-        Self::Failed(error.into())
-    }
-}
+const MAX_MOVED_BLOBS: usize = 1 << 18;
 
 /// Starts consistency checks, one at a time.
-pub struct Inspector {
+pub struct FsckRunner {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     reconstruction: Arc<Reconstruction>,
     /// Notified after a check, so that the orphan sweep deletes orphans promptly.
     sweep_wanted: Arc<Notify>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// One run of the consistency check.
-pub struct Inspection {
-    inspector: Arc<Inspector>,
-    _place: OwnedSemaphorePermit,
+pub struct FsckRun {
+    fsck_runner: Arc<FsckRunner>,
+    _permit: OwnedSemaphorePermit,
 }
 
-/// Does work that reads many records apart from the threads that serve requests.
-pub(super) async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stop> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Stop::Failed(Refusal::NotReady { why: error.to_string() }.into()))
-}
-
-impl Inspector {
+impl FsckRunner {
     /// Creates the fsck runner for one election.
     pub fn new(
         ledger: Ledger,
@@ -85,49 +59,50 @@ impl Inspector {
         reconstruction: Arc<Reconstruction>,
         sweep_wanted: Arc<Notify>,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(INSPECTIONS));
-        Self { ledger, clock, nodes, reconstruction, sweep_wanted, places }
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS));
+        Self { ledger, clock, nodes, reconstruction, sweep_wanted, permits }
     }
 
     /// Starts a check. Fails with `NotReady` if another check is running.
-    pub fn begin(self: &Arc<Self>) -> Result<Inspection, Refusal> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| Refusal::NotReady { why: "another fsck is running; wait for it to finish".to_owned() })?;
-        Ok(Inspection { inspector: Arc::clone(self), _place: place })
+    pub fn begin(self: &Arc<Self>) -> Result<FsckRun, Refusal> {
+        let place = Arc::clone(&self.permits).try_acquire_owned();
+        let place = place
+            .map_err(|_| Refusal::NotReady { why: "another fsck is running; wait for it to finish".to_owned() })?;
+        Ok(FsckRun { fsck_runner: Arc::clone(self), _permit: place })
     }
 }
 
-impl Inspection {
+impl FsckRun {
     /// Checks all records and nodes, and streams problems and progress to `messages`. Stops early if the client
     /// disconnects.
     pub async fn run(self, messages: mpsc::Sender<Result<wire::FsckResponse, Status>>) {
         let mut reporter = Reporter::new(messages);
-        match self.look(&mut reporter).await {
+        match self.run_checks(&mut reporter).await {
             Ok(()) => {
-                self.inspector.sweep_wanted.notify_one();
+                self.fsck_runner.sweep_wanted.notify_one();
                 // A client that disconnects now misses only the final message.
                 let _ = reporter.finish().await;
             }
-            Err(Stop::Unheard(_)) => tracing::debug!("fsck cancelled because the client disconnected"),
-            Err(Stop::Failed(failure)) => reporter.fail(failure.into_status(None)).await,
+            Err(FsckError::Disconnected(_)) => tracing::debug!("fsck cancelled because the client disconnected"),
+            Err(FsckError::Failed(failure)) => reporter.fail(failure.into_status(None)).await,
         }
     }
 
-    async fn look(&self, reporter: &mut Reporter) -> Result<(), Stop> {
-        let Inspector { ledger, clock, nodes, reconstruction, .. } = &*self.inspector;
+    async fn run_checks(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
+        let FsckRunner { ledger, clock, nodes, reconstruction, .. } = &*self.fsck_runner;
         nodes.first_round().await;
         let view: Arc<dyn View> = Arc::from(ledger.view()?);
         check_all(&view, keys::KEYS, check_keys, reporter, |progress, keys| progress.keys += keys).await?;
-        let elsewhere =
+        let moved_blobs =
             check_all(&view, keys::BLOBS, check_blobs, reporter, |progress, blobs| progress.blobs += blobs).await?;
-        tell_unnamed(&view, elsewhere, reporter).await?;
+        report_unreferenced(&view, moved_blobs, reporter).await?;
         let repair_grace = reconstruction.grace();
         let place_state = |place| nodes.place_state(place, repair_grace);
         let pass = SegmentPass::new(ledger, reconstruction, Arc::clone(&view), place_state, Inventories::begin(nodes));
-        let silent = pass.run(reporter).await?;
-        count_waiting(&view, &silent, reporter).await?;
+        let unresponsive = pass.run(reporter).await?;
+        count_pending_garbage(&view, &unresponsive, reporter).await?;
         reporter.progress.pending_repairs = reconstruction.pending();
-        ledger.require_leader(clock.now()).map_err(|refusal| Stop::Failed(refusal.into()))
+        ledger.require_leader(clock.now()).map_err(|refusal| FsckError::Failed(refusal.into()))
     }
 }
 
@@ -139,65 +114,65 @@ async fn check_all(
     check: fn(&State<'_>, &[u8]) -> Result<CheckedPage, StateError>,
     reporter: &mut Reporter,
     count: fn(&mut wire::FsckProgress, u64),
-) -> Result<HashMap<BlobId, String>, Stop> {
-    let mut elsewhere = HashMap::new();
+) -> Result<HashMap<BlobId, String>, FsckError> {
+    let mut moved_blobs = HashMap::new();
     let mut next = Some(Bytes::from_static(prefix));
     while let Some(start) = next {
         let page = {
             let view = Arc::clone(view);
-            apart(move || check(&State(view.as_ref()), &start)).await??
+            run_blocking(move || check(&State(view.as_ref()), &start)).await??
         };
         count(&mut reporter.progress, page.records);
-        reporter.tell(page.problems).await?;
-        elsewhere.extend(page.elsewhere);
-        if elsewhere.len() >= ELSEWHERE_LIMIT {
-            tell_unnamed(view, std::mem::take(&mut elsewhere), reporter).await?;
+        reporter.report(page.problems).await?;
+        moved_blobs.extend(page.moved_blobs);
+        if moved_blobs.len() >= MAX_MOVED_BLOBS {
+            report_unreferenced(view, std::mem::take(&mut moved_blobs), reporter).await?;
         }
         next = page.next;
     }
-    Ok(elsewhere)
+    Ok(moved_blobs)
 }
 
 /// Scans all keys, and reports each of `blobs` that no key points at.
-async fn tell_unnamed(
+async fn report_unreferenced(
     view: &Arc<dyn View>,
     mut blobs: HashMap<BlobId, String>,
     reporter: &mut Reporter,
-) -> Result<(), Stop> {
+) -> Result<(), FsckError> {
     let mut next = Some(Bytes::from_static(keys::KEYS)).filter(|_| !blobs.is_empty());
     while let Some(start) = next {
         let view = Arc::clone(view);
-        let looked = apart(move || {
-            let next = forget_named(&State(view.as_ref()), &start, &mut blobs);
+        let looked = run_blocking(move || {
+            let next = remove_referenced(&State(view.as_ref()), &start, &mut blobs);
             (blobs, next)
         });
         let outcome;
         (blobs, outcome) = looked.await?;
         next = outcome?;
-        reporter.tell([]).await?;
+        reporter.report([]).await?;
     }
     let problem = |(blob, key): (BlobId, String)| {
         let why = format!("no key points at this live blob, which was committed as {key:?}");
         Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob, None, why)
     };
-    Ok(reporter.tell(blobs.into_iter().map(problem)).await?)
+    Ok(reporter.report(blobs.into_iter().map(problem)).await?)
 }
 
 /// Counts the deleted blobs and chunks that await garbage collection, and reports garbage on unresponsive nodes.
-async fn count_waiting(
+async fn count_pending_garbage(
     view: &Arc<dyn View>,
-    silent: &HashMap<NodeId, String>,
+    unresponsive: &HashMap<NodeId, String>,
     reporter: &mut Reporter,
-) -> Result<(), Stop> {
+) -> Result<(), FsckError> {
     let view = Arc::clone(view);
-    let (deleted, garbage) = apart(move || count_garbage(&State(view.as_ref()))).await??;
+    let (deleted, garbage) = run_blocking(move || count_garbage(&State(view.as_ref()))).await??;
     reporter.progress.deleted_blobs = deleted;
     for (node, chunks) in garbage {
         reporter.progress.garbage_chunks += chunks;
-        if let Some(name) = silent.get(&node) {
+        if let Some(name) = unresponsive.get(&node) {
             let why = format!("chunks to delete when the node returns: {chunks}");
             let problem = Problem { node: Some(name.clone()), ..Problem::new(FsckProblemKind::Garbage, why) };
-            reporter.tell([problem]).await?;
+            reporter.report([problem]).await?;
         }
     }
     Ok(())

@@ -15,13 +15,13 @@ use crate::state::State;
 
 /// Time after which a transaction that heartbeats do not report loses its space reservation and key lock. Longer than
 /// the response to its open request can be in flight.
-const UNNAMED_GRACE: Duration = Duration::from_secs(5);
+const UNREPORTED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of transactions in one heartbeat.
-const NAMED_LIMIT: usize = 16_384;
+const MAX_REPORTED_TRANSACTIONS: usize = 16_384;
 
 /// A client's report of one open transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NamedTransaction {
+pub struct TransactionReport {
     pub(super) id: TransactionId,
     pub(super) segment: SegmentId,
     pub(super) nodes: Vec<NodeId>,
@@ -31,21 +31,23 @@ pub struct NamedTransaction {
     exclusive: bool,
 }
 
-impl NamedTransaction {
+impl TransactionReport {
     /// Validates the transactions in a heartbeat of `session`.
-    pub fn all(session: SessionId, named: Vec<wire::OpenTransactionState>) -> Result<Vec<Self>, Refusal> {
-        if named.len() > NAMED_LIMIT {
+    pub fn parse_all(session: SessionId, named: Vec<wire::OpenTransactionState>) -> Result<Vec<Self>, Refusal> {
+        if named.len() > MAX_REPORTED_TRANSACTIONS {
             return Err(Refusal::InvalidRequest { why: "the heartbeat reports too many open transactions".to_owned() });
         }
         let named = named.into_iter().map(Self::try_from).collect::<Result<Vec<_>, _>>()?;
         match named.iter().find(|named| named.id.session != session) {
-            Some(other) => Err(Refusal::InvalidRequest { why: format!("transaction {} belongs to another session", other.id) }),
+            Some(other) => {
+                Err(Refusal::InvalidRequest { why: format!("transaction {} belongs to another session", other.id) })
+            }
             None => Ok(named),
         }
     }
 }
 
-impl TryFrom<wire::OpenTransactionState> for NamedTransaction {
+impl TryFrom<wire::OpenTransactionState> for TransactionReport {
     type Error = Refusal;
 
     fn try_from(named: wire::OpenTransactionState) -> Result<Self, Refusal> {
@@ -64,43 +66,43 @@ impl TryFrom<wire::OpenTransactionState> for NamedTransaction {
 }
 
 /// Updates the transaction table from client reports. This also rebuilds the table after an election.
-pub struct Namer {
+pub struct TransactionTracker {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     table: Arc<TransactionTable>,
 }
 
-impl Namer {
+impl TransactionTracker {
     /// Creates the tracker for one election.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, table: Arc<TransactionTable>) -> Self {
         Self { ledger, clock, nodes, table }
     }
 
     /// Applies a heartbeat's reports, and drops the session's transactions that have gone unreported for too long.
-    pub fn name(&self, session: SessionId, named: &[NamedTransaction]) -> Result<(), Failure> {
+    pub fn apply_heartbeat(&self, session: SessionId, named: &[TransactionReport]) -> Result<(), Failure> {
         let now = self.clock.now();
         for named in named {
-            self.note(named)?;
+            self.apply_report(named)?;
         }
-        self.table.forget_unnamed(session, now, UNNAMED_GRACE);
+        self.table.remove_unreported(session, now, UNREPORTED_TIMEOUT);
         Ok(())
     }
 
     /// Applies the report of one transaction. Restores the transaction if it is missing from the table but still open.
-    pub fn note(&self, named: &NamedTransaction) -> Result<(), Failure> {
+    pub fn apply_report(&self, named: &TransactionReport) -> Result<(), Failure> {
         let now = self.clock.now();
-        if self.table.named(named.id, named.segment, named.sent_bytes, now) {
+        if self.table.mark_reported(named.id, named.segment, named.sent_bytes, now) {
             self.table.set_nodes(named.id, named.roles.clone());
         } else if self.is_open(named)? {
-            self.table.insert(named.id, self.restored(named)?);
+            self.table.insert(named.id, self.restore_transaction(named)?);
         }
         Ok(())
     }
 
     /// Returns whether the records show no end of the transaction. A delayed heartbeat may report a committed
     /// transaction.
-    fn is_open(&self, named: &NamedTransaction) -> Result<bool, Failure> {
+    fn is_open(&self, named: &TransactionReport) -> Result<bool, Failure> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let ended = state.exists(&keys::segment(named.segment))?
@@ -109,7 +111,7 @@ impl Namer {
         Ok(!ended)
     }
 
-    fn restored(&self, named: &NamedTransaction) -> Result<OpenTransaction, Failure> {
+    fn restore_transaction(&self, named: &TransactionReport) -> Result<OpenTransaction, Failure> {
         let layout = State(self.ledger.view()?.as_ref()).cluster_settings()?.layout;
         let members = named.nodes.iter().filter_map(|node| self.nodes.table().get(*node));
         Ok(OpenTransaction {
@@ -120,8 +122,8 @@ impl Namer {
             nodes: named.roles.clone(),
             sent_bytes: named.sent_bytes,
             cell_size_bytes: layout.cell_size_bytes() as u64,
-            answer: None,
-            last_named: self.clock.now(),
+            response: None,
+            last_reported: self.clock.now(),
         })
     }
 }

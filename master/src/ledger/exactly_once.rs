@@ -22,9 +22,9 @@ pub trait Reply: Message + Default {
 }
 
 /// The outcome of planning a client request.
-enum RequestReply<R> {
+enum PlannedResponse<R> {
     /// The stored response to an earlier attempt, with that attempt's log index.
-    Kept(Result<R, Refusal>),
+    Replayed(Result<R, Refusal>),
     /// A new response, which is valid once its command commits.
     New(Result<R, Refusal>),
 }
@@ -40,12 +40,12 @@ impl Ledger {
         id: RequestId,
         mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
-        self.check_unanswered(id)?;
-        let done = self.transact(|session| self.answer(id, session, &mut plan)).await?;
+        self.check_not_acknowledged(id)?;
+        let done = self.transact(|session| self.plan_request(id, session, &mut plan)).await?;
         fail_point!("request-carried-out");
         match done.result {
-            RequestReply::Kept(reply) => Ok(reply?),
-            RequestReply::New(outcome) => {
+            PlannedResponse::Replayed(reply) => Ok(reply?),
+            PlannedResponse::New(outcome) => {
                 let mut reply = outcome?;
                 reply.set_applied_index(done.index);
                 Ok(reply)
@@ -55,25 +55,27 @@ impl Ledger {
 
     /// Drops the in-memory request tracking of an ended session.
     pub fn forget(&self, client: SessionId) {
-        self.answered_below.lock().remove(&client);
+        self.acknowledged_below.lock().remove(&client);
     }
 
-    fn check_unanswered(&self, id: RequestId) -> Result<(), Refusal> {
-        let mut answered_below = self.answered_below.lock();
-        let below = answered_below.entry(id.client).or_default();
+    fn check_not_acknowledged(&self, id: RequestId) -> Result<(), Refusal> {
+        let mut acknowledged_below = self.acknowledged_below.lock();
+        let below = acknowledged_below.entry(id.client).or_default();
         *below = (*below).max(id.lowest_unanswered);
         if id.sequence < *below {
-            return Err(Refusal::OutcomeUnknown { why: format!("the client has already acknowledged the response to request {}", id.sequence) });
+            return Err(Refusal::OutcomeUnknown {
+                why: format!("the client has already acknowledged the response to request {}", id.sequence),
+            });
         }
         Ok(())
     }
 
-    fn answer<R: Reply>(
+    fn plan_request<R: Reply>(
         &self,
         id: RequestId,
         session: &mut StoreSession,
         plan: &mut impl FnMut(&mut StoreSession) -> Result<R, Failure>,
-    ) -> Result<RequestReply<R>, Failure> {
+    ) -> Result<PlannedResponse<R>, Failure> {
         let registration = keys::session(id.client);
         if !State(session.view()).exists(&registration)? {
             self.forget(id.client);
@@ -81,7 +83,7 @@ impl Ledger {
         }
         if let Some(found) = State(session).slot(id.client, id.sequence)? {
             match found.record.sequence.cmp(&id.sequence) {
-                Ordering::Equal => return Ok(RequestReply::Kept(replay(id, &found)?)),
+                Ordering::Equal => return Ok(PlannedResponse::Replayed(replay(id, &found)?)),
                 Ordering::Greater => {
                     let why = format!("the response to request {} is no longer stored", id.sequence);
                     return Err(Refusal::OutcomeUnknown { why }.into());
@@ -97,10 +99,10 @@ impl Ledger {
             }
             Err(failure) => return Err(failure),
         };
-        let record = SlotRecord { sequence: id.sequence, outcome: Some(kept(&outcome)) };
+        let record = SlotRecord { sequence: id.sequence, outcome: Some(stored_outcome(&outcome)) };
         session.require(registration, Expected::Present);
         session.put(keys::slot(id.client, id.sequence), encode(&record));
-        Ok(RequestReply::New(outcome))
+        Ok(PlannedResponse::New(outcome))
     }
 }
 
@@ -117,7 +119,7 @@ fn is_final(refusal: &Refusal) -> bool {
     )
 }
 
-fn kept<R: Reply>(outcome: &Result<R, Refusal>) -> Outcome {
+fn stored_outcome<R: Reply>(outcome: &Result<R, Refusal>) -> Outcome {
     match outcome {
         Ok(reply) => Outcome::Reply(reply.encode_to_vec().into()),
         Err(refusal) => {
@@ -192,7 +194,7 @@ mod tests {
         RequestId { client, sequence, lowest_unanswered: sequence }
     }
 
-    fn count_up(session: &mut StoreSession) -> Result<DeleteResponse, Failure> {
+    fn increment(session: &mut StoreSession) -> Result<DeleteResponse, Failure> {
         let value = State(session).number(b"count")?.map_or(0, |found| found.record) + 1;
         session.put(&b"count"[..], encode(&NumberRecord { value }));
         Ok(DeleteResponse::default())
@@ -203,77 +205,77 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_repeated_request_applies_once_and_is_answered_the_same() {
+    async fn retry_applies_once_and_gets_the_same_response() {
         let ledger = ledger();
         let client = session(&ledger).await;
-        let first = ledger.transact_once(id(client, 1), count_up).await.unwrap();
-        let again = ledger.transact_once(id(client, 1), count_up).await.unwrap();
+        let first = ledger.transact_once(id(client, 1), increment).await.unwrap();
+        let again = ledger.transact_once(id(client, 1), increment).await.unwrap();
         assert_eq!(first, again);
         assert!(first.applied_index > 0);
         assert_eq!(count(&ledger), 1);
     }
 
     #[tokio::test]
-    async fn a_refusal_is_kept_like_a_reply() {
+    async fn final_refusal_is_stored() {
         let ledger = ledger();
         let client = session(&ledger).await;
         let refusal = Refusal::KeyNotFound { key: "a".to_owned() };
         let refused = ledger.transact_once::<DeleteResponse>(id(client, 1), |_| Err(refusal.clone().into())).await;
         assert!(matches!(refused, Err(Failure::Refused(found)) if found == refusal));
-        let again = ledger.transact_once(id(client, 1), count_up).await;
+        let again = ledger.transact_once(id(client, 1), increment).await;
         assert!(matches!(again, Err(Failure::Refused(found)) if found == refusal));
         assert_eq!(count(&ledger), 0);
     }
 
     #[tokio::test]
-    async fn a_reason_to_ask_again_is_not_kept() {
+    async fn retryable_refusal_is_not_stored() {
         let ledger = ledger();
         let client = session(&ledger).await;
         let refusal = Refusal::NotReady { why: "soon".to_owned() };
         assert!(ledger.transact_once::<DeleteResponse>(id(client, 1), |_| Err(refusal.clone().into())).await.is_err());
-        assert!(ledger.transact_once(id(client, 1), count_up).await.is_ok());
+        assert!(ledger.transact_once(id(client, 1), increment).await.is_ok());
     }
 
     #[tokio::test]
     async fn a_request_without_a_session_never_runs() {
         let ledger = ledger();
-        let refused = ledger.transact_once(id(SessionId(99), 1), count_up).await;
+        let refused = ledger.transact_once(id(SessionId(99), 1), increment).await;
         assert!(matches!(refused, Err(Failure::Refused(Refusal::SessionExpired { .. }))));
         assert_eq!(count(&ledger), 0);
     }
 
     #[tokio::test]
-    async fn a_request_whose_slot_was_used_again_is_unknown() {
+    async fn outcome_is_unknown_after_slot_reuse() {
         let ledger = ledger();
         let client = session(&ledger).await;
-        ledger.transact_once(id(client, 65), count_up).await.unwrap();
-        let late = ledger.transact_once(id(client, 1), count_up).await;
+        ledger.transact_once(id(client, 65), increment).await.unwrap();
+        let late = ledger.transact_once(id(client, 1), increment).await;
         assert!(matches!(late, Err(Failure::Refused(Refusal::OutcomeUnknown { .. }))));
         assert_eq!(count(&ledger), 1);
     }
 
     #[tokio::test]
-    async fn a_request_that_the_client_has_an_answer_to_does_not_run_late() {
+    async fn acknowledged_request_does_not_run_again() {
         let ledger = ledger();
         let client = session(&ledger).await;
-        ledger.transact_once(id(client, 5), count_up).await.unwrap();
+        ledger.transact_once(id(client, 5), increment).await.unwrap();
         let late = RequestId { client, sequence: 4, lowest_unanswered: 4 };
         assert!(matches!(
-            ledger.transact_once(late, count_up).await,
+            ledger.transact_once(late, increment).await,
             Err(Failure::Refused(Refusal::OutcomeUnknown { .. }))
         ));
         assert_eq!(count(&ledger), 1);
     }
 
     #[tokio::test]
-    async fn mutations_of_one_record_at_once_all_apply() {
+    async fn concurrent_mutations_of_one_record_all_apply() {
         let ledger = ledger();
         let client = session(&ledger).await;
         let mut running = tokio::task::JoinSet::new();
         for sequence in 1..=32 {
             let ledger = ledger.clone();
             let id = RequestId { client, sequence, lowest_unanswered: 1 };
-            running.spawn(async move { ledger.transact_once(id, count_up).await.map(drop) });
+            running.spawn(async move { ledger.transact_once(id, increment).await.map(drop) });
         }
         while let Some(done) = running.join_next().await {
             done.unwrap().unwrap();

@@ -51,14 +51,14 @@ impl TryFrom<wire::AbortTransactionRequest> for AbortRequest {
 }
 
 /// Aborts transactions. One command both prevents the segment's commit and queues its chunks for deletion.
-pub struct Aborter {
+pub struct TransactionAborter {
     ledger: Ledger,
     sessions: Arc<Sessions>,
     nodes: Arc<Nodes>,
     table: Arc<TransactionTable>,
 }
 
-impl Aborter {
+impl TransactionAborter {
     /// Creates the aborter for one election.
     pub fn new(ledger: Ledger, sessions: Arc<Sessions>, nodes: Arc<Nodes>, table: Arc<TransactionTable>) -> Self {
         Self { ledger, sessions, nodes, table }
