@@ -47,7 +47,7 @@ impl Inventory {
                 true
             }
             Err(error) => {
-                tracing::warn!(node = %self.node.name, %error, "fsck cannot list the chunks of a node; skipping the node");
+                tracing::warn!(node = %self.node.name, %error, "fsck skips a node that cannot list its chunks");
                 false
             }
         }

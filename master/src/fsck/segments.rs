@@ -223,7 +223,7 @@ impl<'a> SegmentPass<'a> {
         again
     }
 
-    /// Holds problems until their keys are known. Problems beyond `MAX_HELD_PROBLEMS` are reported immediately without a key.
+    /// Holds problems until their keys are known. Beyond `MAX_HELD_PROBLEMS`, reports them without a key.
     async fn hold(&mut self, problems: Vec<Problem>, reporter: &mut Reporter) -> Result<(), FsckError> {
         let room = MAX_HELD_PROBLEMS.saturating_sub(self.held.len()).min(problems.len());
         let mut problems = problems.into_iter();
