@@ -7,14 +7,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::recent::Recent;
 
-/// Sessions that may be admitted at once.
+/// Maximum number of sessions that are admitted at the same time.
 const SESSIONS: usize = 65_536;
 
-/// Ended sessions that are remembered, so that an admission that comes late does not bring one back.
+/// Maximum number of ended sessions to remember, so that a delayed admission cannot revive them.
 const REMEMBERED_SESSIONS: usize = 65_536;
 
-/// Which sessions may write here, in this life of the process only: after a restart nobody is admitted, and
-/// what was not sealed is gone.
+/// The sessions that may write to this node. The set is kept in memory only: a restart clears it and discards all
+/// unsealed data.
 pub(crate) struct Admission {
     boot: BootId,
     state: Mutex<AdmissionState>,
@@ -35,25 +35,26 @@ impl Admission {
         self.boot
     }
 
-    /// Admits a session, once or again. An ended one stays ended: its number is never used twice.
+    /// Admits a session; repeating the call has no effect. Fails if the session has ended, because session ids are
+    /// never reused.
     pub(crate) fn admit(&self, session: SessionId) -> Result<(), Refusal> {
         let mut state = self.state.lock();
         if state.ended.contains(session) {
             return Err(not_admitted(session));
         }
         if state.admitted.len() >= SESSIONS && !state.admitted.contains_key(&session) {
-            return Err(Refusal::NodeRefusesWrites { why: format!("{SESSIONS} sessions are admitted") });
+            return Err(Refusal::NodeRefusesWrites { why: format!("too many sessions (the limit is {SESSIONS})") });
         }
         state.admitted.entry(session).or_default();
         Ok(())
     }
 
-    /// The session's token, which is cancelled when it ends.
+    /// Returns a token that is cancelled when the session ends. Fails if the session is not admitted.
     pub(crate) fn require(&self, session: SessionId) -> Result<CancellationToken, Refusal> {
         self.state.lock().admitted.get(&session).cloned().ok_or_else(|| not_admitted(session))
     }
 
-    /// Ends a session. Whoever looks at its token from now on sees it cancelled.
+    /// Ends a session and cancels its token.
     pub(crate) fn end(&self, session: SessionId) {
         let mut state = self.state.lock();
         state.ended.insert(session);

@@ -14,84 +14,90 @@ use crate::device_config::{self, DeviceConfig, InvalidDevices, least_memory};
 use crate::locality::{self, Locality};
 use crate::store::Compression;
 
-/// Resident memory that a node is laid out for when its configuration names none.
+/// Default memory budget of a node.
 const DEFAULT_MEMORY: ByteSize = ByteSize::mib(256);
 
-/// What background work may read and write in a second where the configuration names nothing: no disk's whole rate, and
-/// more than a node needs to make 100 MiB of chunks.
+/// Default bandwidth for background work, in bytes per second. It is below the throughput of any disk, but enough to
+/// rebuild 100 MiB of chunks per second.
 const DEFAULT_BACKGROUND_BANDWIDTH: ByteSize = ByteSize::mib(200);
 
-/// Below this, a node that is read from would be given up as one that sends nothing.
+/// Minimum background bandwidth. At a lower rate, other nodes would time out while reading from this node.
 const MIN_BACKGROUND_BANDWIDTH: ByteSize = ByteSize::mib(16);
 
-/// Damage that nobody reads must not wait for a second one for longer.
+/// Default scrub period. It bounds how long damage to rarely read data stays undetected.
 const DEFAULT_SCRUB_PERIOD: Duration = Duration::from_hours(30 * 24);
 
-/// What `node.toml` says.
+/// The configuration of a storage node, as read from `node.toml`.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// For people; kept in the directory too, so that two nodes cannot swap theirs unnoticed.
+    /// Name of the node. It is also stored in `dir`, so the node refuses to start with another node's directory.
     pub name: String,
-    /// Where the node's identity lies, and all that it keeps unless `devices` are named.
+    /// Directory that holds the node's identity. It also holds the chunks unless `devices` is set.
     pub dir: PathBuf,
-    /// Where chunks are kept: a store on each device. Without any, there is one in `dir`.
+    /// Devices that store chunks, each with a `name`, a `dir` and an optional `limit`. If the list is empty, chunks are
+    /// stored in the node's `dir`.
     #[serde(default)]
     pub devices: Vec<DeviceConfig>,
-    /// Names of devices that are lost: the node goes on without them, for ever. Said at the start, and in no file.
+    /// Names of lost devices to remove permanently. Set by `--without-device`, not by the configuration file.
     #[serde(skip)]
     pub without_devices: Vec<String>,
-    /// Address to serve at; port 0 takes a free one.
+    /// Address to listen on, as `host:port`. Port 0 selects a free port.
     #[serde(deserialize_with = "field::listen_socket")]
     #[schemars(with = "String")]
     pub listen: SocketAddr,
-    /// Address that others reach this node at, where it is not `listen`.
+    /// Address at which clients, masters and other nodes connect to this node. Defaults to `listen`; required if
+    /// `listen` is a wildcard address.
     #[serde(default, deserialize_with = "field::address")]
     pub advertise: Option<String>,
-    /// `host:port` to serve metrics and health at, by HTTP. Nowhere without.
+    /// Address of the HTTP endpoint for metrics and health checks, as `host:port`. Disabled by default.
     #[serde(default, deserialize_with = "field::listen_address")]
     pub http: Option<String>,
-    /// Allows `http` outside loopback. HTTP is never encrypted.
+    /// Allows a non-loopback address for `http`. The HTTP endpoint is never encrypted.
     #[serde(default)]
     pub public_http: bool,
-    /// Allows `listen` outside loopback without `credentials`. Implies `public_http`.
+    /// Allows unencrypted connections on a non-loopback `listen` address. Implies `public_http`.
     #[serde(default)]
     pub insecure: bool,
-    /// File that `cairn security init` wrote for nodes. Connections are encrypted then, and only the cluster's own come in.
+    /// Path of the node credentials file created by `cairn security init`. If set, connections are encrypted and only
+    /// members of the cluster can connect.
     #[serde(default)]
     pub credentials: Option<PathBuf>,
-    /// Takes connections without encryption as well, while a cluster changes over.
+    /// Accepts unencrypted connections even though `credentials` is set. Use this while migrating a cluster to
+    /// encryption.
     #[serde(default)]
     pub plaintext: bool,
-    /// host:port of every master.
+    /// Addresses of all masters, each as `host:port`.
     #[serde(deserialize_with = "field::addresses")]
     pub masters: Vec<String>,
-    /// Bytes this node may store; all of the device but its floor where none is named.
+    /// Maximum amount of data to store, such as `500GiB`. Defaults to the whole disk minus a small reserve. Cannot be
+    /// combined with `devices`, which have their own limits.
     #[serde(default, deserialize_with = "field::storage_limit")]
     #[schemars(with = "Option<String>")]
     pub limit: Option<ByteSize>,
-    /// How cells are kept on the disk, from now on: `none` or `lz4`.
+    /// Compression of newly written cells: `none` or `lz4`. Existing cells stay readable after a change.
     #[serde(default, deserialize_with = "field::choice")]
     pub compression: Compression,
-    /// Labels `key=value`, widest failure domain first.
+    /// Labels of the form `key=value` that describe the node's location, widest failure domain first.
     #[serde(default, deserialize_with = "locality::labels")]
     #[schemars(with = "Vec<String>")]
     pub locality: Vec<Locality>,
-    /// A clean stop is announced as planned, for so long: the node is not missed meanwhile, and in service again as soon as
-    /// it is back.
+    /// Length of the maintenance window that the node announces on a clean shutdown. The masters do not treat the node
+    /// as failed during the window, which ends as soon as the node is back. Disabled by default.
     #[serde(default, deserialize_with = "field::duration")]
     #[schemars(with = "Option<String>")]
     pub planned_stop: Option<Duration>,
-    /// Bounds write buffers, caches and stream windows together.
+    /// Memory budget shared by write buffers, caches and streams. At least 64 MiB, plus 32 MiB for each device after
+    /// the first.
     #[serde(default = "default_memory", deserialize_with = "field::capacity")]
     #[schemars(with = "String")]
     pub memory: ByteSize,
-    /// What rebuilding and moving chunks, reads for it by other nodes, and verifying may read and write here in a second,
-    /// all together.
+    /// Bytes per second that background work may read and write in total. This covers rebuilding and moving chunks,
+    /// serving such reads to other nodes, and scrubbing. At least 16 MiB.
     #[serde(default = "default_background_bandwidth", deserialize_with = "field::bandwidth")]
     #[schemars(with = "String")]
     pub background_bandwidth: ByteSize,
-    /// Time in which all that is kept is read and verified once.
+    /// Period in which the scrubber reads and verifies all stored data once.
     #[serde(
         default = "default_scrub_period",
         deserialize_with = "field::period",
@@ -101,36 +107,38 @@ pub struct Config {
     pub scrub_period: Duration,
 }
 
-/// A configuration that cannot work, with what to change.
+/// An error in the node configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidConfig {
-    /// Traffic is not encrypted, so a public address must be asked for.
+    /// `listen` is not a loopback address, connections are not encrypted, and `insecure` is not set.
     #[error(
-        "listen = {0} is reachable from other machines and traffic is not encrypted; give the node credentials \
-             (cairn security init), listen on 127.0.0.1, or allow it with --insecure (insecure = true)"
+        "listen = {0} is reachable from other machines and traffic is not encrypted; give the node \
+         credentials (cairn security init), listen on 127.0.0.1, or allow it with --insecure (insecure = \
+         true)"
     )]
     NotLoopback(SocketAddr),
-    /// No name.
+    /// The node name is empty.
     #[error("name is empty; give the node a name")]
     NoName,
-    /// No masters to join.
-    #[error("masters is empty; name the host:port of at least one master")]
+    /// The list of masters is empty.
+    #[error("masters is empty; add the host:port of at least one master")]
     NoMasters,
-    /// `listen` is a wildcard, which nobody can connect to.
-    #[error("listen = {0} names no address that others can reach; set advertise = \"host:port\"")]
+    /// `listen` is a wildcard address and `advertise` is not set.
+    #[error("listen = {0} is a wildcard address that clients cannot connect to; set advertise = \"host:port\"")]
     NoAdvertisedAddress(SocketAddr),
-    /// Too little memory.
-    #[error("memory = {0} is too little; give the node at least {least}", least = least_memory(1))]
+    /// `memory` is below the minimum.
+    #[error("memory = {0} is too low; set it to at least {least}", least = least_memory(1))]
     Memory(ByteSize),
-    /// Devices that cannot work.
+    /// The device list is invalid.
     #[error(transparent)]
     Devices(#[from] InvalidDevices),
-    /// Too little for background work.
+    /// `background_bandwidth` is below the minimum.
     #[error(
-        "background_bandwidth = {0} is too little, and it cannot be unlimited; give it at least {MIN_BACKGROUND_BANDWIDTH} a second"
+        "background_bandwidth = {0} is too low; set it to at least {MIN_BACKGROUND_BANDWIDTH} per second (it \
+         cannot be unlimited)"
     )]
     BackgroundBandwidth(ByteSize),
-    /// The masters would refuse the node's record.
+    /// The name, the advertised address or the locality exceeds the limits that the masters enforce.
     #[error(
         "name, advertise or locality is too long; use at most {NODE_LIST_LIMIT} labels, and {NODE_TEXT_LIMIT_BYTES} \
          bytes for each name, address, key and value"
@@ -151,7 +159,7 @@ fn default_scrub_period() -> Duration {
 }
 
 impl Config {
-    /// Refuses what cannot work, before anything is opened.
+    /// Validates the configuration without opening any file or socket.
     pub fn check(&self) -> Result<(), InvalidConfig> {
         if self.name.is_empty() {
             return Err(InvalidConfig::NoName);
@@ -185,12 +193,12 @@ impl Config {
         Ok(())
     }
 
-    /// What connections are encrypted with, if they are.
+    /// Loads the TLS settings. Returns `None` if `credentials` is not set.
     pub fn protection(&self) -> Result<Option<Protection>, CredentialsError> {
         Protection::of_daemon(self.credentials.as_deref(), Peer::Node, self.plaintext)
     }
 
-    /// The locality as it travels.
+    /// Returns the locality labels in their wire format.
     pub fn labels(&self) -> Vec<wire::Label> {
         self.locality.iter().map(wire::Label::from).collect()
     }
@@ -268,7 +276,7 @@ mod tests {
         config.insecure = true;
         assert_eq!(config.check(), Ok(()));
         (config.insecure, config.credentials) = (false, Some("/etc/cairn/node.pem".into()));
-        assert_eq!(config.check(), Ok(()), "it is encrypted");
+        assert_eq!(config.check(), Ok(()), "credentials allow a public address");
         config.plaintext = true;
         assert_eq!(config.check(), Err(InvalidConfig::NotLoopback(config.listen)));
     }

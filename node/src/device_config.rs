@@ -7,71 +7,71 @@ use cairn_proto::values::{self, InvalidValue, field};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Devices that a node may have.
+/// Maximum number of devices per node.
 pub(crate) const DEVICES_LIMIT: usize = 16;
-/// Below this the write buffers and windows of one device would be too small to work with.
+/// Minimum memory for a node with one device. With less, write buffers and stream windows would be too small.
 const MIN_MEMORY: ByteSize = ByteSize::mib(64);
-/// What each further device needs.
+/// Additional memory required for each device after the first.
 const MEMORY_OF_DEVICE: ByteSize = ByteSize::mib(32);
-/// Longest name of a device.
+/// Maximum length of a device name.
 const NAME_LIMIT_BYTES: usize = 64;
 
-/// One of several devices: a directory with a store of its own.
+/// The configuration of one device: a directory with its own store.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeviceConfig {
-    /// For people; kept in the directory too, so that no two can be swapped unnoticed.
+    /// Name of the device. It is also stored in the device's directory, so the node detects swapped disks.
     pub name: String,
-    /// Where everything of this device lies.
+    /// Directory that holds the device's data.
     pub dir: PathBuf,
-    /// Bytes that it may store; all of the disk but its floor where none is named.
+    /// Maximum amount of data to store on the device. Defaults to the whole disk minus a small reserve.
     #[serde(default, deserialize_with = "field::storage_limit")]
     #[schemars(with = "Option<String>")]
     pub limit: Option<ByteSize>,
 }
 
-/// Devices that cannot work, with what to change.
+/// An error in the list of devices.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDevices {
-    /// Not `NAME=DIR` or `NAME=DIR:LIMIT`.
+    /// The value is not of the form `NAME=DIR` or `NAME=DIR:LIMIT`.
     #[error("device {0:?} is not of the form NAME=DIR or NAME=DIR:LIMIT")]
     Form(String),
     /// The limit in `NAME=DIR:LIMIT` is ambiguous or misspelled.
-    #[error("limit of a device: {0}; if that is part of the directory's name, end the directory with a slash")]
+    #[error("invalid device limit: {0}; if the text is part of the directory name, end the directory with a slash")]
     Limit(InvalidValue),
-    /// No name, or one that would not fit into a line.
-    #[error("{0:?} is no name for a device; give it letters, digits, '-', '_' and '.', at most {NAME_LIMIT_BYTES}")]
+    /// The device name is empty, too long or contains an invalid character.
+    #[error("invalid device name {0:?}; use 1 to {NAME_LIMIT_BYTES} letters, digits, '-', '_' or '.'")]
     Name(String),
-    /// One name for two.
-    #[error("two devices have the name {0:?}; give each a name of its own")]
+    /// Two devices have the same name.
+    #[error("two devices are named {0:?}; give each device a unique name")]
     SameName(String),
-    /// One directory for two.
-    #[error("two devices have the directory {}; give each one of its own", .0.display())]
+    /// Two devices have the same directory.
+    #[error("two devices use the directory {}; give each device its own directory", .0.display())]
     SameDirectory(PathBuf),
-    /// More than a node may have.
-    #[error("{0} devices are more than {DEVICES_LIMIT}; run a second node for the others")]
+    /// The node has more than the maximum number of devices.
+    #[error("too many devices: {0} configured, the maximum is {DEVICES_LIMIT}; run a second node for the rest")]
     TooMany(usize),
-    /// The limit of the node beside those of its devices.
-    #[error("limit is for a node without named devices; give each device a limit of its own")]
+    /// The node's `limit` is set together with `devices`.
+    #[error("limit cannot be combined with devices; set a limit for each device instead")]
     LimitOfNode,
-    /// Too little memory for so many.
-    #[error("memory = {memory} is too little for {devices} devices; give the node at least {least}")]
+    /// `memory` is too low for the number of devices.
+    #[error("memory = {memory} is too low for {devices} devices; set it to at least {least}")]
     Memory {
-        /// What is given.
+        /// The configured memory.
         memory: ByteSize,
-        /// How many devices there are.
+        /// The number of devices.
         devices: usize,
-        /// What they need.
+        /// The minimum memory for that number of devices.
         least: ByteSize,
     },
 }
 
-/// What a node with so many devices needs at least.
+/// Returns the minimum memory for a node with the given number of devices.
 pub(crate) fn least_memory(devices: usize) -> ByteSize {
     ByteSize::b(MIN_MEMORY.as_u64() + MEMORY_OF_DEVICE.as_u64() * devices.saturating_sub(1) as u64)
 }
 
-/// Refuses what cannot work, before anything is opened.
+/// Validates the device list against the memory budget, without accessing the disks.
 pub(crate) fn check(devices: &[DeviceConfig], memory: ByteSize) -> Result<(), InvalidDevices> {
     if devices.len() > DEVICES_LIMIT {
         return Err(InvalidDevices::TooMany(devices.len()));
@@ -103,7 +103,8 @@ fn is_name(name: &str) -> bool {
 impl FromStr for DeviceConfig {
     type Err = InvalidDevices;
 
-    /// Reads the text after the last colon as the limit if it is a size, or resembles one such as `1,5TB`.
+    /// Parses `NAME=DIR` or `NAME=DIR:LIMIT`. The text after the last colon is treated as the limit if it is a size or
+    /// resembles a size, such as `1,5TB`.
     fn from_str(text: &str) -> Result<Self, InvalidDevices> {
         let form = || InvalidDevices::Form(text.to_owned());
         let (name, rest) = text.split_once('=').ok_or_else(form)?;

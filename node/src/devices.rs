@@ -1,7 +1,8 @@
-//! The devices of a node: a directory each, with the file `device.toml` that says whose it is.
+//! Device directories. Each contains a `device.toml` file that identifies the device and its node.
 //!
-//! A start looks into every directory (`examination`), decides what each is (`muster`), and only then changes anything. A
-//! disk that is not mounted, or belongs to somebody else, is so never taken for an empty one.
+//! At startup the node inspects every directory (`directory_contents`) and validates the results (`selection`) before
+//! it changes anything. This ensures that an unmounted disk, or a disk of another node, is never mistaken for an empty
+//! device.
 
 mod device;
 mod device_file;
@@ -17,9 +18,9 @@ pub(crate) use examination::{database_is_gone, names_in};
 pub(crate) use muster::{Known, Mustered, Roster, muster};
 pub use places::Places;
 
-/// Name of the only device of a node that names none.
+/// Name of the implicit device of a node that has no `devices` setting.
 const SOLE_DEVICE: &str = "data";
-/// Taken by the running process.
+/// Name of the lock file that the running process holds.
 const DEVICE_LOCK: &str = "device.lock";
 pub(crate) const DATABASE_FOLDER: &str = "db";
 const STAGING_FOLDER: &str = "staging";

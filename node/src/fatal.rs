@@ -2,36 +2,36 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Carries the one failure after which this process must not go on, from any thread to the server loop.
+/// A signal by which any thread reports a fatal error to the server loop, which then stops the node.
 ///
-/// After a failed sync the kernel may mark the lost pages clean, so that a second sync succeeds without
-/// them being on the disk: only a new process, which reads what is there, may speak for the data again.
+/// After a failed sync the kernel may mark the lost pages as clean, so a second sync would succeed without writing
+/// them. Only a new process, which reads the data back from disk, can safely acknowledge writes again.
 #[derive(Debug, Clone)]
 pub struct Fatal {
     cause: Arc<watch::Sender<Option<String>>>,
-    /// The device that speaks, of several.
+    /// The device name to include in the error message, on a node with several devices.
     device: Option<String>,
 }
 
 impl Fatal {
-    /// Nothing has failed yet.
+    /// Creates a signal that has not been raised.
     pub fn new() -> Self {
         Self { cause: Arc::new(watch::Sender::new(None)), device: None }
     }
 
-    /// The same, for one device of several: it is named in the cause.
+    /// Returns a handle to the same signal that prefixes error messages with the device name.
     #[must_use]
     pub fn of_device(&self, device: &str) -> Self {
         Self { cause: Arc::clone(&self.cause), device: Some(device.to_owned()) }
     }
 
-    /// Ends the process; the first cause is the one reported.
+    /// Reports a fatal error, which stops the node. Only the first cause is kept.
     pub fn raise(&self, cause: impl Into<String>) {
         let cause = match &self.device {
             Some(device) => format!("device {device}: {}", cause.into()),
             None => cause.into(),
         };
-        tracing::error!(%cause, "the node ends");
+        tracing::error!(%cause, "fatal error; stopping the node");
         self.cause.send_if_modified(|first| {
             let is_first = first.is_none();
             first.get_or_insert(cause);
@@ -39,16 +39,16 @@ impl Fatal {
         });
     }
 
-    /// The cause, once there is one.
+    /// Returns the first reported cause, if any.
     pub fn cause(&self) -> Option<String> {
         self.cause.borrow().clone()
     }
 
-    /// Returns when there is a cause.
+    /// Waits for a fatal error and returns its cause.
     pub async fn raised(&self) -> String {
         let mut receiver = self.cause.subscribe();
-        let cause = receiver.wait_for(Option::is_some).await.expect("the sender lives in self");
-        cause.clone().expect("waited for it")
+        let cause = receiver.wait_for(Option::is_some).await.expect("`self` owns the sender");
+        cause.clone().expect("`wait_for` returns only when a cause is set")
     }
 }
 

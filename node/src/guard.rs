@@ -5,7 +5,8 @@ use cairn_proto::security::{Guard, Needs, Peer, Role};
 
 use crate::token_keys::HeardTokenKeys;
 
-/// Orders are the masters' alone. Sealed chunks are for whoever shows the masters' token for them.
+/// The node's access control. Only masters may send commands, and reading a sealed chunk requires a token issued by the
+/// masters.
 #[derive(Debug)]
 pub(crate) struct NodeGuard {
     takes_plaintext: bool,
@@ -13,7 +14,8 @@ pub(crate) struct NodeGuard {
 }
 
 impl NodeGuard {
-    /// `takes_plaintext`: strangers may do what everybody could before, while the cluster changes over.
+    /// Creates the guard. If `takes_plaintext` is true, unauthenticated peers have full access, as needed while a
+    /// cluster migrates to encryption.
     pub(crate) fn new(takes_plaintext: bool, token_keys: Arc<HeardTokenKeys>) -> Self {
         Self { takes_plaintext, token_keys }
     }
@@ -24,13 +26,13 @@ impl Guard for NodeGuard {
         match (peer, needs.role) {
             (Peer::Stranger, _) if self.takes_plaintext => Ok(()),
             (Peer::Stranger, _) => {
-                Err(Refusal::NotAuthenticated { why: "this node takes encrypted connections alone".to_owned() })
+                Err(Refusal::NotAuthenticated { why: "this node accepts only encrypted connections".to_owned() })
             }
             (Peer::Master, _) => Ok(()),
-            // A token would keep nobody out who can leave the credentials away.
+            // Checking tokens is pointless while a peer can connect without credentials.
             (_, Role::Member) if self.takes_plaintext => Ok(()),
             (_, Role::Member) => needs.segment.map_or(Ok(()), |(segment, token)| self.token_keys.check(segment, token)),
-            _ => Err(Refusal::AccessDenied { why: "only masters give orders to nodes".to_owned() }),
+            _ => Err(Refusal::AccessDenied { why: "only masters may send commands to nodes".to_owned() }),
         }
     }
 }

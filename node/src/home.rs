@@ -12,7 +12,7 @@ use crate::identity::{IDENTITY_DRAFT, IDENTITY_FILE, Identity, IdentityError, io
 
 const LOCK_FILE: &str = "LOCK";
 
-/// A node's directory and its devices, locked for this process.
+/// The node directory and the node's devices, all locked by this process.
 #[derive(Debug)]
 pub struct Home {
     dir: PathBuf,
@@ -22,10 +22,10 @@ pub struct Home {
 }
 
 impl Home {
-    /// Opens the directory of node `name` and its devices, or makes them where there is nothing.
+    /// Opens the directory and devices of the node called `name`, and initializes any that are new.
     ///
-    /// Databases that are gone altogether make a new incarnation: whoever counted on the old one's
-    /// chunks must learn that they are lost. The identity is on stable storage before this returns.
+    /// If all databases are gone, the node gets a new incarnation, which tells the masters that its chunks are lost.
+    /// The identity is durable on return.
     pub fn open(dir: &Path, name: &str, places: &Places<'_>) -> Result<Self, IdentityError> {
         let empty = is_empty(dir, &places.folders_in(dir))?;
         let stored = if empty { None } else { Some(Identity::read(dir, name)?) };
@@ -44,7 +44,7 @@ impl Home {
         Ok(Self { dir: dir.to_owned(), identity, devices, _lock: lock })
     }
 
-    /// The directory is all that the node has.
+    /// Opens a node that stores its chunks directly in the node directory.
     fn open_sole(
         dir: &Path,
         name: &str,
@@ -61,17 +61,18 @@ impl Home {
         Ok(Self { dir: dir.to_owned(), identity, devices: vec![Device::sole(dir, limit_bytes)], _lock: lock })
     }
 
-    /// Who this is.
+    /// Returns the node's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Where its chunks are.
+    /// Returns the node's devices.
     pub fn devices(&self) -> &[Device] {
         &self.devices
     }
 
-    /// Settles the cluster for ever; durable when it returns.
+    /// Binds the node permanently to `cluster`. The binding is durable on return. Fails if the node already belongs to
+    /// another cluster.
     pub fn adopt(&mut self, cluster: ClusterId) -> Result<(), IdentityError> {
         match self.identity.cluster {
             Some(ours) if ours == cluster => Ok(()),
@@ -91,8 +92,8 @@ fn roster<'a>(dir: &Path, stored: Option<&'a Identity>, places: &Places<'a>) -> 
     Ok(Roster { node, home: dir.to_owned(), is_undivided, known, without: places.without })
 }
 
-/// The identity that names the devices which the node starts with, and these. New ones are formed before it does, so that a
-/// crash between leaves a device that nothing counts on, and the next start goes on with it.
+/// Opens the selected devices and records them in the identity file. New devices are initialized first, so a crash in
+/// between leaves only an unused device, which the next start picks up.
 fn with_devices(
     identity: Identity,
     dir: &Path,
@@ -101,7 +102,7 @@ fn with_devices(
 ) -> Result<(Identity, Vec<Device>), IdentityError> {
     let (known, devices): (Vec<Known>, Vec<Device>) = open_devices(&identity, settled, mustered)?.into_iter().unzip();
     for given_up in identity.devices.iter().filter(|before| !known.contains(before)) {
-        tracing::warn!(device = given_up.name, "the node goes on without a device, for ever");
+        tracing::warn!(device = given_up.name, "permanently removed a device from the node");
     }
     let is_wiped = mustered.iter().all(|mustered| !mustered.has_database);
     let incarnation = if is_wiped { IncarnationId::generate() } else { identity.incarnation };
@@ -110,7 +111,7 @@ fn with_devices(
     Ok((identity, devices))
 }
 
-/// Locks the devices that are there, and only then forms those that are not.
+/// Locks all existing devices, then initializes the new ones.
 fn open_devices(
     identity: &Identity,
     settled: &[DeviceConfig],
@@ -135,8 +136,8 @@ fn lock_home(dir: &Path) -> Result<File, IdentityError> {
     lock(&path).map_err(io_error(&path))?.ok_or_else(|| IdentityError::Locked(dir.to_owned()))
 }
 
-/// Whether nothing of a node (and nothing else) is in the directory. What a first start leaves behind
-/// when it is cut off before the identity is named counts as nothing, and so do folders of devices.
+/// Returns true if the directory is empty, ignoring the device directories in `folders` and files left by an
+/// interrupted first start.
 fn is_empty(dir: &Path, folders: &[String]) -> Result<bool, IdentityError> {
     let nothing = [LOCK_FILE, IDENTITY_DRAFT, "lost+found"];
     let is_nothing = |name: &String| nothing.contains(&name.as_str()) || folders.contains(name);

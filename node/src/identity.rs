@@ -7,86 +7,87 @@ use serde::{Deserialize, Serialize};
 
 use crate::devices::{DeviceError, Known};
 
-/// Version of everything below the node's directory. Raised when an older program could misread it.
+/// Format version of the node directory. Increase it whenever an older binary could misread the contents.
 pub const FORMAT_VERSION: u32 = 2;
 
-/// The version of a node that names no devices: older programs can read it.
+/// Format version written for a node without `devices`, so that binaries without device support can still read it.
 const FORMAT_WITHOUT_DEVICES: u32 = 1;
 
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
-/// Where a crash leaves one that was not named yet.
+/// Temporary file that remains if the process crashes while writing the identity file.
 pub(crate) const IDENTITY_DRAFT: &str = "identity.toml.new";
 
-/// Who this directory is: which node, of which cluster, in which life of its data.
+/// The contents of `identity.toml`: the ids of the node, its incarnation and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The node.
+    /// The node id.
     pub node: NodeId,
-    /// The life of its data.
+    /// The incarnation id, which changes when all of the node's data is lost.
     pub incarnation: IncarnationId,
-    /// The cluster it belongs to; none before its first join.
+    /// The cluster id, or `None` before the node first joins a cluster.
     pub cluster: Option<ClusterId>,
-    /// Name of the node it was made for.
+    /// The name that the node had when the directory was created.
     pub name: String,
-    /// Its devices; none where it keeps everything in the directory itself.
+    /// The node's devices. Empty if chunks are stored directly in the node directory.
     pub(crate) devices: Vec<Known>,
 }
 
-/// Why a directory is refused. Nothing in it was changed.
+/// An error that prevents a node from using its directory. The data in the directory is left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The affected path.
         path: PathBuf,
-        /// What it answered.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another process has it.
-    #[error("{0} is in use by another node process; stop that one first")]
+    /// Another process has locked the directory.
+    #[error("{0} is in use by another node process; stop that process first")]
     Locked(PathBuf),
-    /// Something else lives there.
-    #[error("{0} is not empty and holds no node; name an empty directory, or the node's own")]
+    /// The directory contains files but no identity file.
+    #[error("{0} is not empty and is not a node directory; set dir to an empty directory or to this node's directory")]
     NotANode(PathBuf),
-    /// Written by a newer program.
-    #[error("{dir} has format {found}, this program knows up to {FORMAT_VERSION}; start the newer version again")]
+    /// The directory was written by a newer version of Cairn.
+    #[error("{dir} has format {found}, but this version supports only formats up to {FORMAT_VERSION}; run a newer version")]
     Newer {
-        /// The directory.
+        /// The node directory.
         dir: PathBuf,
-        /// Its format.
+        /// The format version in the identity file.
         found: u32,
     },
-    /// The identity file cannot be read.
-    #[error("{path} is damaged ({why}); restore that file, or name an empty directory to start over as a new node")]
+    /// The identity file cannot be parsed.
+    #[error("{path} is damaged ({why}); restore the file, or use an empty directory to start as a new node")]
     Damaged {
-        /// The file.
+        /// The path of the identity file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
-    /// Made for another node.
-    #[error("{dir} belongs to {theirs}, this is {ours}; two nodes' directories may have been swapped or copied")]
+    /// The directory belongs to a node with a different name.
+    #[error("{dir} belongs to node {theirs}, but this node is {ours}; check whether node directories were swapped or \
+     copied")]
     OtherNode {
-        /// The directory.
+        /// The node directory.
         dir: PathBuf,
-        /// Name it was made for.
+        /// The node name in the identity file.
         theirs: String,
-        /// Name of this node.
+        /// The node name in the configuration.
         ours: String,
     },
-    /// A device, or the place of chunks, is not what it should be.
+    /// A device cannot be used.
     #[error(transparent)]
     Device(#[from] DeviceError),
-    /// The cluster's id is settled and another was named.
+    /// The node already belongs to a different cluster than the masters.
     #[error(
         "this node belongs to cluster {ours} and the masters to cluster {theirs}; \
              correct the list of masters, or give the node an empty directory"
     )]
     OtherCluster {
-        /// Cluster in the directory.
+        /// The cluster id in the identity file.
         ours: ClusterId,
-        /// Cluster of the masters.
+        /// The cluster id of the masters.
         theirs: ClusterId,
     },
 }
@@ -95,7 +96,8 @@ pub enum IdentityError {
 struct IdentityText {
     format: u32,
     name: String,
-    /// Name and id of each. In front of what must not be missing, so that a file which is cut off is damaged.
+    /// The name and id of each device. Written before the required fields, so that a truncated file fails to parse
+    /// instead of listing fewer devices.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     devices: Vec<(String, String)>,
     node: String,
@@ -110,7 +112,7 @@ struct FormatText {
 }
 
 impl Identity {
-    /// A node that never was, in no cluster.
+    /// Generates the identity of a new node that has not joined a cluster.
     pub(crate) fn new(name: &str) -> Self {
         Self {
             node: NodeId::generate(),
@@ -121,7 +123,7 @@ impl Identity {
         }
     }
 
-    /// The identity in `dir`, if it is the one of node `name`.
+    /// Reads the identity file in `dir`. Fails if it does not belong to the node called `name`.
     pub fn read(dir: &Path, name: &str) -> Result<Self, IdentityError> {
         let path = dir.join(IDENTITY_FILE);
         let text = match fs::read_to_string(&path) {
@@ -150,8 +152,8 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Replaces the identity file. File, name and folder are synced before it returns, so that no
-    /// chunk is ever acknowledged under an identity that a power cut takes back.
+    /// Replaces the identity file atomically and returns the identity. The file and its directory are synced, so no
+    /// chunk is ever acknowledged under an identity that a power failure could roll back.
     pub(crate) fn written(self, dir: &Path) -> Result<Self, IdentityError> {
         let text = IdentityText {
             format: if self.devices.is_empty() { FORMAT_WITHOUT_DEVICES } else { FORMAT_VERSION },
@@ -161,7 +163,7 @@ impl Identity {
             incarnation: self.incarnation.to_string(),
             cluster: self.cluster.map(|cluster| cluster.to_string()),
         };
-        let text = toml::to_string(&text).expect("plain fields are valid TOML");
+        let text = toml::to_string(&text).expect("strings and integers always serialize to TOML");
         let path = dir.join(IDENTITY_FILE);
         replace_file(&path, text.as_bytes()).map_err(io_error(&path))?;
         Ok(self)

@@ -1,6 +1,7 @@
-//! The storage node. See `DESIGN.md`.
+//! The Cairn storage node, which stores, serves, scrubs and rebuilds chunks. `DESIGN.md` describes its request path and
+//! on-disk format.
 
-// By this name the fixtures know it.
+// The test fixtures are shared with the integration tests and import this crate by name.
 #[cfg(test)]
 extern crate self as cairn_node;
 
@@ -12,7 +13,7 @@ mod devices;
 mod fatal;
 #[cfg(test)]
 #[path = "../tests/node/fixtures.rs"]
-#[allow(dead_code, reason = "shared with the tests of the whole node")]
+#[allow(dead_code, reason = "the integration tests use the other fixtures")]
 mod fixtures;
 mod guard;
 mod home;

@@ -1,11 +1,11 @@
-//! Where a machine is.
+//! Locality labels, which describe a machine's failure domains.
 
 use std::str::FromStr;
 
 use cairn_proto::{values, wire};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// One label of a place, written `key=value`.
+/// A locality label, written as `key=value`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Locality {
@@ -13,12 +13,12 @@ pub struct Locality {
     value: String,
 }
 
-/// Not a label.
+/// The error returned when a string is not a single `key=value` label.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("locality {0:?} is not of the form key=value")]
 pub struct InvalidLocality(String);
 
-/// Reads the labels of a configuration file: a list, or one string as on the command line.
+/// Deserializes locality labels from a list, or from a single string in the command-line format.
 pub fn labels<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Locality>, D::Error> {
     Ok(values::field::labels(deserializer)?
         .into_iter()
@@ -26,7 +26,7 @@ pub fn labels<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Locality
         .collect())
 }
 
-/// Reads exactly one label.
+/// Parses exactly one label.
 impl FromStr for Locality {
     type Err = InvalidLocality;
 

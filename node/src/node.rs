@@ -21,21 +21,21 @@ use crate::token_keys::HeardTokenKeys;
 use crate::told_state::ToldState;
 use crate::traffic::TrafficCount;
 
-/// What the services and the registration of one node share.
+/// The state shared by a node's RPC services and its registration task.
 pub(crate) struct Node {
     pub(crate) stores: Arc<Stores>,
     pub(crate) admission: Admission,
     pub(crate) fatal: Fatal,
     pub(crate) scrubs: Arc<Scrubs>,
-    /// One permit for each stream that is being read.
+    /// Limits the number of concurrent read streams.
     pub(crate) reads: Arc<Semaphore>,
-    /// One permit for each of them that nobody waits for: the others are left to clients.
+    /// Limits the number of background read streams, so that some streams are always left for clients.
     pub(crate) background_reads: Arc<Semaphore>,
     pub(crate) relays: Arc<Relays>,
     pub(crate) peers: Peers,
-    /// What work costs that nobody waits for.
+    /// The rate limiter shared by all background work.
     pub(crate) background: Arc<RateLimit>,
-    /// One permit for each chunk that is being rebuilt. The elected master bounds how many wait.
+    /// Limits the number of concurrent rebuilds. The elected master bounds the number of queued rebuilds.
     pub(crate) rebuilds: Semaphore,
     pub(crate) stats_versions: StatsVersions,
     pub(crate) told_state: ToldState,
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     polled: watch::Sender<Instant>,
 }
 
-/// How a node presents itself.
+/// The name, address and locality that a node advertises to the masters.
 pub(crate) struct Presence {
     pub(crate) name: String,
     pub(crate) address: String,
@@ -111,12 +111,12 @@ impl Node {
         self.home.lock().identity().cluster
     }
 
-    /// Settles the cluster for ever; durable on return.
+    /// Binds the node permanently to `cluster`. The binding is durable on return.
     pub(crate) fn adopt(&self, cluster: ClusterId) -> Result<(), IdentityError> {
         self.home.lock().adopt(cluster)
     }
 
-    /// The node as its masters should know it.
+    /// Returns the node's description for the masters.
     pub(crate) fn info(&self) -> Result<wire::NodeInfo, StoreError> {
         let record = records::Node {
             id: self.id,
@@ -134,7 +134,7 @@ impl Node {
         Ok(wire::NodeInfo { program: VERSION.to_owned(), ..wire::NodeInfo::from(&record) })
     }
 
-    /// How the node is, in full.
+    /// Returns the complete statistics for a heartbeat response.
     pub(crate) fn stats(&self) -> Result<wire::GetStatsResponse, StoreError> {
         Ok(wire::GetStatsResponse {
             node: Some(self.info()?),
@@ -148,7 +148,7 @@ impl Node {
         })
     }
 
-    /// Checks an order that tells the node to do something.
+    /// Validates the cluster, incarnation and epochs of a master's command, and persists the epochs if they are new.
     pub(crate) async fn obey(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
         let order = checked(order)?;
         order.require_cluster(self.cluster())?;
@@ -156,8 +156,8 @@ impl Node {
         self.orders.obey(&order).await
     }
 
-    /// Checks a request for the inventory. Any epoch may list: masters with an older copy of their data need the inventory
-    /// to show what accepting that copy would delete.
+    /// Validates an inventory request. Stale epochs are allowed, because masters restored from a backup need the
+    /// inventory to show what accepting the backup would delete.
     pub(crate) async fn permit_listing(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
         match self.obey(order).await {
             Err(Refusal::StaleOrder { .. }) => Ok(()),
@@ -165,8 +165,9 @@ impl Node {
         }
     }
 
-    /// Checks a question of the elected master, which may not know the incarnation yet, and takes note
-    /// that it polls. A master whose epoch is over gets an answer too: if the masters' data was put back, that tells it so.
+    /// Validates a heartbeat request and records its time. The incarnation is not checked, because the master may not
+    /// know it yet. Stale epochs are allowed, so that masters restored from a backup can detect that their state is
+    /// outdated.
     pub(crate) async fn answer(&self, mut order: Option<wire::Order>) -> Result<(), Refusal> {
         let mark = order.as_mut().and_then(|order| order.state.take());
         let order = checked(order)?;
@@ -184,12 +185,12 @@ impl Node {
         Ok(())
     }
 
-    /// Changes each time the elected master polls.
+    /// Returns a receiver for the time of the latest heartbeat.
     pub(crate) fn polled(&self) -> watch::Receiver<Instant> {
         self.polled.subscribe()
     }
 }
 
 fn checked(order: Option<wire::Order>) -> Result<Order, Refusal> {
-    order.ok_or_else(|| Refusal::InvalidRequest { why: "order is missing".to_owned() })?.try_into()
+    order.ok_or_else(|| Refusal::InvalidRequest { why: "the request has no `order` field".to_owned() })?.try_into()
 }

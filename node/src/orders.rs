@@ -10,14 +10,14 @@ use crate::stores::Stores;
 
 const RECORD: &str = "order-epochs";
 
-/// Which master gave an order: the cluster's life, then the lease's. Higher wins.
+/// The cluster epoch and lease epoch of the master that sent a command, compared in that order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Epochs {
     cluster: u64,
     lease: u64,
 }
 
-/// An order whose ids are ids; not checked against this node yet.
+/// The parsed `wire::Order` of a master's command, not yet validated against this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Order {
     cluster: ClusterId,
@@ -25,15 +25,16 @@ pub(crate) struct Order {
     incarnation: Option<IncarnationId>,
 }
 
-/// The highest epochs that this node has obeyed. A deposed master's orders are refused for ever, because
-/// an epoch is on stable storage before the first order under it is carried out.
+/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it runs, so
+/// commands from a deposed master are refused even after a restart.
 pub(crate) struct Orders {
     highest: Mutex<Epochs>,
     stores: Arc<Stores>,
 }
 
 impl Epochs {
-    /// Whether an order under `self` raises what was `seen`; refused if it is lower.
+    /// Returns true if `self` is higher than `seen`, and false if they are equal. Fails with `StaleOrder` if it is
+    /// lower.
     fn judge(self, seen: Self) -> Result<bool, Refusal> {
         if self < seen {
             return Err(Refusal::StaleOrder { seen: format!("epoch {}.{}", seen.cluster, seen.lease) });
@@ -49,7 +50,7 @@ impl Epochs {
         let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
         let halves = bytes.split_at_checked(8).and_then(|(cluster, lease)| number(cluster).zip(number(lease)));
         let (cluster, lease) = halves
-            .ok_or_else(|| StoreError::DamagedRecord { why: format!("order epochs of {} bytes", bytes.len()) })?;
+            .ok_or_else(|| StoreError::DamagedRecord { why: format!("the order-epochs record has length {}, expected 16", bytes.len()) })?;
         Ok(Self { cluster, lease })
     }
 }
@@ -67,7 +68,7 @@ impl TryFrom<wire::Order> for Order {
 }
 
 impl Order {
-    /// Refuses an order for another cluster.
+    /// Fails unless the command is addressed to this node's cluster.
     pub(crate) fn require_cluster(&self, ours: Option<ClusterId>) -> Result<(), Refusal> {
         match ours {
             Some(ours) if ours == self.cluster => Ok(()),
@@ -76,7 +77,7 @@ impl Order {
         }
     }
 
-    /// Refuses an order meant for another life of this node's data.
+    /// Fails unless the command is addressed to this node's current incarnation.
     pub(crate) fn require_incarnation(&self, ours: IncarnationId) -> Result<(), Refusal> {
         if self.incarnation == Some(ours) {
             Ok(())
@@ -87,7 +88,8 @@ impl Order {
 }
 
 impl Orders {
-    /// A device that was formed since has none, and one may have missed the last when the process ended.
+    /// Loads the highest epochs found on any device. Devices can disagree: a new device has no record, and a crash can
+    /// interrupt an update.
     pub(crate) fn open(stores: Arc<Stores>) -> Result<Self, StoreError> {
         let kept = stores.system_records(RECORD)?;
         let kept: Vec<Epochs> = kept.iter().map(|bytes| Epochs::decode(bytes)).collect::<Result<_, _>>()?;
@@ -95,7 +97,7 @@ impl Orders {
         Ok(Self { highest: Mutex::new(highest), stores })
     }
 
-    /// Refuses a lower epoch than the highest seen; keeps a higher one durably before it returns.
+    /// Fails if the command's epochs are lower than the highest seen. Persists higher epochs before returning.
     pub(crate) async fn obey(&self, order: &Order) -> Result<(), Refusal> {
         let mut highest = self.highest.lock().await;
         if order.epochs.judge(*highest)? {

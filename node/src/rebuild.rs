@@ -1,4 +1,5 @@
-//! Makes a chunk of a sealed segment: from the others when its own node is gone, from itself when it is to be moved.
+//! Chunk rebuilds. A lost chunk is reconstructed from the segment's other chunks; a chunk that is being moved is copied
+//! from its current node.
 
 mod mend;
 mod pace;
@@ -24,61 +25,61 @@ use crate::store::{StoreError, Tally, Target, rebuilder};
 use crate::stores::Stores;
 use source::ReadFailure;
 
-/// What is read of other chunks at once: two such pieces are being read, while what the one before them made is stored.
+/// Number of source bytes in one batch of rows. Two batches are read while the result of the previous batch is stored.
 const PIECE_BYTES: usize = 4 << 20;
 const PIECES_AT_ONCE: usize = 2;
 
-/// What is to be made, of what.
+/// A request to rebuild one chunk, with the sources to read from.
 pub(crate) struct Rebuild {
     pub(crate) segment: SegmentId,
     pub(crate) layout: Layout,
-    /// User bytes in the segment.
+    /// Length of the segment's user data.
     pub(crate) length_bytes: u64,
-    /// Its chunks, as many as the layout has.
+    /// The records of all chunks in the segment's layout.
     pub(crate) chunks: Vec<records::Chunk>,
-    /// The one to make.
+    /// Index of the chunk to rebuild.
     pub(crate) chunk_index: u8,
-    /// Where it is now, if it can be read and is to be moved.
+    /// The chunk's current location, if the chunk is readable and is being moved.
     pub(crate) original: Option<Source>,
-    /// Where others are, in the order in which they are to be read from.
+    /// The locations of the other chunks, in order of preference.
     pub(crate) sources: Vec<Source>,
-    /// How much may be read in a second; 0 for as much as goes.
+    /// Read rate limit, or 0 for no limit.
     pub(crate) bytes_per_second: u64,
-    /// Log index of the state that ordered it.
+    /// Raft log index of the master state that requested the rebuild.
     pub(crate) ordered_at: u64,
-    /// The masters' token for the segment, for its sources.
+    /// The segment's read token, which the source nodes require.
     pub(crate) token: Bytes,
-    /// The writer's commit, which adoption needs; empty if it is unknown.
+    /// The writer's commit request, which adoption needs. Empty if unknown.
     pub(crate) commit: Bytes,
 }
 
-/// How far it is.
+/// The progress of a rebuild.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RebuildProgress {
     pub(crate) cells: u64,
     pub(crate) read_bytes: u64,
 }
 
-/// Why a chunk was not made.
+/// The reason a rebuild failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RebuildError {
-    #[error("too few of the other chunks can be read ({failures})")]
+    #[error("too few source chunks are readable ({failures})")]
     TooFewSources { failures: String },
-    #[error("nobody waits for it any more")]
+    #[error("the rebuild was cancelled because the master stopped waiting for it")]
     Abandoned,
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Rows that are read together: full ones, or the last.
+/// A batch of rows that are read together: either several full rows or the final partial row.
 struct RowRun {
     rows: Vec<u64>,
     row_length: usize,
 }
 
 impl Rebuild {
-    /// Makes the chunk and seals it. On return it is on stable storage and exactly what the record says; after an error
-    /// nothing of it is left. Ends early once `progress` has no receiver.
+    /// Rebuilds and seals the chunk. On success the chunk is durable and matches the master's record; on failure its
+    /// cells are discarded. Stops early if `progress` has no receivers.
     pub(crate) async fn run(
         self,
         stores: Arc<Stores>,
@@ -140,8 +141,8 @@ impl Rebuild {
         Tally { cells: chunk.cells, length_bytes: chunk.length_bytes, digest: Digest::from_bytes(chunk.digest) }
     }
 
-    /// The rows of which the chunk has a cell. A last row that is not full is a piece of its own, as fewer chunks may
-    /// have a cell of it.
+    /// Splits the rows in which the chunk has a cell into batches. A partial last row gets its own batch, because fewer
+    /// chunks may have a cell in that row.
     fn pieces(&self) -> Vec<RowRun> {
         let rows = self.layout.row_count(self.length_bytes);
         let full_rows = self.length_bytes / self.layout.row_size_bytes() as u64;
@@ -156,7 +157,7 @@ impl Rebuild {
             .collect()
     }
 
-    /// The chunk's cells of some rows, and how much was read for them.
+    /// Copies or reconstructs the chunk's cells for a batch of rows. Also returns the number of bytes read.
     async fn read(&self, coder: &Coder, piece: RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
         if let Some(copied) = self.copy(&piece).await {
             return Ok(copied);
@@ -167,14 +168,15 @@ impl Rebuild {
             let cells: Result<Vec<Vec<Bytes>>, ReadFailure> = reads.into_iter().collect();
             match cells {
                 Ok(cells) => return Ok(self.frames(coder, &piece, &chosen, &cells)),
-                // It is left out of the next attempt.
+                // The failed source is excluded from the next attempt.
                 Err(ReadFailure::Source(_)) => {}
                 Err(ReadFailure::Cell(_)) => return self.read_row_by_row(coder, &piece).await,
             }
         }
     }
 
-    /// A cell is damaged where it is: in its row, and in no other, one of another chunk takes its place.
+    /// Reconstructs a batch one row at a time, so that a source with a damaged cell is replaced only for the affected
+    /// row.
     async fn read_row_by_row(&self, coder: &Coder, piece: &RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
         let (mut frames, mut read_bytes) = (Vec::with_capacity(piece.rows.len()), 0);
         for row in &piece.rows {
@@ -201,7 +203,8 @@ impl Rebuild {
         }
     }
 
-    /// The chunk's cells of some rows from where it is now. `None`: they are to be made from others.
+    /// Copies a batch of cells from the chunk's current node. Returns `None` if the cells must be reconstructed
+    /// instead.
     async fn copy(&self, piece: &RowRun) -> Option<(Vec<Frame>, u64)> {
         let original = self.original.as_ref().filter(|original| original.failure().is_none())?;
         let cells = original.read(self, &piece.rows, piece.row_length).await.ok()?;
@@ -210,7 +213,7 @@ impl Rebuild {
         Some((piece.rows.iter().zip(&cells).map(frame).collect(), read_bytes))
     }
 
-    /// As many sources as a row needs.
+    /// Selects enough usable sources to decode a row, skipping the chunks in `without`.
     fn choose(&self, row_length: usize, without: &[usize]) -> Result<Vec<&Source>, RebuildError> {
         let needed = self.layout.data_cells(row_length);
         let has_cell = |source: &&Source| self.layout.cell_length(row_length, source.chunk()) > 0;
@@ -225,7 +228,7 @@ impl Rebuild {
             let have: Vec<(usize, &[u8])> =
                 chosen.iter().zip(cells).map(|(source, cells)| (source.chunk(), cells[number].as_ref())).collect();
             let wanted = [usize::from(self.chunk_index)];
-            let made = coder.reconstruct(piece.row_length, &have, &wanted).expect("as many cells as are needed");
+            let made = coder.reconstruct(piece.row_length, &have, &wanted).expect("enough sources were selected");
             Frame::from_payload(&self.cell_id(*row, self.chunk_index), &made[0])
         };
         (piece.rows.iter().enumerate().map(frame).collect(), read_bytes)
@@ -243,7 +246,7 @@ impl Rebuild {
             .chain(&self.sources)
             .filter_map(|source| source.failure().map(|why| (source.chunk(), why)));
         let failures: Vec<String> = failed.map(|(chunk, why)| format!("chunk {chunk}: {why}")).collect();
-        let failures = if failures.is_empty() { "no more are named".to_owned() } else { failures.join(", ") };
+        let failures = if failures.is_empty() { "the request lists no more sources".to_owned() } else { failures.join(", ") };
         RebuildError::TooFewSources { failures }
     }
 }

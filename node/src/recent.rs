@@ -1,7 +1,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::hash::Hash;
 
-/// The latest ids of a kind, up to a limit; the oldest are forgotten first.
+/// A bounded set of ids that evicts the oldest id when it is full.
 pub(crate) struct Recent<T> {
     ids: HashSet<T>,
     order: VecDeque<T>,

@@ -18,40 +18,40 @@ use backoff::Backoff;
 pub(crate) use master_channels::MasterChannels;
 pub(crate) use ring::Ring;
 
-/// Silence of the elected master after which the node joins again: six of its heartbeats. A master that was
-/// elected meanwhile, or lost its record of this node, may not know where to ask.
+/// Time without a heartbeat after which the node rejoins (six heartbeat intervals). A newly elected master, or a master
+/// that lost this node's record, may not know the node's address.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// Where masters are besides those of the configuration, one in a line.
+/// Key of the system record that lists the learned master addresses, one per line.
 const MASTERS_RECORD: &str = "masters";
 
-/// One attempt to join at one master.
+/// Timeout of one join request.
 const JOIN_LIMIT: Duration = Duration::from_secs(3);
 
-/// A clean stop does not wait longer for its announcement, which needs a new connection.
+/// Timeout of the leave request during a clean shutdown, including the time to connect.
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Keeps a node registered with the masters.
+/// The task that keeps a node registered with the masters.
 pub(crate) struct Registration {
     node: Arc<Node>,
     connector: Arc<dyn Connector>,
     ring: Ring,
-    /// For how long a clean stop is announced as planned.
+    /// Length of the maintenance window to announce on a clean shutdown.
     planned_stop: Option<Duration>,
 }
 
-/// Why a node cannot be part of the cluster that its masters are.
+/// A permanent failure to join the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// A master refused for good.
+    /// A master permanently refused the node.
     #[error(
-        "master {master} refuses this node: {refusal}. Correct the list of masters, or give the node \
-             an empty directory"
+        "master {master} refused this node: {refusal}; correct the list of masters, or give the node an empty \
+         directory"
     )]
     Refused {
-        /// Its address.
+        /// The master's address.
         master: String,
-        /// What it said.
+        /// The master's response.
         refusal: Refusal,
     },
     /// The directory belongs to another cluster, or cannot be written.
@@ -60,9 +60,9 @@ pub enum JoinError {
 }
 
 enum JoinOutcome {
-    /// The masters are at these addresses.
+    /// The node joined. Holds the cluster id and the addresses of all masters.
     Joined(ClusterId, Vec<String>),
-    /// Another master may be the elected one; its address, if known.
+    /// The master is not elected. Holds the elected master's address, or an empty string if that is unknown.
     Elsewhere(String),
     Failed(String),
 }
@@ -80,12 +80,12 @@ impl Registration {
                 let texts = records.iter().map(|record| String::from_utf8_lossy(record));
                 ring.learn(texts.flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>()).collect());
             }
-            Err(error) => tracing::warn!(%error, "masters that were told of earlier are not known"),
+            Err(error) => tracing::warn!(%error, "cannot load the learned master addresses; using the configured ones"),
         }
         Self { node, connector, ring, planned_stop }
     }
 
-    /// Joins, and joins again whenever the masters fall silent. Returns only when the node must not join.
+    /// Joins the cluster, and rejoins whenever heartbeats stop. Returns only on a permanent failure.
     pub(crate) async fn keep(&mut self) -> JoinError {
         loop {
             if let Err(error) = self.join().await {
@@ -95,7 +95,8 @@ impl Registration {
         }
     }
 
-    /// Announces a clean stop to the master that knows the node. Failing that, its silence tells the same, later.
+    /// Notifies the master of a clean shutdown. If this fails, the master detects the shutdown later from missed
+    /// heartbeats.
     pub(crate) async fn leave(&mut self) {
         let request = wire::LeaveRequest {
             node: self.node.id().to_wire(),
@@ -105,12 +106,12 @@ impl Registration {
         let leave = async { MasterChannels::new(&self.connector).connect(&self.ring).await?.leave(request).await };
         match timeout(LEAVE_LIMIT, leave).await {
             Ok(Ok(_)) => tracing::info!("left the cluster"),
-            Ok(Err(status)) => tracing::info!(%status, "stopped without saying so to the masters"),
-            Err(_) => tracing::info!("stopped without saying so to the masters, which did not answer"),
+            Ok(Err(status)) => tracing::info!(%status, "cannot notify the masters of the shutdown"),
+            Err(_) => tracing::info!("timed out while notifying the masters of the shutdown"),
         }
     }
 
-    /// Tries master after master until one takes the node in.
+    /// Tries each master in turn until the node has joined.
     async fn join(&mut self) -> Result<(), JoinError> {
         let mut backoff = Backoff::new();
         let mut last_failure = String::new();
@@ -121,7 +122,7 @@ impl Registration {
                 JoinOutcome::Joined(cluster, masters) => {
                     self.node.adopt(cluster)?;
                     self.remember(masters).await;
-                    tracing::info!(%cluster, master, "joined");
+                    tracing::info!(%cluster, master, "joined the cluster");
                     return Ok(());
                 }
                 JoinOutcome::Elsewhere(elected) => {
@@ -131,7 +132,7 @@ impl Registration {
                 }
                 JoinOutcome::Failed(why) => {
                     if why != last_failure {
-                        tracing::warn!(master, why, "could not join; trying on");
+                        tracing::warn!(master, why, "cannot join the cluster; retrying");
                         last_failure = why;
                     }
                     self.ring.advance();
@@ -150,12 +151,12 @@ impl Registration {
         let request = wire::JoinRequest { cluster, node: Some(node) };
         let join = async { Ok(channels.connect(&self.ring).await?.join(request).await?) };
         match timeout(JOIN_LIMIT, join).await {
-            Err(_) => Ok(JoinOutcome::Failed(format!("no answer within {} s", JOIN_LIMIT.as_secs()))),
+            Err(_) => Ok(JoinOutcome::Failed(format!("no response within {} s", JOIN_LIMIT.as_secs()))),
             Ok(Ok(response)) => {
                 let wire::JoinResponse { cluster, masters } = response.into_inner();
                 Ok(match ClusterId::from_wire(&cluster) {
                     Ok(cluster) => JoinOutcome::Joined(cluster, masters),
-                    Err(error) => JoinOutcome::Failed(format!("the answer to the join is invalid: {error}")),
+                    Err(error) => JoinOutcome::Failed(format!("invalid join response: {error}")),
                 })
             }
             Ok(Err(WireRefusal::Refused(refusal))) => refused(self.ring.current(), refusal),
@@ -163,22 +164,23 @@ impl Registration {
         }
     }
 
-    /// Keeps the addresses of masters that it was not configured with: those may be replaced one after the other.
+    /// Persists the master addresses that are not in the configuration, so that the node still finds the cluster after
+    /// all configured masters have been replaced.
     async fn remember(&mut self, masters: Vec<String>) {
         if !self.ring.learn(masters) {
             return;
         }
         let text = self.ring.learned().join("\n");
         if let Err(error) = self.node.stores.note_system_record(MASTERS_RECORD, text.into()).await {
-            tracing::warn!(%error, "the masters that are there now are forgotten at the next start");
+            tracing::warn!(%error, "cannot save the learned master addresses; they will be lost on restart");
         }
     }
 
-    /// Returns when nobody has polled the node for too long.
+    /// Waits until no heartbeat has arrived for `SILENCE`.
     async fn silence(&self) {
         let mut polled = self.node.polled();
         while let Ok(Ok(())) = timeout(SILENCE, polled.changed()).await {}
-        tracing::info!(silence_s = SILENCE.as_secs(), "no master asks; joining again");
+        tracing::info!(silence_s = SILENCE.as_secs(), "no heartbeat from a master; rejoining the cluster");
     }
 }
 

@@ -1,4 +1,5 @@
-//! Passes cells on to nodes that keep copies of the same chunk, so that they cross into this datacenter once.
+//! Forwarding of cells to other nodes that store copies of the same chunk, so that the data enters a datacenter only
+//! once.
 
 mod directory;
 mod relay_stream;
@@ -16,53 +17,54 @@ use relay_stream::RelayStream;
 
 use crate::connectors::Connectors;
 
-/// Streams to other nodes that are open at a time; further ones wait. Each holds three messages of at most 1 MiB.
+/// Maximum number of concurrent relay streams; further streams wait. Each buffers three messages of at most 1 MiB.
 const RELAY_STREAMS: usize = 32;
 
-/// A copy to pass cells on to.
+/// A copy of a chunk on another node, to which cells are forwarded.
 #[derive(Debug, Clone)]
 pub(crate) struct RelayTarget {
     pub(crate) node: NodeId,
     pub(crate) incarnation: IncarnationId,
     pub(crate) chunk_index: u8,
-    /// What every request for the copy carries.
+    /// The target to send in requests for this copy.
     pub(crate) chunk: wire::ChunkTarget,
 }
 
-/// The ways from this node to others.
+/// The state shared by all relay streams of a node.
 pub(crate) struct Relays {
     directory: Directory,
     streams: Arc<Semaphore>,
 }
 
 impl Relays {
-    /// With the masters to ask where nodes are.
+    /// Creates the relay state. Node addresses are looked up from `masters`.
     pub(crate) fn new(masters: Vec<String>, connectors: Connectors) -> Self {
         Self { directory: Directory::new(masters, connectors), streams: Arc::new(Semaphore::new(RELAY_STREAMS)) }
     }
 
-    /// Begins to pass cells on.
+    /// Starts a relay stream to each target.
     pub(crate) fn start(self: &Arc<Self>, targets: Vec<RelayTarget>) -> Relaying {
         Relaying(targets.into_iter().map(|target| RelayStream::start(self, target)).collect())
     }
 }
 
-/// The copies that one stream of cells is passed on to. One that fails is left behind: its writer learns it from the
-/// seal, which compares what the node has with what was sent.
+/// The relay streams fed by one incoming stream of cells. A failed stream is dropped; the writer detects the missing
+/// cells when it seals that copy.
 pub(crate) struct Relaying(Vec<RelayStream>);
 
 impl Relaying {
-    /// What is to be passed on of cells: without copies nothing, so that a stream that is not relayed pays nothing.
+    /// Returns a shared copy of `frames` to forward. Without targets the result is empty, which avoids the copy.
     pub(crate) fn share(&self, frames: &[Frame]) -> Arc<[Frame]> {
         if self.0.is_empty() { Arc::default() } else { frames.into() }
     }
 
-    /// Passes cells on; waits while a node is behind, however long it takes, unless it is gone.
+    /// Forwards cells to all targets. Waits without a timeout for a slow node, unless the failure detector reports it
+    /// as down.
     pub(crate) async fn pass(&mut self, frames: Arc<[Frame]>) {
         join_all(self.0.iter_mut().map(|stream| stream.pass(Arc::clone(&frames)))).await;
     }
 
-    /// Waits until the nodes have stored all that was passed on, or failed.
+    /// Waits until every target has stored all forwarded cells or has failed.
     pub(crate) async fn finish(self) {
         join_all(self.0.into_iter().map(RelayStream::finish)).await;
     }

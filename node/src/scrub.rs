@@ -1,7 +1,8 @@
-//! Reads and verifies all that is kept, over and over, and remembers what is damaged until it is repaired.
+//! The scrubber, which periodically verifies all stored data and tracks damaged chunks until they are repaired.
 //!
-//! A disk loses bits without saying so, and one that nobody reads is found only when the other copies are gone too. The
-//! node finds; the elected master, which knows where the other chunks are, has it repaired.
+//! Disks corrupt data silently. Without scrubbing, damage to rarely read data would be noticed only after the other
+//! chunks are lost too. The node only detects damage; the elected master, which knows where the other chunks are,
+//! schedules the repair.
 
 mod findings;
 mod housekeeping;
@@ -31,7 +32,7 @@ pub(crate) use scrubs::Scrubs;
 
 use crate::store::{Store, StoreError};
 
-/// How long a pass that could not be ended is left alone.
+/// Delay before a failed pass is retried.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 /// The scrubber of one store.
@@ -47,9 +48,9 @@ struct ScrubState {
     findings: Findings,
     progress: PassProgress,
     running: bool,
-    /// The rate of a pass that is ordered and has not come to its end.
+    /// The rate limit of a requested pass that has not finished yet.
     order: Option<u64>,
-    /// The pass under way, or the wait for the next, ends with it. Each order ends one and begins another.
+    /// Cancels the current pass, or the wait for the next pass. Each scrub request cancels and replaces this token.
     turn: CancellationToken,
     full_passes: u64,
     last_full_pass: Option<Instant>,
@@ -62,7 +63,7 @@ impl Scrub {
             findings: Findings::default(),
             progress: PassProgress::start(Instant::now()),
             running: false,
-            // What was damaged is found before somebody needs it.
+            // After a lossy recovery, scrub immediately to find the damage before a client needs the data.
             order: store.has_gaps().then_some(0),
             turn: stop.child_token(),
             full_passes: 0,
@@ -72,37 +73,37 @@ impl Scrub {
         Self { store, period, background, state: Mutex::new(state), stop }
     }
 
-    /// Has everything verified at once, reading at most so much in a second; 0 for as much as the node may do in the
-    /// background.
+    /// Requests an immediate full pass that reads at most `bytes_per_second`. With 0, only the node's background
+    /// bandwidth limits the pass.
     fn order(&self, bytes_per_second: u64) {
         let mut state = self.state.lock();
         state.order = Some(bytes_per_second);
         std::mem::replace(&mut state.turn, self.stop.child_token()).cancel();
     }
 
-    /// Whether a chunk of the segment is kept where it looks. One that cannot be looked up may be.
+    /// Returns true if this store has a chunk of the segment, or if the lookup fails.
     fn keeps(&self, segment: SegmentId) -> bool {
         !matches!(self.store.chunk_index(segment), Ok(None))
     }
 
-    /// Remembers a damaged chunk, whoever met it.
+    /// Records a damaged chunk that the scrubber or a reader found.
     fn note(&self, segment: SegmentId, chunk_index: u8, why: &str) {
         if self.state.lock().findings.add(segment, chunk_index) {
-            tracing::error!(%segment, chunk = chunk_index, why, "a chunk is damaged");
+            tracing::error!(%segment, chunk = chunk_index, why, "found a damaged chunk");
         }
     }
 
-    /// A chunk was put right.
+    /// Records that the segment's chunk was repaired.
     fn repaired(&self, segment: SegmentId) {
         self.state.lock().findings.repaired(segment);
     }
 
-    /// Some of the damaged chunks, for the master.
+    /// Returns a bounded list of damaged chunks to report to the master.
     fn damaged(&self) -> Vec<wire::DamagedChunk> {
         self.state.lock().findings.report()
     }
 
-    /// How it goes.
+    /// Returns the scrubber's progress and counters.
     fn status(&self) -> wire::ScrubStatus {
         let (state, now) = (self.state.lock(), Instant::now());
         let (found_chunks, repaired_chunks, unrepaired_chunks) = state.findings.counts();
@@ -121,12 +122,12 @@ impl Scrub {
         }
     }
 
-    /// Works until told to stop.
+    /// Runs scrub passes and housekeeping until the node stops.
     async fn run(self: Arc<Self>) {
         join(self.verify(), self.keep_house()).await;
     }
 
-    /// Pass after pass.
+    /// Runs scheduled and requested passes until the node stops.
     async fn verify(&self) {
         let mut due = Instant::now();
         while !self.stop.is_cancelled() {
@@ -140,20 +141,21 @@ impl Scrub {
                 Ok(()) => due = started + self.period,
                 Err(Interrupted::Stopped) => {}
                 Err(Interrupted::Failed(error)) => {
-                    tracing::error!(%error, "a scrub broke off; it goes on later");
+                    tracing::error!(%error, "scrub pass failed; retrying later");
                     due = started + RETRY_AFTER;
                 }
             }
         }
     }
 
-    /// The rate that is ordered, if a pass is, and what ends it.
+    /// Returns the rate limit of the requested pass, if any, and the token that cancels the next pass.
     fn next_pass(&self) -> (Option<u64>, CancellationToken) {
         let state = self.state.lock();
         (state.order, state.turn.clone())
     }
 
-    /// One that is ordered begins anew, and so does what a restart makes of it.
+    /// Runs one pass. A scheduled pass resumes at the saved checkpoint. A requested pass resets the checkpoint and
+    /// starts from the beginning.
     async fn pass(&self, order: Option<u64>, turn: &CancellationToken) -> Result<(), Interrupted> {
         {
             let mut state = self.state.lock();
@@ -173,7 +175,7 @@ impl Scrub {
             state.full_passes += 1;
             state.last_full_pass = Some(Instant::now());
         }
-        // Otherwise another was ordered, at the latest while the place was kept.
+        // A cancelled token means that a new request arrived, possibly while the checkpoint was being saved.
         if !turn.is_cancelled() {
             state.order = None;
         }
@@ -183,15 +185,15 @@ impl Scrub {
     fn leave(&self, generation: u32, why: &str) -> Result<(), StoreError> {
         let newest = self.store.generations().last().copied();
         if newest == Some(generation) {
-            tracing::error!(generation, why, "logged cells move away from a damaged table");
+            tracing::error!(generation, why, "found a damaged table; moving logged cells to a new generation");
             self.store.leave_generation(generation)?;
         }
         Ok(())
     }
 
     fn note_records(&self, why: Option<String>) {
-        let advice = "the node's own records are damaged; stop it, move the folder `db` out of its directory and start \
-                      it again: its chunks are rebuilt";
+        let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and restart \
+         it to have its chunks rebuilt";
         self.state.lock().damaged_records = why.map(|why| {
             tracing::error!(why, "{advice}");
             format!("{advice} ({why})")

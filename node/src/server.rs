@@ -29,46 +29,47 @@ use crate::store::{BULK_FROM_BYTES, Compression, LogSyncing, MemoryShares, Store
 use crate::stores::{DeviceStore, Stores};
 use crate::vitals::NodeVitals;
 
-/// Streams of one connection: a client keeps one open for each file being written.
+/// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
 const STREAMS_PER_CONNECTION: u32 = 4_096;
-/// How long a stop waits for requests under way. A peer that says nothing would hold it up for ever.
+/// Maximum time that a shutdown waits for in-flight requests. An unresponsive peer would otherwise block it
+/// indefinitely.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
 
-/// Why a node does not run, or runs no more.
+/// The reason a node failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    /// Its credentials cannot be used.
+    /// The credentials cannot be loaded.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The directory is refused.
+    /// The node directory or a device cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The store does not open.
+    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The masters do not take this node.
+    /// The node cannot join the cluster.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// The address cannot be listened on.
+    /// The node cannot bind its listen address.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
-        /// What the kernel says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The server stopped by itself.
+    /// The RPC server stopped unexpectedly.
     #[error("the server failed: {0}")]
     Server(String),
-    /// The disk lost a write, so nothing more may be acknowledged by this process.
-    #[error("the node ended because {0}; check the disk, then start it again")]
+    /// A fatal storage error occurred, so this process must not acknowledge further writes.
+    #[error("the node stopped after a storage error: {0}; check the disk, then restart the node")]
     Disk(String),
 }
 
-/// Runs a node, with a log that may not be synced, until `shutdown` or until it must not go on.
+/// Runs a node with the given write-ahead log sync mode until `shutdown` completes or a fatal error occurs.
 pub async fn run_with(
     syncing: LogSyncing,
     config: Config,
@@ -78,7 +79,7 @@ pub async fn run_with(
     running.run_until(shutdown).await
 }
 
-/// A node that serves.
+/// A storage node that is serving requests.
 pub struct RunningNode {
     address: SocketAddr,
     fatal: Fatal,
@@ -90,7 +91,8 @@ pub struct RunningNode {
 }
 
 impl RunningNode {
-    /// Opens the directory, then listens: whoever reaches the address finds a node that is ready.
+    /// Opens the node directory and starts serving. The port is bound last, so the node is ready once it accepts
+    /// connections.
     pub async fn start(config: Config) -> Result<Self, RunError> {
         Self::start_with(LogSyncing::Synced, config).await
     }
@@ -122,7 +124,7 @@ impl RunningNode {
         let node = Node::new(home, stores, presence, shares, (relays, peers), fatal.clone(), Arc::clone(&scrubs))?;
         let node = Arc::new(node);
         let (id, incarnation) = (node.id(), node.incarnation());
-        tracing::info!(name = config.name, %id, %incarnation, %address, "the node serves");
+        tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
         let door = protection.map(|protection| {
             let guard = NodeGuard::new(protection.takes_plaintext(), Arc::clone(&node.token_keys));
             protection.door(Arc::new(guard))
@@ -133,17 +135,17 @@ impl RunningNode {
         Ok(Self { address, fatal, vitals, registration, stop, server, scrubbing: tokio::spawn(scrubs.run()) })
     }
 
-    /// Where it serves.
+    /// Returns the address that the node listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How it is, for whoever asks from within this process.
+    /// Returns a handle for reading the node's metrics from within this process.
     pub fn vitals(&self) -> NodeVitals {
         self.vitals.clone()
     }
 
-    /// Keeps it registered until `shutdown`, then lets requests under way end.
+    /// Keeps the node registered until `shutdown` completes, then waits for in-flight requests.
     pub async fn run_until(mut self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
         let ended = tokio::select! {
             cause = self.fatal.raised() => Err(RunError::Disk(cause)),
@@ -156,7 +158,7 @@ impl RunningNode {
         }
         self.stop.cancel();
         if let Err(error) = self.scrubbing.await {
-            tracing::error!(%error, "the scrubber was cut off");
+            tracing::error!(%error, "the scrubber task failed");
         }
         match self.server.await {
             Ok(()) => ended,
@@ -215,7 +217,7 @@ async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop:
 
 fn ended_early(outcome: Result<(), tokio::task::JoinError>) -> String {
     match outcome {
-        Ok(()) => "it stopped without being told to".to_owned(),
+        Ok(()) => "the server task exited unexpectedly".to_owned(),
         Err(error) => error.to_string(),
     }
 }

@@ -1,4 +1,4 @@
-//! What the node serves. Everything from the wire is checked in here before the store sees it.
+//! The node's RPC services. They validate all request data before it reaches the store.
 
 mod chunks;
 mod control;
@@ -13,11 +13,11 @@ pub(crate) use control::ControlService;
 
 use tonic::Status;
 
-/// Runs a request to its end even when its caller goes away: a store operation that is dropped half way
-/// would leave its segment broken.
+/// Runs `work` to completion even if the client cancels the request. A store operation that is dropped midway would
+/// leave its segment unusable.
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
     let outcome = tokio::spawn(work).await;
-    outcome.map_err(|error| Status::internal(format!("the request was cut off: {error}")))?
+    outcome.map_err(|error| Status::internal(format!("the request task failed: {error}")))?
 }

@@ -1,4 +1,7 @@
-//! The chunks of one device, on RocksDB. `node/DESIGN.md` draws its states and key spaces.
+//! The chunk store of one device, built on RocksDB. `node/DESIGN.md` describes its segment states and key spaces.
+//!
+//! Cells are stored in two ways. *Logged* cells go through the write-ahead log into the newest *generation* of the
+//! `cells` column family. *Bulk* cells are written to table files, which are ingested into a `files-N` family.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -70,43 +73,46 @@ use staging::StagingArea;
 use table_check::Suspects;
 use writer::{Durability, Writer};
 
-/// Where and how large a store is.
+/// The paths, limits and settings of a store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// Folder of the database.
+    /// The database directory.
     pub database: PathBuf,
-    /// Folder of tables being written; on the same file system.
+    /// The directory for tables being written. It must be on the same file system as the database.
     pub staging: PathBuf,
-    /// Node and incarnation; a database of another owner is refused.
+    /// The node id and incarnation. The store refuses to open a database with a different owner.
     pub owner: String,
-    /// Bytes it may hold, if less than the device gives.
+    /// The storage limit, or `None` to use the whole disk.
     pub limit_bytes: Option<u64>,
-    /// How its memory is shared out.
+    /// The store's memory budget.
     pub shares: MemoryShares,
-    /// Payload bytes of a chunk that go through the log before it gets tables: [`BULK_FROM_BYTES`] in a daemon.
+    /// Payload bytes of a chunk that go through the write-ahead log before further rows go directly to tables. A node
+    /// uses [`BULK_FROM_BYTES`].
     pub bulk_from_bytes: u64,
-    /// How cells are written from now on. Those that are there are read as they are.
+    /// The compression of newly written cells. Existing cells stay readable regardless of this setting.
     pub compression: Compression,
-    /// Whether its log is synced.
+    /// Whether the write-ahead log is synced.
     pub syncing: LogSyncing,
 }
 
-/// Which chunk a write is for.
+/// The chunk that a write is addressed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target {
-    /// Its segment.
+    /// The segment that the chunk belongs to.
     pub segment: SegmentId,
-    /// Who writes it.
+    /// The transaction that writes the chunk.
     pub transaction: TransactionId,
-    /// Its place in every row.
+    /// The chunk's index within the segment.
     pub chunk_index: u8,
-    /// Raised by the writer after a stream broke. Cells of lower attempts are refused from then on.
+    /// The attempt number, which the writer increases after a stream fails. Cells from earlier attempts are then
+    /// refused.
     pub attempt: u32,
 }
 
-/// The chunks of one device. Dropping it waits for its threads; nothing acknowledged depends on that.
+/// The chunk store of one device. Dropping the store waits for its background threads, but acknowledged data does not
+/// depend on a clean shutdown.
 pub struct Store {
-    // Dropped in this order: the writers let go of the database first.
+    // Field order matters: the background threads must release the database first.
     writer: Writer,
     reclaimer: Reclaimer,
     context: Arc<StoreContext>,
@@ -114,13 +120,13 @@ pub struct Store {
     space: Space,
     sealed_chunks: AtomicU64,
     failing: Mutex<Option<String>>,
-    /// Held while a sealed chunk's record is changed or goes.
+    /// Held while the record of a sealed chunk is changed or deleted.
     sealed_changes: tokio::sync::Mutex<()>,
     suspects: Mutex<Suspects>,
 }
 
 impl Store {
-    /// Opens the store and drops what the last process left unsealed. Blocks on the disk.
+    /// Opens the store and discards the unsealed data of the previous process. Blocks on disk I/O.
     pub fn open(options: &StoreOptions, fatal: Fatal) -> Result<Self, StoreError> {
         let unreadable = |error| recovery::refused_if_unreadable(&options.database, error);
         let database =
@@ -134,7 +140,7 @@ impl Store {
         }
         reclaimer.left_over(recovered.left_over);
         if !recovered.dropped.is_empty() {
-            tracing::info!(segments = recovered.dropped.len(), "dropped what the last process left unsealed");
+            tracing::info!(segments = recovered.dropped.len(), "discarded unsealed segments from the previous run");
         }
         Ok(Self {
             writer: start_writer(options, &database, &fatal)?,
@@ -155,9 +161,9 @@ impl Store {
         })
     }
 
-    /// Takes in cells of one chunk: readable by their transaction on return, and not durable.
+    /// Stores cells of one chunk. On return they are readable by their transaction, but not yet durable.
     ///
-    /// `may_open` is asked once, when the segment is new here, and cannot be overtaken by the end of its session.
+    /// If the segment is new, `may_open` is called once, under a lock that excludes a concurrent end of the session.
     pub async fn put(
         &self,
         target: &Target,
@@ -173,7 +179,7 @@ impl Store {
         self.write_buffered(&segment, &mut progress, changes).await
     }
 
-    /// The cells of a sealed chunk, if it is the one the master's record names.
+    /// Returns a reader for a sealed chunk. Fails with `Stale` if the chunk's digest differs from `digest`.
     pub fn sealed_cells(&self, segment: SegmentId, chunk_index: u8, digest: &[u8; 32]) -> Result<Cells, StoreError> {
         let record = self.record(segment)?.ok_or(StoreError::NotFound { segment })?;
         if record.chunk_index != chunk_index {
@@ -185,13 +191,13 @@ impl Store {
         Ok(Cells::new(Arc::clone(&self.context.database), segment, chunk_index, record.placement))
     }
 
-    /// The cells that a transaction has sent and not sealed yet, as they are now.
+    /// Returns a reader for the unsealed cells that the target's transaction has written so far.
     pub async fn unsealed_cells(&self, target: &Target) -> Result<Cells, StoreError> {
         self.unsealed_cells_through(target, u32::MAX).await
     }
 
-    /// As [`Self::unsealed_cells`], for a reader of the stripes up to `last_stripe`. The table of a later stripe stays open,
-    /// so reading old rows while the writer appends does not create many small tables.
+    /// Returns a reader like [`Self::unsealed_cells`], but only for the stripes up to `last_stripe`. The table of a
+    /// later stripe stays open, so reading old rows while the writer appends does not create many small tables.
     pub async fn unsealed_cells_through(&self, target: &Target, last_stripe: u32) -> Result<Cells, StoreError> {
         let missing = StoreError::NotFound { segment: target.segment };
         let found = self.segments.find(target.segment, target.transaction, target.chunk_index)?;
@@ -205,32 +211,32 @@ impl Store {
         Ok(segment.cells(&progress, &self.context))
     }
 
-    /// Which chunk of a segment is sealed here, if one is.
+    /// Returns the index of the segment's sealed chunk in this store, if any.
     pub fn chunk_index(&self, segment: SegmentId) -> Result<Option<u8>, StoreError> {
         Ok(self.record(segment)?.map(|record| record.chunk_index))
     }
 
-    /// What it holds and may hold.
+    /// Returns the store's used space and storage limit.
     pub fn usage(&self) -> Result<Usage, StoreError> {
         self.space.usage(self.context.staging.staged_bytes())
     }
 
-    /// What its open segments are expected to take yet.
+    /// Returns the space reserved for further writes to open segments.
     pub fn expected_bytes(&self) -> u64 {
         self.segments.expected_bytes()
     }
 
-    /// Lets a chunk begin here, whose cells come next. `may_open` is asked as in [`Self::put`].
+    /// Opens a segment for writing without storing any cells. `may_open` is called as in [`Self::put`].
     pub fn begin(&self, target: &Target, may_open: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         self.open_segment(target, may_open).map(drop)
     }
 
-    /// Whether a segment has cells here and no record: it takes more, or they are being deleted.
+    /// Returns true if the segment has unsealed cells in this store, including cells that are being deleted.
     pub fn is_open(&self, segment: SegmentId) -> bool {
         self.segments.contains(segment)
     }
 
-    /// Why writes are refused now, if they are.
+    /// Returns the reason the store currently refuses writes, if it does.
     pub fn refuses_writes(&self) -> Option<String> {
         if let Some(why) = self.failing.lock().clone() {
             return Some(why);
@@ -238,22 +244,22 @@ impl Store {
         self.require_room().err().map(|error| error.to_string())
     }
 
-    /// Whether chunks may lack cells because the disk damaged some of it before the start.
+    /// Returns true if the database was opened with lossy recovery, so that chunks may be missing cells.
     pub fn has_gaps(&self) -> bool {
         self.context.database.has_gaps()
     }
 
-    /// Chunks that are sealed here.
+    /// Returns the number of sealed chunks.
     pub fn sealed_chunks(&self) -> u64 {
         self.sealed_chunks.load(Ordering::Relaxed)
     }
 
-    /// Says why not even a small write would be let in, if so.
+    /// Fails if there is not enough free space for a small write.
     pub fn require_room(&self) -> Result<(), StoreError> {
         self.space.require_room(self.context.staging.staged_bytes())
     }
 
-    /// Segments that take cells.
+    /// Returns the number of segments that are open for writing.
     pub fn open_segments(&self) -> usize {
         self.segments.count()
     }

@@ -1,7 +1,8 @@
-//! The stores of a node, one on each of its devices. A segment lies whole on one of them.
+//! The stores of a node, one per device. Each segment is stored entirely on one device.
 //!
-//! Nothing remembers which: a segment is where it is open, or where its record is. Only a segment that is new gets a device
-//! chosen, and deletions and the end of a session go to every device, so that none of them can be overtaken.
+//! There is no index from segments to devices: a lookup checks each store's open segments and records. A device is
+//! chosen only for a new segment. Deletions and session revocations go to every device, so a delayed write cannot
+//! bypass them.
 
 mod choice;
 mod listing;
@@ -18,35 +19,36 @@ use parking_lot::Mutex;
 use crate::store::{Cells, InventoryPage, Store, StoreError, Tally, Target};
 use choice::{Room, choose};
 
-/// A store and the name of the device that it is on.
+/// A store and the name of its device.
 #[derive(Clone)]
 pub struct DeviceStore {
-    /// Name of the device.
+    /// The device name.
     pub device: String,
-    /// What it keeps.
+    /// The store on the device.
     pub store: Arc<Store>,
 }
 
-/// All stores of a node; there is at least one.
+/// The stores of all devices of a node. There is always at least one store.
 pub struct Stores {
     devices: Vec<DeviceStore>,
-    /// Held while a device is chosen, so that a segment is not begun on two.
+    /// Held while a device is chosen, so that a segment is never opened on two devices.
     opening: Mutex<()>,
 }
 
 impl Stores {
-    /// Of these devices, of which there is at least one.
+    /// Combines the given stores. Panics if `devices` is empty.
     pub fn new(devices: Vec<DeviceStore>) -> Self {
-        assert!(!devices.is_empty(), "a node has a device");
+        assert!(!devices.is_empty(), "a node needs at least one device");
         Self { devices, opening: Mutex::default() }
     }
 
-    /// Each of them.
+    /// Returns the store of each device.
     pub fn devices(&self) -> &[DeviceStore] {
         &self.devices
     }
 
-    /// As [`Store::put`], on the device of the segment, or on the one that has most room for a new one.
+    /// Calls [`Store::put`] on the segment's device. A new segment goes to the device with the largest fraction of free
+    /// space.
     pub async fn put(
         &self,
         target: &Target,
@@ -56,7 +58,8 @@ impl Stores {
         self.opened(target, &may_open)?.put(target, frames, may_open).await
     }
 
-    /// As [`Store::seal`], on the device of the segment, or on the one that has most room for a new one.
+    /// Calls [`Store::seal`] on the segment's device. A new segment goes to the device with the largest fraction of
+    /// free space.
     pub async fn seal(
         &self,
         target: &Target,
@@ -73,34 +76,35 @@ impl Stores {
         store.seal(target, frames, expected, commit, may_open).await
     }
 
-    /// As [`Store::sealed`].
+    /// Calls [`Store::sealed`] on the segment's device.
     pub fn sealed(&self, target: &Target, expected: &Tally) -> Result<Option<Tally>, StoreError> {
         self.holder(target.segment)?.map_or(Ok(None), |store| store.sealed(target, expected))
     }
 
-    /// As [`Store::sealed_cells`].
+    /// Calls [`Store::sealed_cells`] on the segment's device.
     pub fn sealed_cells(&self, segment: SegmentId, chunk_index: u8, digest: &[u8; 32]) -> Result<Cells, StoreError> {
         let store = self.holder(segment)?.ok_or(StoreError::NotFound { segment })?;
         store.sealed_cells(segment, chunk_index, digest)
     }
 
-    /// As [`Store::unsealed_cells_through`].
+    /// Calls [`Store::unsealed_cells_through`] on the segment's device.
     pub async fn unsealed_cells_through(&self, target: &Target, last_stripe: u32) -> Result<Cells, StoreError> {
         let segment = target.segment;
         let store = self.holder(segment)?.ok_or(StoreError::NotFound { segment })?;
         store.unsealed_cells_through(target, last_stripe).await
     }
 
-    /// The store in which a segment is open or sealed, if one is.
+    /// Returns the store in which the segment is open or sealed, if any. On a node with a single device, always returns
+    /// that device's store.
     pub fn holder(&self, segment: SegmentId) -> Result<Option<&Arc<Store>>, StoreError> {
         if let [only] = self.devices.as_slice() {
             return Ok(Some(&only.store));
         }
-        // In this order: what was sealed after the first look has its record by the second.
+        // Check open segments before records, so that a segment sealed in between is not missed.
         if let Some(open) = self.stores().find(|store| store.is_open(segment)) {
             return Ok(Some(open));
         }
-        // A device that cannot be read hides nothing that is found on another.
+        // An unreadable device must not hide a segment that is stored on another device.
         let mut failure = None;
         for store in self.stores() {
             match store.chunk_index(segment) {
@@ -112,27 +116,27 @@ impl Stores {
         failure.map_or(Ok(None), Err)
     }
 
-    /// As [`Store::delete`], wherever they are. Late cells are refused on every device.
+    /// Calls [`Store::delete`] on every device, so that every device refuses delayed cells.
     pub async fn delete(&self, segments: &[SegmentId], deleted_at: u64) -> Result<(), StoreError> {
         all(join_all(self.stores().map(|store| store.delete(segments, deleted_at))).await)
     }
 
-    /// As [`Store::drop_session`], on every device.
+    /// Calls [`Store::drop_session`] on every device.
     pub async fn drop_session(&self, session: SessionId) -> Result<(), StoreError> {
         all(join_all(self.stores().map(|store| store.drop_session(session))).await)
     }
 
-    /// As [`Store::drop_unsealed`].
+    /// Calls [`Store::drop_unsealed`] on every device.
     pub async fn drop_unsealed(&self, target: &Target) -> Result<(), StoreError> {
         all(join_all(self.stores().map(|store| store.drop_unsealed(target))).await)
     }
 
-    /// As [`Store::readmit`].
+    /// Calls [`Store::readmit`] on every device.
     pub fn readmit(&self, segment: SegmentId) {
         self.stores().for_each(|store| store.readmit(segment));
     }
 
-    /// As [`Store::list`], in one order over all devices. Blocks on the disk.
+    /// Calls [`Store::list`] on every device and merges the results in segment order. Blocks on disk I/O.
     pub fn list(
         &self,
         session: Option<SessionId>,
@@ -143,17 +147,17 @@ impl Stores {
         Ok(listing::merge(pages.collect::<Result<_, _>>()?, limit))
     }
 
-    /// Chunks that are sealed here.
+    /// Returns the number of sealed chunks on all devices.
     pub fn sealed_chunks(&self) -> u64 {
         self.stores().map(|store| store.sealed_chunks()).sum()
     }
 
-    /// Segments that take cells.
+    /// Returns the number of open segments on all devices.
     pub fn open_segments(&self) -> usize {
         self.stores().map(|store| store.open_segments()).sum()
     }
 
-    /// Why writes are refused now, if every device refuses them.
+    /// Returns the reasons for refusing writes if every device refuses them, and `None` otherwise.
     pub fn refuses_writes(&self) -> Option<String> {
         let reasons = self.devices.iter().map(|device| Some((device, device.store.refuses_writes()?)));
         let reasons: Vec<_> = reasons.collect::<Option<_>>()?;
@@ -164,7 +168,7 @@ impl Stores {
         Some(named.collect::<Vec<_>>().join("; "))
     }
 
-    /// What each device may hold, holds, and is expected to take yet.
+    /// Returns the storage limit, used space and reserved space of each device.
     pub fn usage(&self) -> Result<Vec<wire::Device>, StoreError> {
         let usage = |DeviceStore { device, store }: &DeviceStore| {
             let usage = store.usage()?;
@@ -178,17 +182,17 @@ impl Stores {
         self.devices.iter().map(usage).collect()
     }
 
-    /// A record of the node itself, as each device has it.
+    /// Reads a system record from every device that has it.
     pub fn system_records(&self, name: &str) -> Result<Vec<Vec<u8>>, StoreError> {
         self.stores().filter_map(|store| store.system_record(name).transpose()).collect()
     }
 
-    /// Keeps a record of the node itself on every device; on stable storage on return.
+    /// Writes a system record to every device and syncs it to disk.
     pub async fn keep_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
         all(join_all(self.stores().map(|store| store.keep_system_record(name, value.clone()))).await)
     }
 
-    /// The same for one that may be lost in a crash.
+    /// Writes a system record to every device without syncing, so a crash may lose the update.
     pub async fn note_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
         all(join_all(self.stores().map(|store| store.note_system_record(name, value.clone()))).await)
     }
@@ -201,7 +205,7 @@ impl Stores {
         &self.devices[0].store
     }
 
-    /// The store that takes the cells of a chunk.
+    /// Returns the store that holds the target's segment. Opens a new segment on the best device if necessary.
     fn opened(
         &self,
         target: &Target,
@@ -215,7 +219,7 @@ impl Stores {
             return Ok(store);
         }
         let store = &self.devices[choose(&self.rooms()?)].store;
-        // A full one is to answer so, and to begin nothing.
+        // Fail before opening the segment if the device is full.
         store.require_room()?;
         store.begin(target, may_open)?;
         Ok(store)
@@ -238,7 +242,7 @@ impl<'a> Room<'a> {
     }
 }
 
-/// All succeeded, or one of the failures.
+/// Returns the first error in `outcomes`, if any.
 fn all(outcomes: Vec<Result<(), StoreError>>) -> Result<(), StoreError> {
     outcomes.into_iter().collect()
 }

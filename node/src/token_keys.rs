@@ -4,12 +4,13 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::wire::TokenKeys;
 use parking_lot::RwLock;
 
-/// What the elected master said readers' tokens are checked with. Nobody reads before it has spoken.
+/// The keys for verifying read tokens, as received from the elected master. All tokens are refused until the first
+/// heartbeat arrives.
 #[derive(Debug, Default)]
 pub(crate) struct HeardTokenKeys(RwLock<Option<TokenKeys>>);
 
 impl HeardTokenKeys {
-    /// Masters of an earlier version make no tokens, and say nothing here.
+    /// Stores the keys from a heartbeat. Format 1 masters issue no tokens and send `None`, which disables the check.
     pub(crate) fn hear(&self, keys: Option<TokenKeys>) {
         let keys = keys.unwrap_or_default();
         if self.0.read().as_ref() != Some(&keys) {
@@ -17,7 +18,7 @@ impl HeardTokenKeys {
         }
     }
 
-    /// Refuses to have a segment read without a token of it.
+    /// Fails unless `token` grants read access to `segment`.
     pub(crate) fn check(&self, segment: &[u8], token: &[u8]) -> Result<(), Refusal> {
         let segment = SegmentId::from_wire(segment)?;
         match self.0.read().as_ref() {
@@ -26,7 +27,7 @@ impl HeardTokenKeys {
         }
     }
 
-    /// A token for whoever has just sealed a segment; empty where none is needed.
+    /// Returns a read token for the writer that has just sealed `segment`. The token is empty if tokens are not in use.
     pub(crate) fn sign(&self, segment: SegmentId) -> Bytes {
         self.0.read().as_ref().and_then(|keys| keys.sign(segment)).unwrap_or_default()
     }
@@ -45,7 +46,7 @@ mod tests {
         let check = |token: &[u8]| heard.check(segment.as_bytes(), token).is_ok();
         assert!(!check(&[]));
         heard.hear(None);
-        assert!(check(&[]), "an earlier version makes no tokens");
+        assert!(check(&[]), "format 1 masters issue no tokens");
         let keys = TokenKeys::default().renewed([1; 32]);
         heard.hear(Some(keys.clone()));
         assert!(!check(&[]) && check(&keys.sign(segment).unwrap()) && check(&heard.sign(segment)));

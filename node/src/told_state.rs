@@ -11,18 +11,18 @@ use crate::stores::Stores;
 const RECORD: &str = "told-state";
 const ELECTION_ID_BYTES: usize = 16;
 
-/// How far the state of the masters was when one last said so: by this, masters find out that they were put back to an older copy
-/// of their data.
+/// The latest state mark received from an elected master. Masters compare it with their own state to detect that they
+/// were restored from an older copy of their data.
 ///
-/// A master leaves a mark only after it has seen the one before and goes on from there, so a mark is never
-/// replaced by one of an older copy.
+/// A master sends a mark only after it has checked that its state continues from the node's previous mark. A mark is
+/// therefore never replaced by a mark from an older copy.
 pub(crate) struct ToldState {
     latest: Mutex<Option<StateMark>>,
     stores: Arc<Stores>,
 }
 
 impl ToldState {
-    /// As the devices have it; one that was formed since has none.
+    /// Loads the newest mark found on any device. A new device has no mark.
     pub(crate) fn open(stores: Arc<Stores>) -> Result<Self, StoreError> {
         let kept = stores.system_records(RECORD)?;
         let damaged = |error: prost::DecodeError| StoreError::DamagedRecord { why: format!("{RECORD}: {error}") };
@@ -32,16 +32,16 @@ impl ToldState {
         Ok(Self { latest: Mutex::new(latest), stores })
     }
 
-    /// The latest mark.
+    /// Returns the latest mark.
     pub(crate) async fn latest(&self) -> Option<StateMark> {
         self.latest.lock().await.clone()
     }
 
-    /// Takes the mark of the elected master. That of another election is on stable storage on return. A higher index of the
-    /// same one gets there with the next write that does: before any chunk is sealed that was begun later.
+    /// Stores a mark from the elected master. A mark from a new election is durable on return. A higher index from the
+    /// same election becomes durable with the next synced write, and thus before any chunk started later is sealed.
     pub(crate) async fn hear(&self, mark: wire::StateMark) -> Result<(), Refusal> {
         if mark.election.len() != ELECTION_ID_BYTES {
-            return Err(Refusal::InvalidRequest { why: "the id of an election has 16 bytes".to_owned() });
+            return Err(Refusal::InvalidRequest { why: "the election id must be 16 bytes long".to_owned() });
         }
         let mut latest = self.latest.lock().await;
         let is_same_election = latest.as_ref().is_some_and(|latest| latest.election == mark.election);

@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::wire::Traffic;
 
-/// Counts the bytes of cells that clients read and write, since the process began.
+/// Counters of the cell bytes that clients have read and written since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficCount {
     read_bytes: AtomicU64,

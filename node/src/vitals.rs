@@ -6,22 +6,22 @@ use cairn_proto::wire;
 use crate::node::Node;
 use crate::store::StoreError;
 
-/// Tells how a node is, within its process.
+/// A handle for reading a node's metrics from within its process.
 #[derive(Clone)]
 pub struct NodeVitals {
     node: Arc<Node>,
 }
 
-/// How a node is.
+/// A snapshot of a node's metrics.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Vitals {
-    /// What it tells the masters.
+    /// The statistics that the node reports to the masters.
     pub stats: wire::GetStatsResponse,
-    /// Since the elected master last asked, or the process began.
+    /// Time since the last heartbeat from the elected master, or since the process started.
     pub unasked: Duration,
-    /// Further streams that may be read at a time.
+    /// Number of additional read streams that can start without waiting.
     pub free_read_streams: usize,
-    /// Further chunks that may be rebuilt at a time.
+    /// Number of additional rebuilds that can start without waiting.
     pub free_rebuilds: usize,
 }
 
@@ -30,7 +30,7 @@ impl NodeVitals {
         Self { node }
     }
 
-    /// How the node is now.
+    /// Returns the node's current metrics.
     pub fn take(&self) -> Result<Vitals, StoreError> {
         Ok(Vitals {
             stats: self.node.stats()?,
@@ -40,7 +40,7 @@ impl NodeVitals {
         })
     }
 
-    /// Whether it belongs to a cluster.
+    /// Returns true if the node has joined a cluster.
     pub fn has_cluster(&self) -> bool {
         self.node.cluster().is_some()
     }

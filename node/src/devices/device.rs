@@ -13,18 +13,18 @@ use super::{DATABASE_FOLDER, DEVICE_LOCK, SOLE_DEVICE, STAGING_FOLDER};
 use crate::device_config::DeviceConfig;
 use crate::identity::Identity;
 
-/// A directory with a store, locked for this process.
+/// A device directory that is locked by this process.
 #[derive(Debug)]
 pub struct Device {
     name: String,
     dir: PathBuf,
     limit_bytes: Option<u64>,
-    /// The lock of the node's directory holds for its only device.
+    /// `None` for the implicit device, which the lock on the node directory protects.
     _lock: Option<File>,
 }
 
 impl Device {
-    /// The directory of a node that has no other.
+    /// Returns the implicit device of a node that stores its chunks in the node directory.
     pub(crate) fn sole(dir: &Path, limit_bytes: Option<u64>) -> Self {
         Self { name: SOLE_DEVICE.to_owned(), dir: dir.to_owned(), limit_bytes, _lock: None }
     }
@@ -35,7 +35,7 @@ impl Device {
         Ok(Self { name: config.name.clone(), dir: config.dir.clone(), limit_bytes, _lock: Some(lock) })
     }
 
-    /// Makes a directory a device of a node; it is on stable storage on return.
+    /// Initializes a directory as a new device of the given node. The device file is durable on return.
     pub(crate) fn form(config: &DeviceConfig, identity: &Identity) -> Result<(DeviceId, Self), DeviceError> {
         create_data_dir(&config.dir).map_err(io_error(&config.dir))?;
         if let Some(parent) = config.dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -45,34 +45,35 @@ impl Device {
         let device = DeviceId::generate();
         let (node, node_name) = (identity.node, identity.name.clone());
         DeviceFile { device, name: config.name.clone(), node, node_name }.write(&config.dir)?;
-        tracing::info!(device = config.name, id = %device, dir = %config.dir.display(), "a device is formed");
+        tracing::info!(device = config.name, id = %device, dir = %config.dir.display(), "initialized a new device");
         fail_point!("device-formed", |_| Err(io_error(&config.dir)(io::ErrorKind::Interrupted.into())));
         Ok((device, formed))
     }
 
-    /// Its name.
+    /// Returns the device's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Bytes it may hold, if less than the disk gives.
+    /// Returns the configured storage limit, if any.
     pub fn limit_bytes(&self) -> Option<u64> {
         self.limit_bytes
     }
 
-    /// Where the database lies.
+    /// Returns the path of the database directory.
     pub fn database(&self) -> PathBuf {
         self.dir.join(DATABASE_FOLDER)
     }
 
-    /// Where tables are written before they are ingested; on the database's file system, so that a
-    /// table moves in without a copy.
+    /// Returns the directory in which tables are written before ingestion. It is on the same file system as the
+    /// database, so ingestion does not copy the tables.
     pub fn staging(&self) -> PathBuf {
         self.dir.join(STAGING_FOLDER)
     }
 }
 
-/// Takes a file's lock, which the kernel gives back when the process ends, however it ends. `None`: another process has it.
+/// Locks the file at `path`, or returns `None` if another process holds the lock. The kernel releases the lock when the
+/// process exits, even after a crash.
 pub(crate) fn lock(path: &Path) -> io::Result<Option<File>> {
     let file = File::options().create(true).truncate(false).write(true).open(path)?;
     match file.try_lock() {

@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 use super::error::DeviceError;
 use super::examination::io_error;
 
-/// Version of everything below a device's directory. Raised when an older program could misread it.
+/// Format version of a device directory. Increase it whenever an older binary could misread the contents.
 pub(super) const DEVICE_FORMAT: u32 = 1;
 
 pub(super) const DEVICE_FILE: &str = "device.toml";
-/// Where a crash leaves one that was not named yet.
+/// Temporary file that remains if the process crashes while writing the device file.
 pub(super) const DEVICE_DRAFT: &str = "device.toml.new";
 
-/// Which device a directory is, and of which node. The node's identity says to which cluster it belongs.
+/// The contents of `device.toml`, which identify a device and its node. The cluster id is in the node's identity file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DeviceFile {
     pub(crate) device: DeviceId,
     pub(crate) name: String,
     pub(crate) node: NodeId,
-    /// For people.
+    /// The node's name, used only in error messages.
     pub(crate) node_name: String,
 }
 
@@ -40,7 +40,7 @@ struct FormatText {
 }
 
 impl DeviceFile {
-    /// The file in `dir`.
+    /// Reads the device file in `dir`.
     pub(super) fn read(dir: &Path) -> Result<Self, DeviceError> {
         let path = dir.join(DEVICE_FILE);
         let text = fs::read_to_string(&path).map_err(io_error(&path))?;
@@ -59,7 +59,7 @@ impl DeviceFile {
         })
     }
 
-    /// Writes it. File, name and folder are synced before it returns.
+    /// Writes the device file atomically, and syncs both the file and its directory.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), DeviceError> {
         let text = DeviceText {
             format: DEVICE_FORMAT,
@@ -68,7 +68,7 @@ impl DeviceFile {
             node_name: self.node_name.clone(),
             node: self.node.to_string(),
         };
-        let text = toml::to_string(&text).expect("five plain fields are valid TOML");
+        let text = toml::to_string(&text).expect("strings and integers always serialize to TOML");
         let path = dir.join(DEVICE_FILE);
         replace_file(&path, text.as_bytes()).map_err(io_error(&path))
     }

@@ -3,127 +3,130 @@ use std::path::PathBuf;
 
 use super::device_file::DEVICE_FORMAT;
 
-/// Why the devices of a node are refused. Nothing in them was changed.
+/// An error that prevents a node from using its devices. The data on the devices is left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The affected path.
         path: PathBuf,
-        /// What it answered.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another process has it.
-    #[error("device {name}: {dir} is in use by another process; stop that one first")]
+    /// Another process has locked the device.
+    #[error("device {name}: {dir} is in use by another process; stop that process first")]
     Locked {
-        /// The device.
+        /// The device name.
         name: String,
-        /// Its directory.
+        /// The device directory.
         dir: PathBuf,
     },
-    /// Its file cannot be read.
-    #[error("{path} is damaged ({why}); restore that file, or give the device up: {}", giving_up("its name"))]
+    /// The device file cannot be parsed.
+    #[error("{path} is damaged ({why}); restore the file, or {}", giving_up("NAME"))]
     Damaged {
-        /// The file.
+        /// The path of the device file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
-    /// Written by a newer program.
-    #[error("{dir} has format {found}, this program knows up to {DEVICE_FORMAT}; start the newer version again")]
+    /// The device was written by a newer version of Cairn.
+    #[error("{dir} has format {found}, but this version supports only formats up to {DEVICE_FORMAT}; run a newer version")]
     Newer {
-        /// The directory.
+        /// The device directory.
         dir: PathBuf,
-        /// Its format.
+        /// The format version in the device file.
         found: u32,
     },
-    /// The database lost files.
+    /// Essential database files are missing.
     #[error(
-        "{dir} is incomplete: {missing} is missing. Put it back, or move the folder aside to have the node go on \
-             without the chunks in it: they are made again from other nodes. Keep it until `cairn fsck` misses nothing"
+        "the database in {dir} is incomplete: {missing} is missing. Restore the file, or move the directory \
+         aside and restart the node to have its chunks rebuilt from other nodes. Keep the old directory until \
+         `cairn fsck` reports no missing data"
     )]
     Truncated {
-        /// The database's folder.
+        /// The database directory.
         dir: PathBuf,
-        /// What is not there.
+        /// The missing file.
         missing: &'static str,
     },
-    /// A device of this node is not where it was.
-    #[error("device {name} is missing: nothing is in {dir}. Mount its disk there; if it is lost, {}", giving_up(name))]
+    /// The directory of a known device is empty or does not exist.
+    #[error("device {name} is missing: {dir} is empty or does not exist. Mount its disk there; if the disk is lost, {}", giving_up(name))]
     Missing {
-        /// The device.
+        /// The device name.
         name: String,
-        /// Where it should be.
+        /// The configured directory.
         dir: PathBuf,
     },
-    /// A device of this node is not in its configuration.
-    #[error("device {name} is not in the configuration any more; name it again, or {}", giving_up(name))]
+    /// A known device is missing from the configuration.
+    #[error("device {name} is no longer in the configuration; add it back, or {}", giving_up(name))]
     NotConfigured {
-        /// The device.
+        /// The device name.
         name: String,
     },
-    /// The node's directory keeps chunks, and is not among its devices.
-    #[error("{dir} keeps chunks of this node; name it among its devices: {{ name = \"{name}\", dir = \"{dir}\" }}")]
+    /// The node directory holds chunks but is not listed in `devices`.
+    #[error("{dir} holds chunks of this node but is not listed in devices; add {{ name = \"{name}\", dir = \"{dir}\" }}")]
     Undivided {
-        /// The node's directory.
+        /// The node directory.
         dir: PathBuf,
-        /// A name for it.
+        /// The suggested device name.
         name: &'static str,
     },
-    /// Something else lives there.
-    #[error("{dir} holds something else ({what}) and no device; name an empty directory for device {name}")]
+    /// The device directory contains unrelated files.
+    #[error("{dir} is not a device and is not empty (it contains {what}); use an empty directory for device {name}")]
     Occupied {
-        /// The device.
+        /// The device name.
         name: String,
-        /// Its directory.
+        /// The device directory.
         dir: PathBuf,
-        /// Some of what is there.
+        /// One of the entries found in the directory.
         what: String,
     },
-    /// Made for another node.
-    #[error("{dir} is a device of {theirs}, not of this node; the disks of two nodes may have been exchanged")]
+    /// The device belongs to another node.
+    #[error("{dir} is a device of {theirs}, not of this node; check whether the disks of two nodes were swapped")]
     OtherNode {
-        /// The directory.
+        /// The device directory.
         dir: PathBuf,
-        /// The node that it belongs to.
+        /// The node that owns the device.
         theirs: String,
     },
-    /// Made under another name.
-    #[error("{dir} is device {found}, the configuration names it {name}; two disks may have been exchanged")]
+    /// The device was initialized under a different name.
+    #[error("{dir} holds device {found}, but is configured as device {name}; check whether two disks were swapped")]
     OtherDevice {
-        /// The directory.
+        /// The device directory.
         dir: PathBuf,
-        /// Its name.
+        /// The name in the device file.
         found: String,
-        /// The name that was expected.
+        /// The name in the configuration.
         name: String,
     },
-    /// The node went on without it, and what it keeps was made again elsewhere.
-    #[error("device {name} was given up, and its chunks were made again; empty {dir} to use the disk anew")]
+    /// The device was removed with `--without-device`, and its chunks are rebuilt elsewhere.
+    #[error("device {name} was permanently removed from this node and its chunks are obsolete; empty {dir} to reuse \
+     the disk")]
     GivenUp {
-        /// The device.
+        /// The device name.
         name: String,
-        /// Its directory.
+        /// The device directory.
         dir: PathBuf,
     },
-    /// Two names lead to one directory.
-    #[error("devices {one} and {other} are the same directory {dir}; give each one of its own")]
+    /// The paths of two devices resolve to the same directory.
+    #[error("devices {one} and {other} both resolve to the directory {dir}; give each device its own directory")]
     SameDirectory {
-        /// A device.
+        /// The name of the first device.
         one: String,
-        /// Another.
+        /// The name of the second device.
         other: String,
-        /// Where both lead.
+        /// The resolved directory.
         dir: PathBuf,
     },
-    /// Nothing to keep chunks on.
-    #[error("no device is left; name an empty directory for a new one")]
+    /// All devices were removed, so the node cannot store chunks.
+    #[error("the node has no devices left; configure a new device with an empty directory")]
     NoneLeft,
 }
 
 fn giving_up(name: &str) -> String {
     format!(
-        "start the node with --without-device {name}: it goes on without it, and its chunks are made again elsewhere"
+        "start the node with --without-device {name} to remove the device permanently and rebuild its chunks \
+         elsewhere"
     )
 }

@@ -5,26 +5,26 @@ use super::device_file::{DEVICE_DRAFT, DEVICE_FILE, DeviceFile};
 use super::error::DeviceError;
 use super::{DATABASE_FOLDER, DEVICE_LOCK, STAGING_FOLDER};
 
-/// What a device's directory turns out to be.
+/// The result of inspecting a device directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DirectoryContents {
-    /// Nothing, or there is no such directory.
+    /// The directory is empty or does not exist.
     Nothing,
-    /// A device.
+    /// The directory contains a device file.
     Device {
-        /// Which.
+        /// The parsed device file.
         file: DeviceFile,
-        /// Whether it keeps anything.
+        /// Whether the directory contains a database.
         has_database: bool,
     },
-    /// A database without a device's file: in the node's own directory, from when it had no devices.
+    /// A database without a device file, as in the directory of a node that has run without `devices`.
     Undivided,
-    /// Something else, for instance this.
+    /// The directory contains unrelated files. Holds the name of one such file.
     Else(String),
 }
 
-/// Looks into the directory of a device, and changes nothing. `ours` are names that count as nothing: those of the node's
-/// own files, if it is its directory too, and folders of other devices.
+/// Inspects a device directory without changing it. Entries listed in `ours` are ignored: these are the node's own
+/// files and the directories of other devices.
 pub(crate) fn examine(dir: &Path, ours: &[String]) -> Result<DirectoryContents, DeviceError> {
     let names = names_in(dir)?;
     let has_database = !database_is_gone(&dir.join(DATABASE_FOLDER))?;
@@ -39,7 +39,7 @@ pub(crate) fn examine(dir: &Path, ours: &[String]) -> Result<DirectoryContents, 
     Ok(other.map_or(DirectoryContents::Nothing, DirectoryContents::Else))
 }
 
-/// Whether the whole database is gone, as opposed to some of it.
+/// Returns true if no database exists in the directory. Fails if only part of a database is present.
 pub(crate) fn database_is_gone(database: &Path) -> Result<bool, DeviceError> {
     let names = names_in(database)?;
     let starts = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
@@ -54,7 +54,7 @@ pub(crate) fn database_is_gone(database: &Path) -> Result<bool, DeviceError> {
     }
 }
 
-/// The names in a directory; none if it is not there.
+/// Lists the entry names of a directory. Returns an empty list if the directory does not exist.
 pub(crate) fn names_in(dir: &Path) -> Result<Vec<String>, DeviceError> {
     let read = || -> io::Result<Vec<String>> {
         fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()

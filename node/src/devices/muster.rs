@@ -6,40 +6,42 @@ use super::SOLE_DEVICE;
 use super::error::DeviceError;
 use super::examination::DirectoryContents;
 
-/// A device that the node's identity names.
+/// A device that is listed in the node's identity file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) device: DeviceId,
     pub(crate) name: String,
 }
 
-/// What the node knows of itself before it looks at its devices.
+/// The node state against which the device directories are validated at startup.
 #[derive(Debug)]
 pub(crate) struct Roster<'a> {
-    /// The node; `None` before its first start.
+    /// The node id, or `None` before the first start.
     pub(crate) node: Option<NodeId>,
-    /// Its own directory.
+    /// The node directory.
     pub(crate) home: PathBuf,
-    /// Whether that keeps chunks although no device is known.
+    /// Whether the node directory holds a database although the identity lists no devices.
     pub(crate) is_undivided: bool,
-    /// Its devices at the last start.
+    /// The devices used at the previous start.
     pub(crate) known: &'a [Known],
-    /// Names that it is to go on without.
+    /// Names of the devices to remove (`--without-device`).
     pub(crate) without: &'a [String],
 }
 
-/// A device that the node starts with.
+/// A device that passed validation and will be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Mustered {
-    /// Its place in the configuration.
+    /// The device's index in the configuration.
     pub(crate) index: usize,
-    /// `None`: it is new, and yet to be formed.
+    /// The device id, or `None` if the device is new and must be initialized.
     pub(crate) device: Option<DeviceId>,
     pub(crate) has_database: bool,
 }
 
-/// Decides which devices the node starts with, from the names, directories and findings of those that are configured. Refused
-/// as soon as one is not what it should be: whatever is taken for empty is filled, and whatever is missing is missed.
+/// Selects the devices to use, given the name, directory and contents of each configured device.
+///
+/// Fails on the first unexpected directory, because a device that is mistaken for empty would be written to and its
+/// chunks would be reported as lost.
 pub(crate) fn muster(
     roster: &Roster<'_>,
     configured: &[(String, PathBuf, DirectoryContents)],
@@ -63,7 +65,7 @@ pub(crate) fn muster(
 }
 
 impl Roster<'_> {
-    /// The device that a directory is, and whether it keeps anything.
+    /// Validates one directory. Returns its device id (`None` for a new device) and whether it holds a database.
     fn judge(
         &self,
         name: &str,
@@ -87,7 +89,7 @@ impl Roster<'_> {
             }
             DirectoryContents::Device { file, has_database } => match known {
                 Some(known) if known.device == file.device => Ok((Some(file.device), *has_database)),
-                // Its forming broke off before the identity named it.
+                // Initialization was interrupted before the device was added to the identity file.
                 None if !has_database || was_undivided => Ok((Some(file.device), *has_database)),
                 Some(_) | None => Err(DeviceError::GivenUp { name, dir }),
             },
@@ -166,7 +168,7 @@ mod tests {
         assert_eq!(
             muster(&roster(&all[..1], &slow), &back).unwrap(),
             [kept(0, FAST)],
-            "the option may be left in place"
+            "repeating --without-device is allowed"
         );
         let both = [slow[0].clone(), "fast".to_owned()];
         assert!(matches!(muster(&roster(&all, &both), &found), Err(DeviceError::NoneLeft)));

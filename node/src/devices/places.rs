@@ -5,24 +5,25 @@ use super::error::DeviceError;
 use super::examination::{DirectoryContents, examine};
 use crate::device_config::DeviceConfig;
 
-/// Where a node is to keep chunks.
+/// The settings that determine where a node stores its chunks.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Places<'a> {
-    /// The devices; without any, the node's directory is the only one.
+    /// The configured devices. If empty, the node directory is the only device.
     pub devices: &'a [DeviceConfig],
-    /// Names of lost devices that the node is to go on without.
+    /// Names of lost devices to remove permanently.
     pub without: &'a [String],
-    /// Bytes that may be stored where there is only the directory.
+    /// The storage limit that applies if no devices are configured.
     pub limit_bytes: Option<u64>,
 }
 
 impl Places<'_> {
-    /// Whether the node's directory is to be its only device.
+    /// Returns true if the node directory is the only device.
     pub(crate) fn is_sole(&self) -> bool {
         self.devices.is_empty() && !self.without.iter().any(|name| name == SOLE_DEVICE)
     }
 
-    /// The devices of the node in `home`. If none is named, its directory is one.
+    /// Returns the effective device list of the node in `home`, which is the node directory itself if no devices are
+    /// configured. Fails if two devices resolve to the same directory.
     pub(crate) fn settled(&self, home: &Path) -> Result<Vec<DeviceConfig>, DeviceError> {
         if self.devices.is_empty() {
             let limit = self.limit_bytes.map(bytesize::ByteSize::b);
@@ -43,7 +44,7 @@ impl Places<'_> {
         Ok(self.devices.iter().zip(real).map(config).collect())
     }
 
-    /// Names in a directory below which devices lie.
+    /// Returns the names of the entries in `dir` that are, or contain, device directories.
     pub(crate) fn folders_in(&self, dir: &Path) -> Vec<String> {
         let below = |config: &DeviceConfig| {
             let first = config.dir.strip_prefix(dir).ok()?.components().next()?;
@@ -52,7 +53,7 @@ impl Places<'_> {
         self.devices.iter().filter_map(below).collect()
     }
 
-    /// What each device's directory turns out to be. `of_node` are the names of the node's own files.
+    /// Inspects the directory of each device. The node's own files, listed in `of_node`, are ignored.
     pub(crate) fn examine(
         &self,
         home: &Path,
@@ -70,7 +71,7 @@ impl Places<'_> {
     }
 }
 
-/// What links lead to, where there is something.
+/// Resolves symbolic links, or returns `path` unchanged if it cannot be resolved.
 fn real_path(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

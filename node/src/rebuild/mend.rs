@@ -10,23 +10,24 @@ use super::{Pace, Rebuild, RebuildError, RebuildProgress, RowRun, bytes_of};
 use crate::store::{CellMark, Inspected, Inspector, Position, StoreError, Tally};
 use crate::stores::Stores;
 
-/// Cells to be written that are held until all of the chunk was seen; what is more is read and made a second time.
+/// Maximum size of the repaired cells buffered until the whole chunk is inspected. Cells beyond this limit are read and
+/// reconstructed a second time.
 const HELD_BYTES: usize = 16 << 20;
 
-/// What a piece of a chunk needs.
+/// The cells to rewrite in one batch of rows.
 struct Work {
     row_length: usize,
-    /// Rows whose cells are right, and lie where they cannot stay.
+    /// Rows whose cells are intact but must be moved out of a damaged table or retired generation.
     to_move: Vec<u64>,
-    /// Rows whose cells are made from other chunks'.
+    /// Rows whose cells must be reconstructed from other chunks.
     to_make: Vec<u64>,
-    /// Count, bytes and digest of all these cells.
+    /// Count, size and digest of the cells to rewrite.
     tally: Tally,
-    /// The cells themselves, if they are held.
+    /// The cells to rewrite, if they fit in the buffer.
     frames: Option<Vec<Frame>>,
 }
 
-/// A chunk that is being looked at.
+/// The state of the inspection phase of an in-place repair.
 struct ChunkMending {
     inspector: Inspector,
     coder: Coder,
@@ -36,9 +37,9 @@ struct ChunkMending {
 }
 
 impl Rebuild {
-    /// Puts the chunk right where it is: what cannot be read is made from other chunks, cell by cell. Nothing is written
-    /// before the sum over all cells, those that are there and those that were made, is the one on record. Makes the
-    /// whole chunk if it is not here at all.
+    /// Repairs the chunk in place by reconstructing each unreadable cell from other chunks. Nothing is written until
+    /// the existing and reconstructed cells together match the chunk's record. Rebuilds the whole chunk if this node
+    /// does not have it.
     pub(crate) async fn mend(
         self,
         stores: Arc<Stores>,
@@ -61,7 +62,7 @@ impl Rebuild {
         };
         let works = self.inspect(&mut inspection, background, &progress).await?;
         if inspection.tally != expected {
-            let why = "the cells that are there and those that were made are not what is on record".to_owned();
+            let why = "the existing and reconstructed cells do not match the chunk's record".to_owned();
             return Err(StoreError::SealMismatch { why }.into());
         }
         for work in works {
@@ -72,7 +73,7 @@ impl Rebuild {
         Ok(store.end_mending(mending).await?)
     }
 
-    /// Looks at every cell, and makes those that cannot be read.
+    /// Inspects every cell of the chunk and reconstructs the unreadable cells.
     async fn inspect(
         &self,
         inspection: &mut ChunkMending,
@@ -124,7 +125,8 @@ impl Rebuild {
         Ok(Some(Work { row_length, to_move, to_make, tally, frames: is_held.then_some(frames) }))
     }
 
-    /// The cells of a piece that are to be written: as they were when all of the chunk was right.
+    /// Returns the cells to rewrite for one batch. Cells that were not buffered are read again and must match the
+    /// result of the inspection.
     async fn frames_of(&self, inspection: &ChunkMending, work: Work) -> Result<Vec<Frame>, RebuildError> {
         if let Some(frames) = work.frames {
             return Ok(frames);
@@ -139,7 +141,7 @@ impl Rebuild {
         if tally_of(&frames) == work.tally {
             return Ok(frames);
         }
-        let why = "its cells changed while it was put right".to_owned();
+        let why = "its cells changed during the repair".to_owned();
         Err(StoreError::Broken { segment: self.segment, why }.into())
     }
 

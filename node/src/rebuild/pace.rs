@@ -2,19 +2,19 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Spreads work over time.
+/// A throttle that limits the average rate of one task.
 pub(crate) struct Pace {
     start: Instant,
     bytes_per_second: u64,
 }
 
 impl Pace {
-    /// From now on. 0: without a limit.
+    /// Starts the clock. A rate of 0 means no limit.
     pub(crate) fn start(bytes_per_second: u64) -> Self {
         Self { start: Instant::now(), bytes_per_second }
     }
 
-    /// Waits until so much may have been done since the start.
+    /// Waits until the rate allows a total of `bytes` since the start.
     pub(crate) async fn wait(&self, bytes: u64) {
         if self.bytes_per_second > 0 {
             sleep_until(self.start + self.time_for(bytes)).await;

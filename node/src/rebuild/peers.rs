@@ -5,22 +5,22 @@ use cairn_proto::transport::{Connector, DirectChannel, InvalidAddress, Liveness}
 use lru::LruCache;
 use parking_lot::Mutex;
 
-/// Nodes whose connections are kept.
-const KEPT_PEERS: NonZeroUsize = NonZeroUsize::new(256).expect("not 0");
+/// Maximum number of cached connections.
+const KEPT_PEERS: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is not zero");
 
-/// Connections to the nodes that chunks are made from, by address: a small chunk takes less time than to connect.
+/// A cache of connections to rebuild sources, keyed by address. Connecting takes longer than reading a small chunk.
 pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
     known: Mutex<LruCache<String, DirectChannel>>,
 }
 
 impl Peers {
-    /// Nothing is connected before it is first read from.
+    /// Creates an empty cache. Connections are established on first use.
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
         Self { connector, known: Mutex::new(LruCache::new(KEPT_PEERS)) }
     }
 
-    /// The way to the node at an address that the elected master named.
+    /// Returns the channel to `address`, which must come from the elected master.
     pub(crate) fn at(&self, address: &str) -> Result<DirectChannel, InvalidAddress> {
         if let Some(known) = self.known.lock().get(address) {
             return Ok(known.clone());

@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 
 use super::Rebuild;
 
-/// A node that sends nothing for this long is given up.
+/// Time without data after which a source is considered failed.
 const STALL: Duration = Duration::from_secs(5);
 
-/// Why cells were not read.
+/// The reason a read from a source failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReadFailure {
-    /// One of them is damaged; others of the chunk may be right.
+    /// A cell is damaged. The chunk's other cells may still be intact.
     Cell(String),
-    /// Nothing more is to be had there.
+    /// The source cannot be used at all.
     Source(String),
 }
 
@@ -28,7 +28,7 @@ impl From<String> for ReadFailure {
     }
 }
 
-/// A chunk of the segment, at its node. Once it failed it is not asked again.
+/// A chunk on another node that a rebuild reads from. A source that has failed is not used again.
 pub(crate) struct Source {
     chunk: u8,
     channel: DirectChannel,
@@ -44,12 +44,12 @@ impl Source {
         usize::from(self.chunk)
     }
 
-    /// Why it cannot be read from, if so.
+    /// Returns the reason the source failed, if it has failed.
     pub(super) fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
 
-    /// Its cells of rows of one length, each checked.
+    /// Reads and validates the source's cells for `rows`, which must all have the same length.
     pub(super) async fn read(
         &self,
         rebuild: &Rebuild,
@@ -59,10 +59,10 @@ impl Source {
         let read = self.try_read(rebuild, rows, row_length).await;
         read.inspect_err(|failure| match failure {
             ReadFailure::Cell(why) => {
-                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "a cell to rebuild from is damaged");
+                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "a source cell for a rebuild is damaged");
             }
             ReadFailure::Source(why) => {
-                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "a chunk cannot be read to rebuild");
+                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "cannot read a source chunk for a rebuild");
                 self.failure.lock().get_or_insert(why.clone());
             }
         })
@@ -78,7 +78,7 @@ impl Source {
             background: true,
             token: rebuild.token.clone(),
         };
-        let stalled = || format!("sent nothing for {} s", STALL.as_secs());
+        let stalled = || format!("the node sent no data for {} s", STALL.as_secs());
         let refused = |status| match WireRefusal::from(status) {
             refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
             other => ReadFailure::Source(other.to_string()),
@@ -95,14 +95,14 @@ impl Source {
             self.channel.unless_stalled(STALL, messages.message()).await.ok_or_else(stalled)?.map_err(refused)?
         {
             for cell in message.cells {
-                let row = *rows.get(cells.len()).ok_or_else(|| "sent more cells than were asked for".to_owned())?;
+                let row = *rows.get(cells.len()).ok_or_else(|| "the node sent more cells than requested".to_owned())?;
                 cells.push(self.checked(rebuild, row, row_length, cell).map_err(ReadFailure::Cell)?);
             }
         }
         if cells.len() == rows.len() {
             Ok(cells)
         } else {
-            Err(ReadFailure::Source("ended before the last cell".to_owned()))
+            Err(ReadFailure::Source("the response ended before the last cell".to_owned()))
         }
     }
 
@@ -111,12 +111,12 @@ impl Source {
         frame.check_id(&rebuild.cell_id(row, self.chunk)).map_err(|error| error.to_string())?;
         let length = rebuild.layout.cell_length(row_length, self.chunk());
         if frame.payload_len() != length {
-            return Err(format!("a cell of {} bytes, not {length}", frame.payload_len()));
+            return Err(format!("the cell has length {}, expected {length}", frame.payload_len()));
         }
         Ok(frame.payload())
     }
 
-    /// Runs of rows within stripes.
+    /// Groups `rows` into contiguous ranges within each stripe.
     fn ranges(&self, rebuild: &Rebuild, rows: &[u64]) -> Vec<wire::CellRange> {
         let mut ranges: Vec<wire::CellRange> = Vec::new();
         for row in rows {

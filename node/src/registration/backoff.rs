@@ -3,8 +3,7 @@ use std::time::Duration;
 const FIRST_MS: u64 = 50;
 const LIMIT_MS: u64 = 2_000;
 
-/// Waits between attempts: doubling up to a limit, and spread so that nodes which lost the same master do
-/// not come back in step.
+/// Exponential backoff with jitter, so that nodes that lost the same master do not all retry at the same time.
 pub(super) struct Backoff {
     ceiling_ms: u64,
 }
@@ -14,7 +13,7 @@ impl Backoff {
         Self { ceiling_ms: FIRST_MS }
     }
 
-    /// The next wait, between half and all of the present ceiling, as `random` has it.
+    /// Returns the next delay, which `random` selects between half of the current ceiling and the full ceiling.
     pub(super) fn next(&mut self, random: u64) -> Duration {
         let ceiling_ms = self.ceiling_ms;
         self.ceiling_ms = (ceiling_ms * 2).min(LIMIT_MS);

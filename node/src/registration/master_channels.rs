@@ -7,8 +7,8 @@ use tonic::Status;
 
 use super::Ring;
 
-/// Connections for one search of the elected master. They are kept between attempts, so that a master that is slow to
-/// connect is reached by a later one.
+/// The connections used during one search for the elected master. They are reused across attempts, so a later attempt
+/// can reach a master that is slow to connect.
 pub(crate) struct MasterChannels {
     connector: Arc<dyn Connector>,
     channels: HashMap<String, DirectChannel>,
@@ -22,7 +22,7 @@ impl MasterChannels {
     /// Connects to the current master of `ring`. Fails early if that is slow and another master accepts a connection.
     pub(crate) async fn connect(&mut self, ring: &Ring) -> Result<RegistryClient, Status> {
         let channel = self.channel(ring.current()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        // An invalid address is reported when its turn comes.
+        // An invalid address is reported when it becomes the current master.
         let others = || ring.others().filter_map(|other| self.channel(other).ok()).collect();
         channel.connect_unless_overtaken(others).await.map_err(|error| Status::from_error(error.into()))?;
         Ok(RegistryClient::new(channel))

@@ -1,14 +1,14 @@
-/// Masters that are remembered besides those of the configuration.
+/// Maximum number of learned master addresses, in addition to the configured addresses.
 const LEARNED_LIMIT: usize = 16;
 
-/// The masters in a ring, and one that another named as elected.
+/// A round-robin list of master addresses that follows redirects to the elected master.
 pub(crate) struct Ring {
-    /// Those that it was made of, and behind them what it has learned.
+    /// The configured addresses, followed by the learned addresses.
     masters: Vec<String>,
     configured: usize,
     position: usize,
     named: Option<String>,
-    /// Hints followed since the last time a wait was due.
+    /// Number of redirects followed since the last backoff.
     followed: usize,
 }
 
@@ -17,7 +17,7 @@ impl Ring {
         Self { configured: masters.len(), masters, position: 0, named: None, followed: 0 }
     }
 
-    /// Takes over where all masters are now. Says whether that is new.
+    /// Replaces the learned master addresses. Returns true if they changed.
     pub(crate) fn learn(&mut self, masters: Vec<String>) -> bool {
         let mut learned = Vec::new();
         for master in masters {
@@ -35,12 +35,12 @@ impl Ring {
         true
     }
 
-    /// Those that it was not made of.
+    /// Returns the learned addresses, excluding the configured ones.
     pub(crate) fn learned(&self) -> &[String] {
         &self.masters[self.configured..]
     }
 
-    /// The master to try now, or the last one that was tried.
+    /// Returns the address of the master to try.
     pub(crate) fn current(&self) -> &str {
         self.named.as_deref().unwrap_or_else(|| &self.masters[self.position % self.masters.len()])
     }
@@ -50,7 +50,7 @@ impl Ring {
         self.masters.iter().map(String::as_str).filter(|master| *master != self.current())
     }
 
-    /// The current one does not answer: the next in the ring.
+    /// Advances to the next master after the current master failed.
     pub(crate) fn advance(&mut self) {
         self.followed = 0;
         if self.named.take().is_none() {
@@ -58,8 +58,8 @@ impl Ring {
         }
     }
 
-    /// Turns to the master that was named as elected. Says no, and goes on in the ring, when none was
-    /// named or masters keep naming one another.
+    /// Follows a redirect to the elected master. Returns false and advances to the next master if `elected` is empty or
+    /// the redirects form a loop.
     pub(crate) fn follow(&mut self, elected: &str) -> bool {
         if elected.is_empty() || self.followed > self.masters.len() {
             self.named = None;

@@ -14,17 +14,17 @@ use tokio::time::{sleep, timeout};
 use crate::connectors::Connectors;
 use crate::registration::{MasterChannels, Ring};
 
-/// Nodes whose connections are kept.
-const KEPT_NODES: NonZeroUsize = NonZeroUsize::new(256).expect("not 0");
-/// How long the masters are asked for one node. What is written cannot be committed without them either.
+/// Maximum number of nodes with cached connections.
+const KEPT_NODES: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is not zero");
+/// Timeout for looking up a node's address. If the masters are unreachable, the write cannot be committed anyway.
 const LOCATE_LIMIT: Duration = Duration::from_secs(10);
-/// A node that answers probes and finishes nothing for this long is left behind: before the writer takes this node for one
-/// that hangs.
+/// Time without progress after which a node that still responds to probes is considered hung. It must expire before the
+/// writer considers this node hung.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
-/// Wait after all masters were asked in vain.
+/// Delay between two lookup attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Where other nodes are. Only the masters say: an address from elsewhere is never connected to.
+/// A cache of connections to other nodes. Addresses come only from the masters, never from a client.
 pub(super) struct Directory {
     masters: Vec<String>,
     connectors: Connectors,
@@ -37,23 +37,23 @@ struct Known {
     probed: DirectChannel,
 }
 
-/// The way to a node.
+/// A connection to another node, with its failure detector.
 #[derive(Clone)]
 pub(super) struct Way {
     pub(super) client: ChunksClient,
     vigil: Arc<Vigil>,
 }
 
-/// Why a node cannot be reached.
+/// The reason a node's address could not be resolved.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LocateError {
-    #[error("the masters did not say within {} s where it is", LOCATE_LIMIT.as_secs())]
+    #[error("the masters did not return the node's address within {} s", LOCATE_LIMIT.as_secs())]
     NoAnswer,
-    #[error("the masters do not know it: {0}")]
+    #[error("the masters do not know the node: {0}")]
     Unknown(Refusal),
-    #[error("the masters' answer is invalid: {0}")]
+    #[error("invalid response from the masters: {0}")]
     InvalidAnswer(Refusal),
-    #[error("its data is another incarnation by now")]
+    #[error("the node's incarnation has changed")]
     OtherIncarnation,
     #[error(transparent)]
     Address(#[from] InvalidAddress),
@@ -64,7 +64,7 @@ impl Directory {
         Self { masters, connectors, known: Mutex::new(LruCache::new(KEPT_NODES)) }
     }
 
-    /// The way to a node, in one life of its data.
+    /// Returns a connection to the given incarnation of a node, and looks up its address if necessary.
     pub(super) async fn find(&self, node: NodeId, incarnation: IncarnationId) -> Result<Way, LocateError> {
         if let Some(known) = self.known.lock().get(&node).filter(|known| known.incarnation == incarnation) {
             return Ok(known.way.clone());
@@ -81,7 +81,7 @@ impl Directory {
         Ok(way)
     }
 
-    /// Waits for what a node does, however long it takes, unless the node is gone.
+    /// Awaits `work` without a timeout. Fails if the failure detector reports the node as down.
     pub(super) async fn unless_gone<T>(
         &self,
         node: NodeId,
@@ -91,19 +91,20 @@ impl Directory {
         way.vigil.unless_gone(|| self.others(node), work).await
     }
 
-    /// Whom to compare a node with. The masters are there even where only one other node is known.
+    /// Returns the peers that the failure detector compares `node` with. The masters are included because `node` may be
+    /// the only known node.
     fn others(&self, node: NodeId) -> Vec<DirectChannel> {
         let masters = self.masters.iter().filter_map(|master| watched(&self.connectors.masters, master).ok());
         let known = self.known.lock();
         masters.chain(known.iter().filter(|(id, _)| **id != node).map(|(_, known)| known.probed.clone())).collect()
     }
 
-    /// Asks again next time.
+    /// Removes a node from the cache, so that its address is looked up again.
     pub(super) fn forget(&self, node: NodeId) {
         self.known.lock().pop(&node);
     }
 
-    /// Asks master after master until one knows.
+    /// Looks up a node's record, trying each master in turn.
     async fn locate(&self, node: NodeId) -> Result<records::Node, LocateError> {
         let mut ring = Ring::new(self.masters.clone());
         let mut channels = MasterChannels::new(&self.connectors.masters);

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::directory::{LocateError, Way};
 use super::{RelayTarget, Relays};
 
-/// Why a copy was left behind.
+/// The reason a relay stream failed.
 #[derive(Debug, thiserror::Error)]
 enum RelayError {
     #[error(transparent)]
@@ -20,16 +20,16 @@ enum RelayError {
     Refused(WireRefusal),
     #[error(transparent)]
     Gone(#[from] Gone),
-    #[error("answered before the end")]
+    #[error("the node responded before the end of the stream")]
     EndedEarly,
-    #[error("its task broke off: {0}")]
+    #[error("the relay task failed: {0}")]
     BrokenOff(#[from] tokio::task::JoinError),
 }
 
-/// The way of one chunk's cells to one of its copies.
+/// A stream that forwards the cells of one chunk to a copy on another node.
 pub(super) struct RelayStream {
     target: RelayTarget,
-    /// `None`: left behind.
+    /// `None` after the stream has ended or failed.
     open: Option<Open>,
 }
 
@@ -45,10 +45,10 @@ impl RelayStream {
         Self { target, open: Some(Open { frames, sending: AbortOnDropHandle::new(sending) }) }
     }
 
-    /// Hands cells over as soon as the node takes them.
+    /// Queues cells for sending, and waits while the queue is full.
     pub(super) async fn pass(&mut self, frames: Arc<[Frame]>) {
         let Some(open) = &self.open else { return };
-        // Nobody takes them any more once the sending is over.
+        // The channel is closed when the sending task has ended.
         if open.frames.send(frames).await.is_err() {
             self.end().await;
         }
@@ -63,21 +63,21 @@ impl RelayStream {
         drop(frames);
         if let Err(failure) = sending.await.map_err(RelayError::from).flatten() {
             let RelayTarget { node, chunk_index, .. } = &self.target;
-            tracing::warn!(%node, chunk_index, %failure, "cells were not passed on");
+            tracing::warn!(%node, chunk_index, %failure, "cannot relay cells to another node");
         }
     }
 }
 
-/// Sends what is received until there is no more. The node may take its time over each step, unless it is gone.
+/// Forwards all received cells to the target. Waits without a timeout, unless the target node is down.
 async fn send(
     relays: Arc<Relays>,
     target: RelayTarget,
     received: mpsc::Receiver<Arc<[Frame]>>,
 ) -> Result<(), RelayError> {
-    let _slot = relays.streams.acquire().await.expect("the slots are never closed");
+    let _slot = relays.streams.acquire().await.expect("the semaphore is never closed");
     let way = relays.directory.find(target.node, target.incarnation).await?;
     let sent = send_by(&relays, &way, &target, received).await;
-    // It may have moved.
+    // The node's address may have changed.
     sent.inspect_err(|_| relays.directory.forget(target.node))
 }
 
@@ -96,7 +96,7 @@ async fn send_by(
     while let Some(frames) = received.recv().await {
         let copies = frames.iter().map(|frame| copy(frame, target.chunk_index).into_bytes());
         let message = wire::PutChunkRequest { cells: copies.collect(), ..wire::PutChunkRequest::default() };
-        // Who takes no more messages has answered.
+        // A closed channel means that the node has already responded.
         is_complete = directory.unless_gone(node, way, messages.send(message)).await?.is_ok();
         if !is_complete {
             break;
@@ -108,7 +108,7 @@ async fn send_by(
     if is_complete { Ok(()) } else { Err(RelayError::EndedEarly) }
 }
 
-/// The cell as one of another chunk that is a copy.
+/// Returns a copy of `frame` with its chunk index set to `chunk`.
 fn copy(frame: &Frame, chunk: u8) -> Frame {
     Frame::from_payload(&CellId { chunk, ..frame.id() }, &frame.payload())
 }

@@ -3,12 +3,12 @@ use std::collections::BTreeMap;
 use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
 
-/// Damaged chunks that are remembered. With more, the pass that finds the rest comes after these are repaired.
+/// Maximum number of damaged chunks to track. On overflow, another pass runs after the tracked chunks are repaired.
 const FINDINGS_LIMIT: usize = 65_536;
-/// Those that one answer to the master names.
+/// Maximum number of damaged chunks in one heartbeat response.
 pub(super) const REPORTED_LIMIT: usize = 256;
 
-/// The chunks of which cells are known to be missing or corrupt.
+/// The chunks that are known to have missing or corrupt cells.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     chunks: BTreeMap<SegmentId, u8>,
@@ -18,7 +18,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Remembers a chunk. `true`: it was not known.
+    /// Records a damaged chunk. Returns true if it was newly added.
     pub(super) fn add(&mut self, segment: SegmentId, chunk_index: u8) -> bool {
         if self.chunks.contains_key(&segment) {
             return false;
@@ -32,29 +32,29 @@ impl Findings {
         true
     }
 
-    /// A chunk is whole again.
+    /// Marks the segment's chunk as repaired.
     pub(super) fn repaired(&mut self, segment: SegmentId) {
         if self.chunks.remove(&segment).is_some() {
             self.repaired += 1;
         }
     }
 
-    /// Forgets what is not kept here any more.
+    /// Removes the chunks for which `is_here` returns false.
     pub(super) fn retain(&mut self, is_here: impl Fn(SegmentId) -> bool) {
         self.chunks.retain(|segment, _| is_here(*segment));
     }
 
-    /// Whether some could not be remembered; once all others are repaired, this is answered once.
+    /// Returns true once after an overflow, as soon as all tracked chunks are repaired or deleted.
     pub(super) fn wants_another_pass(&mut self) -> bool {
         self.overflowed && self.chunks.is_empty() && std::mem::take(&mut self.overflowed)
     }
 
-    /// Found, repaired, and not repaired yet.
+    /// Returns the numbers of found, repaired and unrepaired chunks.
     pub(super) fn counts(&self) -> (u64, u64, u64) {
         (self.found, self.repaired, self.chunks.len() as u64)
     }
 
-    /// Some of them, for the master.
+    /// Returns up to `REPORTED_LIMIT` damaged chunks to report to the master.
     pub(super) fn report(&self) -> Vec<wire::DamagedChunk> {
         let chunk = |(segment, chunk_index): (&SegmentId, &u8)| wire::DamagedChunk {
             segment: segment.to_wire(),
@@ -80,8 +80,8 @@ mod tests {
         findings.repaired(one);
         assert_eq!(findings.counts(), (2, 1, 1));
         findings.retain(|segment| segment != other);
-        assert_eq!(findings.counts(), (2, 1, 0), "what was deleted is not repaired");
-        assert!(findings.add(one, 3), "it can be damaged again");
+        assert_eq!(findings.counts(), (2, 1, 0), "a deleted chunk does not count as repaired");
+        assert!(findings.add(one, 3), "a repaired chunk can be reported again");
     }
 
     #[test]

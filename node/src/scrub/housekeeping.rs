@@ -8,13 +8,14 @@ use super::Scrub;
 use super::pass::{Interrupted, move_logged, on_thread};
 use crate::store::StoreError;
 
-/// From one look at what is to be done to the next.
+/// Interval between housekeeping runs.
 const TICK: Duration = Duration::from_secs(1);
-/// From one attempt to leave a damaged table to the next: each looks at every record.
+/// Interval between attempts to empty retired generations. Each attempt reads every chunk record.
 const LEAVE_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 impl Scrub {
-    /// Forgets what was deleted, and goes on leaving what has damaged tables, until told to stop.
+    /// Periodically removes deleted chunks from the findings and empties retired generations, until the node stops.
+    /// This runs independently of scrub passes, which can take weeks.
     pub(super) async fn keep_house(&self) {
         let mut next_leaving = Instant::now();
         while self.stop.run_until_cancelled(sleep(TICK)).await.is_some() {
@@ -23,7 +24,7 @@ impl Scrub {
                 continue;
             }
             if let Err(Interrupted::Failed(error)) = self.leave_damaged_generations().await {
-                tracing::warn!(%error, "cells stay beside a damaged table for now");
+                tracing::warn!(%error, "cannot move cells out of a generation with a damaged table; retrying later");
             }
             next_leaving = Instant::now() + LEAVE_AGAIN_AFTER;
         }
@@ -40,8 +41,7 @@ impl Scrub {
         }
     }
 
-    /// Moves logged cells out of generations that are being left, as far as they can be read, and drops those that
-    /// nothing is left in.
+    /// Moves readable cells out of retired generations, then drops the generations that are no longer used.
     async fn leave_damaged_generations(&self) -> Result<(), Interrupted> {
         if self.store.generations().len() < 2 {
             return Ok(());

@@ -1,4 +1,4 @@
-//! One look at everything that is kept.
+//! A single scrub pass over all data in a store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use super::place::Place;
 use crate::rebuild::Pace;
 use crate::store::{RecordCopy, ScanStep, Store, StoreError, Verdict};
 
-/// Chunks that are listed at once.
+/// Number of chunks listed per page.
 const PAGE_CHUNKS: usize = 256;
-/// What is read until it is kept anew how far the pass is.
+/// Number of bytes read between two checkpoints.
 pub(super) const KEPT_AFTER_BYTES: u64 = 64 << 20;
-/// A scheduled pass reads at least and at most so much in a second.
+/// Minimum and maximum read rate of a scheduled pass.
 const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
 const FASTEST_BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// Why a pass has not come to its end.
+/// The reason a pass did not finish.
 #[derive(Debug)]
 pub(super) enum Interrupted {
-    /// Another was ordered, or the node stops.
+    /// A new pass was requested, or the node is stopping.
     Stopped,
-    /// The store could not be read on.
+    /// A store operation failed.
     Failed(StoreError),
 }
 
@@ -38,26 +38,26 @@ impl From<StoreError> for Interrupted {
     }
 }
 
-/// A pass under way.
+/// A running scrub pass.
 pub(super) struct Pass<'a> {
     scrub: &'a Scrub,
-    /// Ends when another pass is ordered, or the node stops.
+    /// Cancelled when a new pass is requested or the node stops.
     turn: &'a CancellationToken,
     pace: Pace,
     place: Place,
     read_bytes: u64,
-    /// Of them, those since the place was kept.
+    /// Bytes read since the last checkpoint was saved.
     unkept_bytes: u64,
 }
 
 impl<'a> Pass<'a> {
-    /// From a place on; without a limit until it runs.
+    /// Creates a pass that starts at the given checkpoint. The rate limit is set in `run`.
     pub(super) fn new(scrub: &'a Scrub, turn: &'a CancellationToken, place: Place) -> Self {
         Self { scrub, turn, pace: Pace::start(0), place, read_bytes: 0, unkept_bytes: 0 }
     }
 
-    /// Looks at every table and record, and from its place on at all that was logged and each chunk. One that was
-    /// ordered has a rate of its own.
+    /// Checks all tables and records, then verifies logged cells and chunks from the checkpoint onward. A requested
+    /// pass runs at `ordered_rate`; a scheduled pass is spread over the scrub period.
     pub(super) async fn run(mut self, ordered_rate: Option<u64>) -> Result<(), Interrupted> {
         self.blocking(Store::forget_blocks).await?;
         let damaged = self.check_tables().await?;
@@ -71,7 +71,7 @@ impl<'a> Pass<'a> {
         self.verify_chunks().await
     }
 
-    /// Answers the families of records that have tables which cannot be opened.
+    /// Checks that all tables can be opened and records the damage. Returns the record families with damaged tables.
     async fn check_tables(&mut self) -> Result<BTreeMap<RecordCopy, String>, Interrupted> {
         let report = self.blocking(Store::check_tables).await??;
         for (generation, why) in report.generations {
@@ -85,8 +85,8 @@ impl<'a> Pass<'a> {
         Ok(report.records)
     }
 
-    /// Makes families of records anew from those that have the same records. One that cannot be opened again can still be
-    /// read while the store has it open.
+    /// Restores each damaged record family from its mirror. A family in `unopenable` can still serve as a source,
+    /// because the store already has its tables open.
     async fn check_records(&mut self, unopenable: BTreeMap<RecordCopy, String>) -> Result<(), Interrupted> {
         let mut unreadable: BTreeMap<RecordCopy, String> =
             self.blocking(Store::scan_records).await?.into_iter().collect();
@@ -96,7 +96,7 @@ impl<'a> Pass<'a> {
                 lost = Some(other.clone());
                 continue;
             }
-            tracing::error!(family = ?copy, why, "records are copied from where they are kept once more");
+            tracing::error!(family = copy.name(), why, "a record family is damaged; restoring it from its mirror");
             self.scrub.store.renew_records(copy).await?;
             unreadable.remove(&copy);
         }
@@ -104,7 +104,7 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// All that was logged, whether a chunk names it or not.
+    /// Scans all logged cells, including cells that no chunk record references.
     async fn scan_logged(&mut self) -> Result<(), Interrupted> {
         for generation in self.scrub.store.generations() {
             while let Some(from) = self.place.scan_from(generation) {
@@ -157,8 +157,8 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// So much was read up to the place. That is kept before the pace holds the pass up: it may do so for long, and the
-    /// node may stop meanwhile.
+    /// Records progress, saves a checkpoint if one is due, and then waits for the throttle. The checkpoint comes first
+    /// because the node may stop during a long wait.
     pub(super) async fn advance(&mut self, bytes: u64, chunks: u64) -> Result<(), Interrupted> {
         self.read_bytes += bytes;
         self.unkept_bytes += bytes;
@@ -179,12 +179,12 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// What reads so much in the period.
+/// Returns the rate needed to read `bytes` within `period`, clamped to the limits for scheduled passes.
 fn scheduled_rate(bytes: u64, period: Duration) -> u64 {
     (bytes / period.as_secs().max(1)).clamp(SLOWEST_BYTES_PER_SECOND, FASTEST_BYTES_PER_SECOND)
 }
 
-/// Reads from the disk on a thread that may wait for it.
+/// Runs a blocking store operation on the blocking thread pool.
 pub(super) async fn on_thread<T: Send + 'static>(
     store: &Arc<Store>,
     work: impl FnOnce(&Store) -> T + Send + 'static,
@@ -194,7 +194,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
     done.map_err(|error| Interrupted::Failed(StoreError::ReadFailed { why: error.to_string() }))
 }
 
-/// Moves the logged cells of a chunk, which reads and writes.
+/// Moves a chunk's logged cells to the newest generation, on the blocking thread pool.
 pub(super) async fn move_logged(store: &Arc<Store>, segment: SegmentId) -> Result<bool, StoreError> {
     let (store, runtime) = (Arc::clone(store), Handle::current());
     let moved = spawn_blocking(move || runtime.block_on(store.move_logged(segment))).await;

@@ -1,4 +1,4 @@
-//! Where the pass under way is, kept so that a restart does not have it begin anew.
+//! The scrub checkpoint, which lets a pass resume after a restart.
 
 use std::cmp::Ordering;
 
@@ -7,22 +7,23 @@ use cairn_proto::ids::SegmentId;
 
 use super::Scrub;
 
-/// The last segment that was verified, or nothing before the first.
+/// Key of the system record that holds the last verified segment. The value is empty at the start of a pass.
 const CURSOR: &str = "scrub-cursor";
-/// How far logged cells were scanned: a generation, and the key from which on it is next. Older stores lack it.
+/// Key of the system record that holds the generation and key at which the scan of logged cells resumes. Stores written
+/// by release b327958 do not have this record.
 const SCAN: &str = "scrub-scan";
 
-/// How far a pass has come: what lies before was read.
+/// The position that a scrub pass has reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The generation of logged cells that is being scanned, and the key from which on.
+    /// The generation of logged cells being scanned, and the next key to read.
     pub(super) scan: (u32, Vec<u8>),
     /// The last segment that was verified.
     pub(super) segment: Option<SegmentId>,
 }
 
 impl Place {
-    /// The key from which on a generation is still to be scanned; nothing if all of it was.
+    /// Returns the key at which to resume scanning `generation`, or `None` if its scan is complete.
     pub(super) fn scan_from(&self, generation: u32) -> Option<Vec<u8>> {
         let (scanned, key) = &self.scan;
         match generation.cmp(scanned) {
@@ -45,17 +46,17 @@ impl Place {
 }
 
 impl Scrub {
-    /// Where the last pass was broken off; the beginning if it was not.
+    /// Loads the checkpoint of an interrupted pass. Returns the start position if there is no checkpoint.
     pub(super) fn kept_place(&self) -> Place {
         let kept = |name| self.store.system_record(name).ok().flatten().unwrap_or_default();
         Place::of_records(&kept(SCAN), &kept(CURSOR))
     }
 
-    /// Not synced: what is lost of it is read once more.
+    /// Saves a checkpoint without syncing. If a crash loses the checkpoint, some data is verified twice.
     pub(super) async fn keep_place(&self, place: &Place) {
         for (name, value) in place.records() {
             if let Err(error) = self.store.note_system_record(name, value).await {
-                tracing::warn!(%error, "where a scrub is was not kept");
+                tracing::warn!(%error, "cannot save the scrub checkpoint");
             }
         }
     }

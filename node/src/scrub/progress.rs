@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The time over which work is counted.
+/// Length of the window over which the read rate is measured.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// What a pass has done, and how fast it goes.
+/// The counters and read rate of a scrub pass.
 #[derive(Debug)]
 pub(super) struct PassProgress {
     pub(super) chunks: u64,
@@ -20,7 +20,7 @@ impl PassProgress {
         Self { chunks: 0, bytes: 0, window_start: now, window_bytes: 0, rate: 0 }
     }
 
-    /// So much was read just now.
+    /// Records that `bytes` were read at time `now`.
     pub(super) fn add(&mut self, bytes: u64, now: Instant) {
         self.bytes += bytes;
         self.window_bytes += bytes;
@@ -31,7 +31,7 @@ impl PassProgress {
         }
     }
 
-    /// Bytes in a second: over the last full window, or over the beginning of the first.
+    /// Returns the read rate of the last complete window, or of the partial first window.
     pub(super) fn bytes_per_second(&self, now: Instant) -> u64 {
         if self.rate > 0 {
             return self.rate;

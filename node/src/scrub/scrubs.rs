@@ -11,7 +11,7 @@ use super::Scrub;
 use super::findings::REPORTED_LIMIT;
 use crate::stores::{DeviceStore, Stores};
 
-/// The scrubbers of a node, one for each device. They keep one period and share one account of background work.
+/// The scrubbers of a node, one per device. They share the scrub period and the background rate limiter.
 pub(crate) struct Scrubs {
     devices: Vec<(String, Arc<Scrub>)>,
     background: Arc<RateLimit>,
@@ -26,41 +26,42 @@ impl Scrubs {
         Self { devices: stores.devices().iter().map(scrub).collect(), background }
     }
 
-    /// What they share with all other background work of the node.
+    /// Returns the rate limiter shared by all background work on the node.
     pub(crate) fn background(&self) -> &Arc<RateLimit> {
         &self.background
     }
 
-    /// Has every device verified at once; each reads its part of what may be read in a second. 0: no limit but the account's.
+    /// Requests an immediate pass on every device and splits `bytes_per_second` evenly among the devices. With 0, only
+    /// the node's background bandwidth limits the passes.
     pub(crate) fn order(&self, bytes_per_second: u64) {
         let part = bytes_per_second.div_ceil(self.devices.len().max(1) as u64);
         self.scrubs().for_each(|scrub| scrub.order(part));
     }
 
-    /// Remembers a damaged chunk, whoever met it.
+    /// Records a damaged chunk with the scrubber of the device that stores it.
     pub(crate) fn note(&self, segment: SegmentId, chunk_index: u8, why: &str) {
         if let Some(scrub) = self.scrubs().find(|scrub| scrub.keeps(segment)) {
             scrub.note(segment, chunk_index, why);
         }
     }
 
-    /// A chunk was put right.
+    /// Records that the segment's chunk was repaired.
     pub(crate) fn repaired(&self, segment: SegmentId) {
         self.scrubs().for_each(|scrub| scrub.repaired(segment));
     }
 
-    /// Some of the damaged chunks, for the master.
+    /// Returns a bounded list of damaged chunks to report to the master.
     pub(crate) fn damaged(&self) -> Vec<wire::DamagedChunk> {
         self.scrubs().flat_map(|scrub| scrub.damaged()).take(REPORTED_LIMIT).collect()
     }
 
-    /// How it goes.
+    /// Returns the combined scrub status of all devices.
     pub(crate) fn status(&self) -> wire::ScrubStatus {
         let named = |(device, scrub): &(String, Arc<Scrub>)| (device.clone(), scrub.status());
         whole(self.devices.iter().map(named).collect())
     }
 
-    /// Work until told to stop.
+    /// Runs all scrubbers until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
         join_all(self.scrubs().map(|scrub| Arc::clone(scrub).run())).await;
     }
@@ -70,7 +71,7 @@ impl Scrubs {
     }
 }
 
-/// What is said of a node, from what is said of its devices: a full pass of it is one of the device that has fewest.
+/// Combines the scrub status of all devices. The node's number of full passes is the minimum over its devices.
 fn whole(devices: Vec<(String, wire::ScrubStatus)>) -> wire::ScrubStatus {
     let several = devices.len() > 1;
     let mut whole = wire::ScrubStatus { full_passes: u64::MAX, since_full_pass_s: Some(0), ..Default::default() };

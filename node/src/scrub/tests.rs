@@ -17,13 +17,13 @@ use crate::fixtures::{Chunk, open};
 const MONTH: Duration = Duration::from_hours(30 * 24);
 const CHUNK_BYTES: u64 = 4 << 20;
 
-/// Of a store with one chunk, all of which was logged.
+/// Returns a scrubber for a store with one chunk that consists only of logged cells.
 async fn scrub(dir: &Path, period: Duration) -> Arc<Scrub> {
     let store = Arc::new(open(dir));
     let mut chunk = Chunk::new(1);
     chunk.put_rows(&store, 0, 0, 64, 64 << 10).await;
     chunk.seal(&store).await.unwrap();
-    // What other work takes is not looked at here.
+    // These tests do not cover the background rate limit.
     let background = Arc::new(RateLimit::new(1 << 40));
     Arc::new(Scrub::new(store, period, background, CancellationToken::new()))
 }
@@ -53,7 +53,7 @@ async fn a_pass_is_carried_out_at_whatever_moment_of_another_it_was_ordered() {
             assert!(passed.is_ok() && order.is_none(), "{passed:?}");
             return;
         }
-        assert_eq!(order, Some(7), "it came after {moment} waits");
+        assert_eq!(order, Some(7), "the request that arrived at suspension point {moment} was lost");
     }
 }
 
@@ -62,11 +62,11 @@ async fn scrub_drops_stale_findings_and_retires_a_generation_mid_pass() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
     scrub.store.leave_generation(0).unwrap();
-    scrub.note(SegmentId::generate(), 0, "it is not here any more");
+    scrub.note(SegmentId::generate(), 0, "test finding for a deleted chunk");
     let running = tokio::spawn(Arc::clone(&scrub).run());
     while scrub.store.generations() != [1] || !scrub.damaged().is_empty() {
         sleep(Duration::from_millis(100)).await;
-        assert_eq!(scrub.status().full_passes, 0, "it waited for the end of the pass");
+        assert_eq!(scrub.status().full_passes, 0, "housekeeping must not wait for the pass to end");
     }
     scrub.stop.cancel();
     running.await.unwrap();
@@ -79,7 +79,7 @@ async fn a_pass_goes_on_where_the_last_was_broken_off_and_an_ordered_one_begins_
     let (_, turn) = scrub.next_pass();
     scrub.keep_place(&Place { scan: (1, Vec::new()), segment: None }).await;
     scrub.pass(None, &turn).await.unwrap();
-    assert_eq!(scrub.status().verified_bytes, CHUNK_BYTES, "logged cells were scanned before");
+    assert_eq!(scrub.status().verified_bytes, CHUNK_BYTES, "the scan of logged cells must be skipped");
     assert_eq!(scrub.kept_place(), Place::default());
     let last = SegmentId::from_bytes([0xff; 16]);
     scrub.keep_place(&Place { scan: (1, Vec::new()), segment: Some(last) }).await;

@@ -19,7 +19,7 @@ use crate::admission::not_admitted;
 use crate::node::Node;
 use crate::store::{Cells, StoreError, Tally, Target};
 
-/// Chunks, for clients.
+/// The RPC service for writing, sealing and reading chunks.
 pub(crate) struct ChunkService {
     node: Arc<Node>,
 }
@@ -70,12 +70,12 @@ impl Chunks for ChunkService {
     }
 }
 
-/// Takes in a stream of cells until its end, or the end of its session.
+/// Receives and stores a stream of cells until the stream or its session ends.
 async fn take_in(
     node: Arc<Node>,
     mut stream: MessageStream<wire::PutChunkRequest>,
 ) -> Result<wire::PutChunkResponse, Status> {
-    let Some(first) = stream.message().await? else { return Err(invalid("an empty stream").into()) };
+    let Some(first) = stream.message().await? else { return Err(invalid("the PutChunk stream is empty").into()) };
     let target = WriteTarget::try_from(first.target)?;
     let session = require_writer(&node, &target)?;
     let target = target.target;
@@ -103,7 +103,7 @@ async fn take_in(
             return Ok(wire::PutChunkResponse { stored_cells: stored, attempt: target.attempt });
         };
         if next.target.is_some() || !next.relays.is_empty() {
-            return Err(invalid("a target after the first message of a stream").into());
+            return Err(invalid("only the first message of a stream may set `target` or `relays`").into());
         }
         cells = next.cells;
     }
@@ -114,8 +114,8 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     let expected = expected_tally(request.expected)?;
     check_commit(&request.commit)?;
     target.require_incarnation(node)?;
-    // A chunk that is sealed stays so, whatever became of the boot or the session. So whoever asks may not be its writer,
-    // and gets no token.
+    // A repeated seal succeeds even after a restart or the end of the session. The caller is therefore not necessarily
+    // the writer, and gets no read token.
     if let Some(tally) = node.stores.sealed(&target.target, &expected)? {
         return Ok(wire::SealBlobResponse { chunk: Some(sealed_chunk(node, &tally)), token: Bytes::new() });
     }
@@ -152,13 +152,14 @@ fn require_open(session: &CancellationToken, target: &Target) -> Result<(), Stor
     if session.is_cancelled() { Err(StoreError::Dropped { segment: target.segment }) } else { Ok(()) }
 }
 
-/// The end of the session explains whatever its writes ran into.
+/// Converts a write error to a refusal. If the session has ended, that is reported instead, because it is the root
+/// cause.
 fn write_refusal(node: &Node, error: StoreError, session: &CancellationToken, target: &Target) -> Refusal {
     if session.is_cancelled() {
         return not_admitted(target.transaction.session);
     }
     if matches!(error, StoreError::WriteFailed { .. } | StoreError::CellCorrupt { .. }) {
-        tracing::error!(node = node.name(), segment = %target.segment, %error, "a write was refused");
+        tracing::error!(node = node.name(), segment = %target.segment, %error, "cannot write cells");
     }
     error.into()
 }
@@ -172,10 +173,10 @@ pub(super) fn sealed_chunk(node: &Node, tally: &Tally) -> wire::Chunk {
     })
 }
 
-/// Waits its turn while as many reads as memory allows are being served, for as long as the reader does.
+/// Waits for the permits needed to start a read stream. The wait ends only when a permit is free or the client cancels.
 async fn read_permits(node: &Node, purpose: ReadPurpose) -> ReadPermits {
-    const NEVER_CLOSED: &str = "reads are never closed";
-    // First the one that clients do not need: whoever waits for it leaves them theirs.
+    const NEVER_CLOSED: &str = "the semaphore is never closed";
+    // Acquire the background permit first, so that a waiting background read does not hold a permit that clients need.
     let background = match purpose {
         ReadPurpose::Client => None,
         ReadPurpose::Background => Some(Arc::clone(&node.background_reads).acquire_owned().await.expect(NEVER_CLOSED)),
@@ -184,20 +185,20 @@ async fn read_permits(node: &Node, purpose: ReadPurpose) -> ReadPermits {
     ReadPermits { _any: any, _background: background }
 }
 
-/// The cells that the request may see: a sealed chunk that is the one its record names, or what its own
-/// transaction has not sealed yet.
+/// Returns the cells that the request may read: a sealed chunk with the requested digest, or the unsealed cells of the
+/// caller's own transaction.
 async fn readable(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkRequest) -> Result<Cells, Status> {
     let index = chunk_index(request.chunk_index)?;
     match request.version {
         Some(Version::Digest(digest)) => {
             let digest: [u8; 32] =
-                digest.as_ref().try_into().map_err(|_| invalid(format!("a digest of {} bytes", digest.len())))?;
+                digest.as_ref().try_into().map_err(|_| invalid(format!("the digest has length {}, expected 32", digest.len())))?;
             Ok(node.stores.sealed_cells(segment, index, &digest).map_err(Refusal::from)?)
         }
         Some(Version::Unsealed(target)) => {
             let target = WriteTarget::try_from(Some(target))?;
             if target.target.segment != segment || target.target.chunk_index != index {
-                return Err(invalid("the target is another chunk").into());
+                return Err(invalid("the unsealed target does not match the requested segment and chunk").into());
             }
             require_writer(node, &target)?;
             let node = Arc::clone(node);
@@ -205,6 +206,6 @@ async fn readable(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkR
             let cells = async move { node.stores.unsealed_cells_through(&target.target, last_stripe).await };
             detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
         }
-        None => Err(invalid("version is missing").into()),
+        None => Err(invalid("the request has no `version` field").into()),
     }
 }

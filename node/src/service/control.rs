@@ -17,12 +17,12 @@ use crate::node::Node;
 use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
 use crate::store::{ListedChunk, Tally};
 
-/// How often whoever ordered a chunk to be rebuilt hears how far it is.
+/// Interval between the progress messages of a rebuild.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// Chunks that one page of an inventory may have, and has where the request names no number.
+/// Default and maximum number of chunks in an inventory page.
 const PAGE_CHUNKS: u32 = 8_192;
 
-/// Orders of the elected master.
+/// The RPC service for commands from the elected master.
 pub(crate) struct ControlService {
     node: Arc<Node>,
 }
@@ -130,7 +130,7 @@ impl NodeControl for ControlService {
 }
 
 fn session(session: u64) -> Result<SessionId, Refusal> {
-    if session == 0 { Err(invalid("session 0 is none")) } else { Ok(SessionId(session)) }
+    if session == 0 { Err(invalid("the session id must not be 0")) } else { Ok(SessionId(session)) }
 }
 
 fn listed(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
@@ -145,8 +145,8 @@ fn listed(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
     }
 }
 
-/// Rebuilds a chunk, and tells how far it is until nobody listens any more. The work itself is never dropped half way:
-/// it looks whether somebody waits, and ends by itself.
+/// Runs a rebuild and streams its progress until it ends or the master disconnects. The rebuild task is never aborted:
+/// it notices the disconnect and stops by itself.
 async fn report(
     node: Arc<Node>,
     rebuild: Rebuild,
@@ -172,9 +172,9 @@ async fn report(
     let answer = match outcome {
         Ok(Ok(tally)) => Ok(message(Some(sealed_chunk(&node, &tally)))),
         Ok(Err(error)) => Err(Refusal::from(error).into()),
-        Err(error) => Err(Status::internal(format!("the rebuilding was cut off: {error}"))),
+        Err(error) => Err(Status::internal(format!("the rebuild task failed: {error}"))),
     };
-    // Without a listener the next order finds the chunk as it is.
+    // If the master has disconnected, its retry finds the finished chunk.
     let _ = answers.send(answer).await;
 }
 
@@ -184,7 +184,7 @@ async fn carry_out(
     in_place: bool,
     progress: watch::Sender<RebuildProgress>,
 ) -> Result<Tally, RebuildError> {
-    // A wait that nobody listens to any more ends soon after its turn has come.
+    // A rebuild that was cancelled while queued stops soon after it gets its permit.
     let _permit = node.rebuilds.acquire().await.map_err(|_| RebuildError::Abandoned)?;
     if !in_place {
         return rebuild.run(Arc::clone(&node.stores), &node.background, progress).await;

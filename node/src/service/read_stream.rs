@@ -15,50 +15,50 @@ use super::request::RowRange;
 use crate::node::Node;
 use crate::store::{Cells, StoreError};
 
-/// Frame bytes after which a message is sent.
+/// Number of frame bytes after which a message is sent.
 const MESSAGE_BYTES: usize = 512 << 10;
 
-/// Messages that are read ahead of the one being sent.
+/// Number of messages to read ahead of the message being sent.
 const MESSAGES_AHEAD: usize = 1;
 
-/// A reader that takes nothing for so long loses its stream, and with it its share of the memory.
+/// Time after which a stream is closed if the client accepts no data. This frees the stream's memory.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 
-/// The answer to `GetChunk`.
+/// The response stream of `GetChunk`.
 pub(super) type CellMessages = BoxStream<'static, Result<GetChunkResponse, Status>>;
 
-/// The cells of one message.
+/// The cells of one response message.
 struct Portion {
     cells: Vec<Bytes>,
-    /// How the answer ends behind them; `None`: another portion follows.
+    /// The final status of the stream, or `None` if another batch follows.
     end: Option<Result<(), Status>>,
 }
 
-/// Who reads.
+/// The kind of a read, which determines its rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadPurpose {
-    /// Somebody waits for it.
+    /// A foreground read by a client, which is not rate-limited.
     Client,
-    /// It waits for what the node may do in the background.
+    /// A read for a rebuild or move, which is limited by the background bandwidth.
     Background,
 }
 
-/// What a stream holds as long as it is read.
+/// The semaphore permits that a read stream holds until it ends.
 pub(super) struct ReadPermits {
     pub(super) _any: OwnedSemaphorePermit,
     pub(super) _background: Option<OwnedSemaphorePermit>,
 }
 
-/// What is read.
+/// The chunk and row ranges of a read request.
 pub(super) struct ReadChunk {
     pub(super) segment: SegmentId,
-    /// The index of a chunk that is sealed, so that all its cells must be there.
+    /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
     pub(super) sealed_chunk: Option<u8>,
     pub(super) cells: Cells,
     pub(super) ranges: Vec<RowRange>,
 }
 
-/// Reads the cells of one request from the disk and hands them on in messages.
+/// A task that reads the cells of one request from disk and sends them in messages.
 pub(super) struct ReadStream {
     node: Arc<Node>,
     chunk: ReadChunk,
@@ -67,12 +67,12 @@ pub(super) struct ReadStream {
     _permits: ReadPermits,
 }
 
-/// The reader went away or takes nothing any more.
+/// The error returned when the client has disconnected or stalled.
 struct Unheard;
 
 impl ReadStream {
-    /// Starts reading on a thread of its own. Returns with the first message, so that a short answer goes to the socket
-    /// together, from its head to its end.
+    /// Starts reading on a blocking thread and waits for the first message, so that the headers, data and trailers of a
+    /// short response are written to the socket together.
     pub(super) async fn start(
         node: &Arc<Node>,
         chunk: ReadChunk,
@@ -84,7 +84,7 @@ impl ReadStream {
         let stream = Self { node, chunk, purpose, portions, _permits: permits };
         let runtime = Handle::current();
         tokio::task::spawn_blocking(move || {
-            // A reader that is gone needs no answer.
+            // An error only means that the client is gone.
             let _ = stream.send_all(&runtime);
         });
         messages(received).await
@@ -94,7 +94,7 @@ impl ReadStream {
         let mut message = Vec::new();
         let mut bytes = 0;
         for position in self.chunk.ranges.iter().flat_map(|range| range.positions()) {
-            // Only when another cell follows: the last message goes out with the end of the answer.
+            // Send only if another cell follows, so that the last message goes out together with the final status.
             if bytes >= MESSAGE_BYTES {
                 self.send(runtime, std::mem::take(&mut message), None)?;
                 bytes = 0;
@@ -113,7 +113,7 @@ impl ReadStream {
     fn refuse(&self, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), Unheard> {
         if let StoreError::CellCorrupt { segment, position, chunk, why } = &error {
             let (stripe, row) = (position.stripe, position.row);
-            tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "a stored cell is corrupt");
+            tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "found a corrupt cell");
         }
         if let Some(chunk_index) = self.chunk.sealed_chunk {
             self.node.scrubs.note(self.chunk.segment, chunk_index, &error.to_string());
@@ -121,7 +121,7 @@ impl ReadStream {
         self.send(runtime, read, Some(Err(Refusal::from(error).into())))
     }
 
-    /// Hands cells on, and with the last of them how the answer ends: both then go out together.
+    /// Sends a batch of cells. The last batch includes the final status in `end`, so that both are written together.
     fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), Unheard> {
         let bytes = cells.iter().map(|cell| cell.len() as u64).sum();
         match self.purpose {
@@ -146,7 +146,7 @@ async fn messages(mut portions: mpsc::Receiver<Portion>) -> CellMessages {
     let first = portions.recv().await;
     let messages = stream::try_unfold((first, portions), async |(mut portion, mut portions)| {
         loop {
-            let Portion { cells, end } = portion.ok_or_else(|| Status::unavailable("reading was cut off"))?;
+            let Portion { cells, end } = portion.ok_or_else(|| Status::unavailable("the read was interrupted"))?;
             if !cells.is_empty() {
                 let rest = Some(Portion { cells: Vec::new(), end });
                 return Ok(Some((GetChunkResponse { cells }, (rest, portions))));
@@ -173,10 +173,10 @@ mod tests {
         Portion { cells: vec![Bytes::from_static(b"cell")], end }
     }
 
-    /// OK for each message, and the code of an error.
+    /// Returns `Code::Ok` for each message, followed by the error code if the stream fails.
     fn codes(portions: mpsc::Receiver<Portion>) -> Vec<Code> {
         let codes = messages(portions).flatten_stream().map(|next| next.err().map_or(Code::Ok, |status| status.code()));
-        codes.collect().now_or_never().expect("nothing is waited for")
+        codes.collect().now_or_never().expect("the stream is ready without waiting")
     }
 
     #[test]

@@ -5,19 +5,19 @@ use super::request::{chunk_index, invalid};
 use crate::rebuild::{Peers, Rebuild, Source};
 
 impl Rebuild {
-    /// What is ordered, checked; its sources are reached by way of `peers`.
+    /// Validates a rebuild request and gets the channels to its sources from `peers`.
     pub(super) fn ordered(request: wire::RebuildChunkRequest, peers: &Peers) -> Result<Self, Refusal> {
-        let segment = Segment::try_from(request.segment.ok_or_else(|| invalid("segment is missing"))?)?;
+        let segment = Segment::try_from(request.segment.ok_or_else(|| invalid("the request has no `segment` field"))?)?;
         let layout = checked_layout(&segment.layout)?;
         let rebuilt = chunk_index(request.chunk_index)?;
-        let chunk = segment.chunks.get(usize::from(rebuilt)).ok_or_else(|| invalid("no such chunk in the layout"))?;
+        let chunk = segment.chunks.get(usize::from(rebuilt)).ok_or_else(|| invalid("the chunk index is out of range for the segment's layout"))?;
         if chunk.cells == 0 || segment.length_bytes > layout.largest_length_bytes() {
-            return Err(invalid("a chunk without cells, or a segment longer than its layout can be"));
+            return Err(invalid("the chunk has no cells, or the segment is too long for its layout"));
         }
         let source = |source: &wire::RebuildSource| {
             let index = chunk_index(source.chunk_index)?;
             if segment.chunks.get(usize::from(index)).is_none_or(|chunk| chunk.cells == 0) {
-                return Err(invalid(format!("chunk {index} is no source")));
+                return Err(invalid(format!("chunk {index} cannot be a source: it does not exist or has no cells")));
             }
             let channel = peers.at(&source.address).map_err(|error| invalid(error.to_string()))?;
             Ok(Source::new(index, channel))
@@ -25,7 +25,7 @@ impl Rebuild {
         let is_original = |source: &&wire::RebuildSource| source.chunk_index == request.chunk_index;
         let (original, others): (Vec<_>, Vec<_>) = request.sources.iter().partition(is_original);
         if original.len() > 1 {
-            return Err(invalid("a chunk is moved from one place"));
+            return Err(invalid("the chunk to move is listed as a source more than once"));
         }
         Ok(Self {
             ordered_at: request.order.map_or(0, |order| order.record_version),

@@ -7,8 +7,8 @@ use super::request::{WriteTarget, invalid};
 use crate::relay::RelayTarget;
 use crate::store::Target;
 
-/// The copies that cells of `target` are to be passed on to: other chunks of its segment and transaction, at other nodes
-/// than this one.
+/// Validates the relay targets of a write. Each must be a different chunk of the same segment and transaction, on a
+/// different node.
 pub(super) fn relay_targets(
     this: NodeId,
     target: &Target,
@@ -19,7 +19,7 @@ pub(super) fn relay_targets(
     let checked = relays.into_iter().map(|relay| {
         let relayed = relay_target(target, relay)?;
         if !taken.insert(relayed.node) || !chunks.insert(relayed.chunk_index) {
-            return Err(invalid("two copies at one node, or of one chunk"));
+            return Err(invalid("each relay target must have a different node and chunk index"));
         }
         Ok(relayed)
     });
@@ -27,10 +27,10 @@ pub(super) fn relay_targets(
 }
 
 fn relay_target(target: &Target, relay: wire::RelayTarget) -> Result<RelayTarget, Refusal> {
-    let chunk = relay.target.ok_or_else(|| invalid("target of a relay is missing"))?;
+    let chunk = relay.target.ok_or_else(|| invalid("a relay has no `target` field"))?;
     let checked = WriteTarget::try_from(Some(chunk.clone()))?.target;
     if checked.segment != target.segment || checked.transaction != target.transaction {
-        return Err(invalid("cells are passed on within their segment and transaction"));
+        return Err(invalid("a relay target must have the same segment and transaction as the write"));
     }
     Ok(RelayTarget {
         node: NodeId::from_wire(&relay.node)?,

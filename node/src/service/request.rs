@@ -6,27 +6,27 @@ use cairn_proto::{Refusal, records, wire};
 use crate::node::Node;
 use crate::store::{Position, Tally, Target};
 
-/// Cells that one message may bring: the smallest cells, as many as the largest message has room for.
+/// Maximum number of cells per message: the number of minimum-size cells that fit in the largest message.
 const CELLS_PER_MESSAGE: usize = 4_096;
 
-/// Ranges that one read may name, and rows that they may have together.
+/// Maximum number of ranges in one read, and maximum total number of rows.
 const RANGES_PER_READ: usize = 4_096;
 const ROWS_PER_READ: u64 = 65_536;
 
-/// Chunks of a segment: data and code together are at most 255.
+/// Maximum number of chunks in a segment, counting data and code chunks.
 const CHUNKS: u32 = 255;
 
-/// Bytes of the commit that a seal may bring: the longest key, as many extents as a blob may have, and as many chunks.
+/// Maximum size of the commit in a seal request. It fits the longest key and the maximum numbers of extents and chunks.
 const COMMIT_LIMIT_BYTES: usize = 32 << 10;
 
-/// Segments that one deletion may name.
+/// Maximum number of segments in one delete request.
 const SEGMENTS_PER_DELETION: usize = 16_384;
 
 pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::InvalidRequest { why: why.into() }
 }
 
-/// A write's target, with the lives of the node that its writer counts on.
+/// The target of a write, with the node incarnation and boot id that the writer expects.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WriteTarget {
     pub(super) target: Target,
@@ -38,8 +38,8 @@ impl TryFrom<Option<wire::ChunkTarget>> for WriteTarget {
     type Error = Refusal;
 
     fn try_from(target: Option<wire::ChunkTarget>) -> Result<Self, Refusal> {
-        let target = target.ok_or_else(|| invalid("target is missing"))?;
-        let transaction = target.transaction.ok_or_else(|| invalid("transaction of a target is missing"))?;
+        let target = target.ok_or_else(|| invalid("the request has no `target` field"))?;
+        let transaction = target.transaction.ok_or_else(|| invalid("the target has no `transaction` field"))?;
         Ok(Self {
             target: Target {
                 segment: SegmentId::from_wire(&target.segment)?,
@@ -62,7 +62,7 @@ impl WriteTarget {
         }
     }
 
-    /// Cells taken in under another boot are gone.
+    /// Fails if the node has restarted since the write began, because a restart discards unsealed cells.
     pub(super) fn require_boot(&self, node: &Node) -> Result<(), Refusal> {
         let current = node.admission.boot();
         if self.boot == current { Ok(()) } else { Err(Refusal::WrongBoot { current: current.to_string() }) }
@@ -72,14 +72,14 @@ impl WriteTarget {
 pub(super) fn chunk_index(index: u32) -> Result<u8, Refusal> {
     match u8::try_from(index) {
         Ok(checked) if index < CHUNKS => Ok(checked),
-        _ => Err(invalid(format!("chunk index {index} is over {}", CHUNKS - 1))),
+        _ => Err(invalid(format!("chunk index {index} exceeds the maximum of {}", CHUNKS - 1))),
     }
 }
 
-/// The cells of a message: whole, undamaged, and of this very chunk.
+/// Parses the cells of a message, and checks their checksums and that they belong to the target chunk.
 pub(super) fn frames(target: &Target, cells: Vec<Bytes>) -> Result<Vec<Frame>, Refusal> {
     if cells.len() > CELLS_PER_MESSAGE {
-        return Err(invalid(format!("{} cells in a message, at most {CELLS_PER_MESSAGE}", cells.len())));
+        return Err(invalid(format!("the message has {} cells, but the maximum is {CELLS_PER_MESSAGE}", cells.len())));
     }
     cells.into_iter().map(|cell| frame(target, cell)).collect()
 }
@@ -88,30 +88,30 @@ fn frame(target: &Target, cell: Bytes) -> Result<Frame, Refusal> {
     let frame = Frame::parse(cell).map_err(|error| Refusal::DamagedCell { why: error.to_string() })?;
     let id = frame.id();
     if id.segment != *target.segment.as_bytes() || id.chunk != target.chunk_index {
-        let why = format!("it is of chunk {} of another target than {}", id.chunk, target.segment);
+        let why = format!("the cell (chunk {}) does not belong to the target chunk of segment {}", id.chunk, target.segment);
         return Err(Refusal::DamagedCell { why });
     }
     Ok(frame)
 }
 
-/// What a seal expects; an empty chunk has nothing to seal.
+/// Parses the totals that a seal request expects. Fails if they describe an empty chunk.
 pub(super) fn expected_tally(chunk: Option<wire::Chunk>) -> Result<Tally, Refusal> {
-    let chunk = records::Chunk::try_from(chunk.ok_or_else(|| invalid("expected chunk is missing"))?)?;
+    let chunk = records::Chunk::try_from(chunk.ok_or_else(|| invalid("the request has no `expected` field"))?)?;
     if chunk.cells == 0 {
-        return Err(invalid("a chunk without cells cannot be sealed"));
+        return Err(invalid("cannot seal a chunk without cells"));
     }
     Ok(Tally { cells: chunk.cells, length_bytes: chunk.length_bytes, digest: Digest::from_bytes(chunk.digest) })
 }
 
-/// Refuses a commit that is longer than any.
+/// Fails if the commit exceeds `COMMIT_LIMIT_BYTES`.
 pub(super) fn check_commit(commit: &Bytes) -> Result<(), Refusal> {
     match commit.len() {
         0..=COMMIT_LIMIT_BYTES => Ok(()),
-        length => Err(invalid(format!("a commit of {length} bytes, at most {COMMIT_LIMIT_BYTES}"))),
+        length => Err(invalid(format!("the commit has {length} bytes, but the maximum is {COMMIT_LIMIT_BYTES}"))),
     }
 }
 
-/// Rows of one stripe that a read asks for; the last one is in range.
+/// A validated range of rows within one stripe. The index of the last row does not overflow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RowRange {
     stripe: u32,
@@ -127,11 +127,11 @@ impl RowRange {
 
 pub(super) fn row_ranges(ranges: &[wire::CellRange]) -> Result<Vec<RowRange>, Refusal> {
     if ranges.is_empty() || ranges.len() > RANGES_PER_READ {
-        return Err(invalid(format!("{} ranges, 1 to {RANGES_PER_READ} are allowed", ranges.len())));
+        return Err(invalid(format!("the request has {} ranges, but must have 1 to {RANGES_PER_READ}", ranges.len())));
     }
     let rows: u64 = ranges.iter().map(|range| u64::from(range.rows)).sum();
     if rows > ROWS_PER_READ {
-        return Err(invalid(format!("{rows} rows, at most {ROWS_PER_READ} are allowed")));
+        return Err(invalid(format!("the request covers {rows} rows, but the maximum is {ROWS_PER_READ}")));
     }
     ranges.iter().map(row_range).collect()
 }
@@ -139,14 +139,14 @@ pub(super) fn row_ranges(ranges: &[wire::CellRange]) -> Result<Vec<RowRange>, Re
 fn row_range(range: &wire::CellRange) -> Result<RowRange, Refusal> {
     let &wire::CellRange { stripe, first_row, rows } = range;
     if rows == 0 || first_row.checked_add(rows).is_none() {
-        return Err(invalid(format!("a range of {rows} rows from {first_row}")));
+        return Err(invalid(format!("the row range is empty or overflows (first row {first_row}, count {rows})")));
     }
     Ok(RowRange { stripe, first_row, rows })
 }
 
 pub(super) fn segments(segments: &[Bytes]) -> Result<Vec<SegmentId>, Refusal> {
     if segments.len() > SEGMENTS_PER_DELETION {
-        return Err(invalid(format!("{} segments, at most {SEGMENTS_PER_DELETION}", segments.len())));
+        return Err(invalid(format!("the request lists {} segments, but the maximum is {SEGMENTS_PER_DELETION}", segments.len())));
     }
     Ok(segments.iter().map(|segment| SegmentId::from_wire(segment)).collect::<Result<_, _>>()?)
 }

@@ -11,7 +11,7 @@ use super::key::Position;
 use super::placement::{Lookup, Placement};
 use super::settings;
 
-/// The readable cells of one chunk. Its calls block on the disk.
+/// A reader for the cells of one chunk. Its methods block on disk I/O.
 #[derive(Clone)]
 pub struct Cells {
     database: Arc<Database>,
@@ -25,10 +25,11 @@ impl Cells {
         Self { database, segment, chunk, placement }
     }
 
-    /// The cell at `position`, checked: a frame that does not parse or names another place is corrupt.
+    /// Reads and validates the cell at `position`. Fails with `CellCorrupt` if the frame is invalid or has the wrong
+    /// id.
     ///
-    /// Whatever RocksDB answers but the value counts against this one cell: a block that fails its
-    /// checksum says nothing about its neighbours.
+    /// Any RocksDB error is attributed to this cell only, because a checksum failure in one block does not affect other
+    /// blocks.
     pub fn read(&self, position: Position) -> Result<Option<Frame>, StoreError> {
         let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
             return Ok(None);
@@ -36,9 +37,8 @@ impl Cells {
         self.parsed(position, bytes).map(Some)
     }
 
-    /// The bytes of the frame at `position`, to be handed on: checked for their place, and no further. RocksDB has just
-    /// compared its block checksum, which has covered them since they were written; their own checksum is the receiver's to
-    /// compare, who has to anyway.
+    /// Returns the encoded frame at `position` without copying it. Only the frame's id is checked: RocksDB has already
+    /// verified the block checksum, and the receiver verifies the frame's own checksum.
     pub fn lend(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
         let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
             return Ok(None);
@@ -48,7 +48,7 @@ impl Cells {
         Ok(Some(bytes))
     }
 
-    /// The frame that some bytes are, checked.
+    /// Parses `bytes` and checks that they are the frame for `position`.
     pub(super) fn parsed(&self, position: Position, bytes: Bytes) -> Result<Frame, StoreError> {
         let frame = Frame::parse(bytes).map_err(|error| self.corrupt(position, &error))?;
         frame.check_id(&self.cell_id(position)).map_err(|error| self.corrupt(position, &error))?;
@@ -71,7 +71,8 @@ impl Cells {
     }
 
     pub(super) fn logged(&self, position: Position) -> Result<Option<Bytes>, rocksdb::Error> {
-        // A generation goes once no record names it: this chunk was moved or deleted since its record was read.
+        // A generation is dropped when no record references it, so this chunk was moved or deleted after its record was
+        // read.
         let Some(family) = self.database.generation(self.placement.generation) else { return Ok(None) };
         let key = position.key(self.segment);
         let stored = self.database.rocks().get_pinned_cf_opt(&family, key, &settings::cell_reads())?;
@@ -90,7 +91,7 @@ impl Cells {
     }
 }
 
-/// A value where RocksDB has it: in a block of its cache, which stays in memory for as long as the bytes live.
+/// A value that is pinned in RocksDB's block cache until it is dropped.
 struct PinnedValue {
     // Dropped before `_database`, which it points into.
     value: DBPinnableSlice<'static>,

@@ -3,7 +3,7 @@ use rocksdb::WriteBatch;
 
 use super::database::Database;
 
-/// A family that is written through the log.
+/// A column family that is written through the write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LoggedFamily {
     /// A generation of logged cells.
@@ -12,7 +12,7 @@ pub(crate) enum LoggedFamily {
     System,
 }
 
-/// One step of a batch.
+/// One operation in a write batch.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
     Put {
@@ -24,7 +24,7 @@ pub(crate) enum Change {
         family: LoggedFamily,
         key: Vec<u8>,
     },
-    /// From the first key up to, and without, the second.
+    /// Deletes the keys from `from` (inclusive) to `to` (exclusive).
     DeleteRange {
         family: LoggedFamily,
         from: Vec<u8>,
@@ -33,7 +33,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Bytes it holds while it waits.
+    /// Returns the memory that the change occupies while it is queued.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value, .. } => key.len() + value.len(),
@@ -42,7 +42,8 @@ impl Change {
         }
     }
 
-    /// Nothing is done in a generation that is gone: what still writes there was deleted meanwhile.
+    /// Adds the change to `batch`. A change to a dropped generation is skipped, because its segment was already
+    /// deleted.
     pub(crate) fn add_to(&self, batch: &mut WriteBatch, database: &Database) {
         for family in database.written(self.family()) {
             match self {

@@ -8,21 +8,22 @@ use super::key::Position;
 use super::placement::{BulkPlace, Placement};
 use super::tally::Tally;
 
-/// Written before the message; another number is a format this program does not know.
+/// The format byte that precedes the protobuf message. Records with any other value are rejected.
 const FORMAT: u8 = 1;
 
-/// What a sealed chunk is: who wrote it, what it holds, and where its cells lie. Its presence is the seal.
+/// The metadata of a sealed chunk: its writer, its totals and the location of its cells. A chunk is sealed exactly when
+/// this record exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChunkRecord {
     pub(crate) transaction: TransactionId,
     pub(crate) chunk_index: u8,
     pub(crate) tally: Tally,
     pub(crate) placement: Placement,
-    /// What its writer was about to commit, encoded; empty where that is not known.
+    /// The writer's encoded commit request. Empty if unknown.
     pub(crate) commit: Bytes,
 }
 
-/// The stored form.
+/// The protobuf encoding of a `ChunkRecord`.
 #[derive(Clone, PartialEq, Message)]
 struct ChunkText {
     #[prost(uint64, tag = "1")]
@@ -86,15 +87,15 @@ impl ChunkRecord {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         let damaged = |why: &str| StoreError::DamagedRecord { why: why.to_owned() };
-        let (&format, message) = bytes.split_first().ok_or_else(|| damaged("empty"))?;
+        let (&format, message) = bytes.split_first().ok_or_else(|| damaged("the chunk record is empty"))?;
         if format != FORMAT {
-            return Err(damaged(&format!("format {format}, this program knows {FORMAT}")));
+            return Err(damaged(&format!("the chunk record has format {format}, but this version supports only format {FORMAT}")));
         }
         let text = ChunkText::decode(message).map_err(|error| damaged(&error.to_string()))?;
-        let digest: [u8; 32] = text.digest.as_ref().try_into().map_err(|_| damaged("digest is not 32 bytes"))?;
+        let digest: [u8; 32] = text.digest.as_ref().try_into().map_err(|_| damaged("the chunk digest is not 32 bytes long"))?;
         Ok(Self {
             transaction: TransactionId { session: SessionId(text.session), sequence: text.sequence },
-            chunk_index: u8::try_from(text.chunk_index).map_err(|_| damaged("chunk index is over 255"))?,
+            chunk_index: u8::try_from(text.chunk_index).map_err(|_| damaged("the chunk index exceeds 255"))?,
             tally: Tally { cells: text.cells, length_bytes: text.length_bytes, digest: Digest::from_bytes(digest) },
             placement: Placement {
                 logged_cells: text.logged_cells,

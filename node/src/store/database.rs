@@ -14,31 +14,31 @@ use super::opening::{self, OpenedDatabase};
 use super::record_copies::RecordCopy;
 use super::settings::{Compression, MemoryShares, Settings};
 
-/// Tables that a bulk family may hold before new chunks go to another one: ingesting takes longer with each.
+/// Number of tables at which a bulk family stops accepting new chunks. Ingestion gets slower as a family grows.
 const FAMILY_TABLES: usize = 2_000;
 
 const BULK_PREFIX: &str = "files-";
 
 pub(crate) type Rocks = DBWithThreadMode<MultiThreaded>;
 
-/// The RocksDB instance of a store and its families.
+/// A store's RocksDB instance and its column families.
 pub(crate) struct Database {
-    // Dropped before the watch, whose last look then sees all of it.
+    // Dropped before `_watch`, so that the watch's final check sees the complete manifest.
     rocks: Rocks,
     _watch: ManifestWatch,
     settings: Settings,
     dir: PathBuf,
-    /// Number of bulk families; they are `files-0` and on.
+    /// Number of bulk families, which are named `files-0`, `files-1` and so on.
     bulk_families: Mutex<u32>,
     generations: Generations,
-    /// Families of records that are being made anew: the others are read.
+    /// The record families that are being restored. Reads use their mirrors instead.
     unread: Mutex<BTreeSet<RecordCopy>>,
     has_gaps: bool,
 }
 
 impl Database {
-    /// Opens what is there; makes a database only where there is none at all. One whose manifest was cut is refused
-    /// before `RocksDB` removes the tables that the rest of it does not name.
+    /// Opens the database, or creates it if none exists. Fails on a truncated manifest before RocksDB can delete the
+    /// tables that the manifest no longer lists.
     pub(crate) fn open(dir: &Path, shares: MemoryShares, compression: Compression) -> Result<Self, StoreError> {
         let exists = dir.join("CURRENT").exists();
         if exists {
@@ -69,17 +69,18 @@ impl Database {
         &self.rocks
     }
 
-    /// Whether what is here may name what is not: some of it was damaged when it was opened.
+    /// Returns true if damaged data was skipped when the database was opened, so that records may reference missing
+    /// cells.
     pub(crate) fn has_gaps(&self) -> bool {
         self.has_gaps
     }
 
-    /// The device everything lies on.
+    /// Returns the database directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The family that is read: that of some records, or the newest generation. These stay.
+    /// Returns the column family to read for `family`. Panics if `family` is a generation that has been dropped.
     pub(crate) fn logged(&self, family: LoggedFamily) -> Arc<BoundColumnFamily<'_>> {
         let found = match (RecordCopy::pair(family), family) {
             (Some([first, other]), _) => {
@@ -89,10 +90,11 @@ impl Database {
             (None, LoggedFamily::Cells(generation)) => self.generation(generation),
             (None, _) => None,
         };
-        found.expect("made when the database was opened, or when the one before it was left")
+        found.expect("record families and the newest generation always exist")
     }
 
-    /// The families that a change goes to: both of records, and none if it is a generation that is gone.
+    /// Returns the column families that a change must be written to: both mirrors for records, and none for a dropped
+    /// generation.
     pub(crate) fn written(&self, family: LoggedFamily) -> Vec<Arc<BoundColumnFamily<'_>>> {
         match (RecordCopy::pair(family), family) {
             (Some(pair), _) => pair.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())).collect(),
@@ -101,7 +103,7 @@ impl Database {
         }
     }
 
-    /// Whether the records of a family may be read there, or are read where they are kept once more.
+    /// Enables or disables reads from a record family. While they are disabled, reads use its mirror.
     pub(crate) fn set_read(&self, copy: RecordCopy, is_read: bool) {
         let mut unread = self.unread.lock();
         if is_read {
@@ -111,12 +113,12 @@ impl Database {
         };
     }
 
-    /// Settings of a family of records.
+    /// Returns the options for a record family.
     pub(crate) fn record_options(&self) -> Options {
         self.settings.records(true)
     }
 
-    /// Has tables of records merged by themselves again.
+    /// Enables automatic compaction of the record families.
     fn compact_records(&self) -> Result<(), StoreError> {
         for family in RecordCopy::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())) {
             let compacted = self.rocks.set_options_cf(&family, &[("disable_auto_compactions", "false")]);
@@ -125,54 +127,55 @@ impl Database {
         Ok(())
     }
 
-    /// Every family that is written through the log.
+    /// Returns all column families that are written through the write-ahead log.
     pub(crate) fn logged_families(&self) -> Vec<Arc<BoundColumnFamily<'_>>> {
         let cells = self.generations().into_iter().filter_map(|generation| self.generation(generation));
         let records = RecordCopy::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name()));
         cells.chain(records).collect()
     }
 
-    /// A generation of logged cells, if it is still there.
+    /// Returns the column family of a generation, or `None` if it has been dropped.
     pub(crate) fn generation(&self, generation: u32) -> Option<Arc<BoundColumnFamily<'_>>> {
         self.rocks.cf_handle(&generations::name(generation))
     }
 
-    /// Those that are there, the newest last.
+    /// Returns the numbers of all generations, oldest first.
     pub(crate) fn generations(&self) -> Vec<u32> {
         self.generations.all()
     }
 
-    /// The one that cells are written to.
+    /// Returns the generation that new cells are written to.
     pub(crate) fn newest_generation(&self) -> u32 {
         self.generations.newest()
     }
 
-    /// Has cells written to a newer generation than this one, because it has a damaged table.
+    /// Retires a generation that has a damaged table, so that new cells go to a newer generation.
     pub(crate) fn leave_generation(&self, left: u32) -> Result<(), StoreError> {
         self.generations.leave(left, &self.rocks, &self.settings.logged(true))
     }
 
-    /// Has the next start leave the newest generation.
+    /// Creates a marker file that makes the next start retire the newest generation.
     pub(crate) fn mark_damaged(&self) -> std::io::Result<()> {
         generations::mark_damaged(&self.dir)
     }
 
-    /// Drops a generation that nothing names any more.
+    /// Drops a retired generation that is no longer referenced.
     pub(crate) fn drop_generation(&self, left: u32) -> Result<(), StoreError> {
         self.generations.drop_left(left, &self.rocks)
     }
 
-    /// Forgets all blocks that were read, so that what is read next comes from the disk.
+    /// Clears all block caches, so that subsequent reads go to disk.
     pub(crate) fn forget_blocks(&self) {
         self.settings.forget_blocks();
     }
 
-    /// The same, of cells alone.
+    /// Clears the block cache for cells.
     pub(crate) fn forget_cells(&self) {
         self.settings.forget_cells();
     }
 
-    /// A second look at its tables, from the disk: a table that is open here is not read again where its index lies.
+    /// Opens a second, read-only instance of the database. The primary instance cannot detect a damaged table index,
+    /// because it keeps the indexes of open tables in memory.
     pub(crate) fn second_look(&self, scratch: &Path) -> Result<Rocks, StoreError> {
         let options = Settings::second_look(scratch);
         let families = Rocks::list_cf(&options, &self.dir).map_err(|error| read_failure(&error))?;
@@ -182,7 +185,7 @@ impl Database {
             .map_err(|error| read_failure(&error))
     }
 
-    /// A bulk family by its number, if there is one.
+    /// Returns the bulk family with the given number, if it exists.
     pub(crate) fn bulk(&self, family: u32) -> Option<Arc<BoundColumnFamily<'_>>> {
         self.rocks.cf_handle(&bulk_name(family))
     }
@@ -191,7 +194,7 @@ impl Database {
         0..*self.bulk_families.lock()
     }
 
-    /// The family that a new chunk's tables should go to; makes one when all are full.
+    /// Returns the bulk family for a new chunk's tables. Creates a family if all existing families are full.
     pub(crate) fn roomy_bulk(&self) -> Result<u32, StoreError> {
         let mut families = self.bulk_families.lock();
         let roomy = (0..*families).rev().find(|&number| {
@@ -209,20 +212,20 @@ impl Database {
         Ok(number)
     }
 
-    /// Whether the family of this name is the generation that cells are written to.
+    /// Returns true if `name` is the column family of the newest generation.
     pub(crate) fn is_newest_generation(&self, name: &str) -> bool {
         generations::number(name) == Some(self.newest_generation())
     }
 
-    /// Number of the bulk family of this name.
+    /// Parses the number from the name of a bulk family.
     pub(crate) fn bulk_number(name: &str) -> Option<u32> {
         name.strip_prefix(BULK_PREFIX)?.parse().ok()
     }
 
-    /// A record, if there is one.
+    /// Reads the record with the given key, if it exists.
     pub(crate) fn record(&self, family: LoggedFamily, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.rocks.get_cf(&self.logged(family), key).or_else(|error| {
-            // The other copy, if there is one, is as good.
+            // Fall back to the mirror, which has the same records.
             let other = RecordCopy::pair(family).and_then(|[_, other]| self.rocks.cf_handle(other.name()));
             other.map_or(Err(read_failure(&error)), |other| {
                 self.rocks.get_cf(&other, key).map_err(|error| read_failure(&error))
@@ -230,7 +233,7 @@ impl Database {
         })
     }
 
-    /// Bytes in tables, and in write buffers, which the log holds too.
+    /// Returns the size of all tables and write buffers. The write buffers approximate the size of the write-ahead log.
     pub(crate) fn used_bytes(&self) -> Result<u64, StoreError> {
         let logged = self.logged_families();
         let bulk = self.bulk_numbers().filter_map(|number| self.bulk(number));

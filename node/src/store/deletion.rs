@@ -16,24 +16,26 @@ use super::reclaim::drop_tables;
 use super::writer::Durability;
 use super::{OpenSegment, Store, Target};
 
-/// Logged cells up to which a segment's are deleted one by one: many range deletions slow every read.
+/// Maximum number of logged cells that are deleted key by key. Range deletions are avoided for small segments, because
+/// many range tombstones slow down every read.
 const SINGLE_DELETIONS: u64 = 64;
 
-/// Segments whose deletion is written at once.
+/// Maximum number of segments deleted in one write batch.
 const GROUP_SEGMENTS: usize = 256;
 
-/// A segment that is to go, and where its cells lie.
+/// A segment to delete, with the location of its cells.
 struct Doomed {
     segment: SegmentId,
     placement: Placement,
-    /// Session under which it is listed, if it was sealed.
+    /// The session that sealed the segment, or `None` if it is unsealed.
     sealed_by: Option<SessionId>,
 }
 
 impl Store {
-    /// Deletes segments, sealed or not, on the order of the state at log index `deleted_at`; one that is not here is a
-    /// success, and so is one that was rebuilt on the order of a later state. The deletion is on stable storage on
-    /// return, whoever began it, and the space comes back soon after.
+    /// Deletes sealed and unsealed segments, as decided by the master at Raft log index `deleted_at`.
+    ///
+    /// Segments that do not exist, or that were rebuilt at a later log index, are skipped. The deletion is durable on
+    /// return, even if a concurrent call started it. The space is reclaimed shortly afterwards.
     pub async fn delete(&self, segments: &[SegmentId], deleted_at: u64) -> Result<(), StoreError> {
         for group in segments.chunks(GROUP_SEGMENTS) {
             let closed = group.iter().filter_map(|segment| self.segments.close(*segment, deleted_at));
@@ -44,7 +46,7 @@ impl Store {
         Ok(())
     }
 
-    /// Drops what a session has not sealed. The session must not be admitted any more.
+    /// Discards a session's unsealed segments. The caller must end the session first.
     pub async fn drop_session(&self, session: SessionId) -> Result<(), StoreError> {
         for group in self.segments.close_session(session).chunks(GROUP_SEGMENTS) {
             self.drop_closed(group).await?;
@@ -52,17 +54,17 @@ impl Store {
         Ok(())
     }
 
-    /// Lets a segment that was deleted be written again: the elected master wants a chunk of it here.
+    /// Allows a deleted segment to be written again, so that one of its chunks can be rebuilt in this store.
     pub fn readmit(&self, segment: SegmentId) {
         self.segments.readmit(segment);
     }
 
-    /// Drops what a transaction has not sealed of a segment; it may be written again.
+    /// Discards a transaction's unsealed cells of a segment. The segment can be written again afterwards.
     pub async fn drop_unsealed(&self, target: &Target) -> Result<(), StoreError> {
         self.drop_closed(self.segments.take(target.segment, target.transaction).as_slice()).await
     }
 
-    /// Drops the cells of closed segments. A write under way is waited for; if it was the seal, they stay.
+    /// Discards the cells of closed segments. Waits for in-flight writes, and keeps a segment that such a write seals.
     async fn drop_closed(&self, closed: &[Arc<OpenSegment>]) -> Result<(), StoreError> {
         let mut unsealed = Vec::with_capacity(closed.len());
         for open in closed {
@@ -75,7 +77,7 @@ impl Store {
             return Ok(());
         }
         let _changing = self.sealed_changes.lock().await;
-        // Whoever closed one before may have dropped it since, and then other cells may be there now.
+        // A concurrent call may already have discarded a segment, and a new writer may have stored cells since.
         let left = unsealed.into_iter().filter(|(open, _)| self.segments.is_closed(open));
         let doomed = left.map(|(open, placement)| Doomed { segment: open.id, placement, sealed_by: None }).collect();
         self.delete_doomed(doomed).await
@@ -85,7 +87,7 @@ impl Store {
         let _changing = self.sealed_changes.lock().await;
         let mut doomed = Vec::new();
         for &segment in segments {
-            // Read under the lock, so that of two deletions one finds it.
+            // Read under the lock, so that only one of two concurrent deletions finds the record.
             let record = self.record(segment)?.filter(|record| !outlives(record.transaction, deleted_at));
             if let Some(ChunkRecord { placement, transaction, .. }) = record {
                 doomed.push(Doomed { segment, placement, sealed_by: Some(transaction.session) });
@@ -94,7 +96,7 @@ impl Store {
         self.delete_doomed(doomed).await
     }
 
-    /// The caller holds `sealed_changes` since it found them.
+    /// Deletes the given segments. The caller must have held `sealed_changes` since it looked them up.
     async fn delete_doomed(&self, doomed: Vec<Doomed>) -> Result<(), StoreError> {
         if doomed.is_empty() {
             return Ok(());
@@ -119,8 +121,9 @@ impl Store {
 }
 
 impl Doomed {
-    /// The record goes in the same batch as the cells, so that no record ever names cells that are gone.
-    /// Tables go after it: a start removes those that have no record.
+    /// Returns the changes that delete the segment. The record and the logged cells are deleted in one batch, so a
+    /// record never references missing cells. Tables are deleted afterwards; recovery removes tables that have no
+    /// record.
     fn changes(&self, database: &Database) -> Vec<Change> {
         let family = LoggedFamily::Chunks;
         let mut changes = self.cell_changes(database);
@@ -134,7 +137,8 @@ impl Doomed {
         changes
     }
 
-    /// Every generation is cleared: a move or a repair that broke off may have left cells in another than the record's.
+    /// Returns the changes that delete the segment's cells from every generation. An interrupted move or repair may
+    /// have left cells outside the generation in the record.
     fn cell_changes(&self, database: &Database) -> Vec<Change> {
         database.generations().into_iter().flat_map(|generation| self.changes_in(database, generation)).collect()
     }
@@ -154,7 +158,7 @@ impl Doomed {
         let keys = database.rocks().iterator_cf_opt(&cells, options, IteratorMode::From(&from, Direction::Forward));
         let single: Result<Vec<Change>, _> =
             keys.map(|entry| entry.map(|(key, _)| Change::Delete { family, key: key.into_vec() })).collect();
-        // What cannot be listed, because a table is damaged, is deleted unseen.
+        // Fall back to a range deletion if a damaged table prevents listing the keys.
         single.unwrap_or_else(|_| vec![whole_range()])
     }
 }
@@ -169,7 +173,7 @@ mod tests {
     use crate::fixtures::{Chunk, at, open, payload};
     use crate::store::{ScanStep, Store, StoreError, Target, rebuilder};
 
-    /// A chunk of the same segment, rebuilt on the order of the state at this log index.
+    /// Returns a chunk of the same segment, as written by a rebuild requested at log index `ordered_at`.
     fn rebuilt(chunk: &Chunk, ordered_at: u64) -> Chunk {
         let target = Target { transaction: rebuilder(ordered_at), ..chunk.target };
         Chunk { target, cells: BTreeMap::new() }
@@ -188,12 +192,12 @@ mod tests {
         write(&store, &mut chunk).await.unwrap();
         let Target { segment, transaction, chunk_index, .. } = chunk.target;
         let written = store.segments.find(segment, transaction, chunk_index).unwrap().unwrap();
-        // As a write has it that the disk holds up.
+        // Simulate a write that is blocked on the disk.
         let stalled = written.progress().await;
         let doomed = [segment];
         let (mut first, mut again) = (pin!(store.delete(&doomed, 5)), pin!(store.delete(&doomed, 5)));
         assert!(first.as_mut().now_or_never().is_none());
-        assert!(again.as_mut().now_or_never().is_none(), "its cells are still there");
+        assert!(again.as_mut().now_or_never().is_none(), "the second deletion must wait until the cells are gone");
 
         store.readmit(segment);
         let mut rebuilt = rebuilt(&chunk, 6);
@@ -236,7 +240,7 @@ mod tests {
         }
         let early = write(&store, &mut next).await;
         assert!(matches!(early, Err(StoreError::Broken { .. })), "{early:?}");
-        // What a rebuild does that fails.
+        // A failed rebuild cleans up with this call.
         store.drop_unsealed(&next.target).await.unwrap();
         assert_eq!(store.scan_generation(0, &[]), ScanStep::End(0));
         write(&store, &mut next).await.unwrap();

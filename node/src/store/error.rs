@@ -2,112 +2,114 @@ use cairn_proto::ids::SegmentId;
 
 use super::key::Position;
 
-/// Why the store did not do what it was asked.
+/// An error from a store operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// The database would not open.
+    /// The database cannot be opened.
     #[error(
-        "{dir} cannot be opened: {why}. Put back what is damaged, or move the folder aside to have the node join \
-             again without its chunks: they are made again from other nodes. Keep it until `cairn fsck` misses nothing"
+        "cannot open {dir}: {why}. Restore the damaged files, or move the directory aside and restart the \
+         node to have its chunks rebuilt from other nodes. Keep the old directory until `cairn fsck` reports \
+         no missing data"
     )]
     Open {
-        /// The database's folder.
+        /// The directory that cannot be opened.
         dir: String,
-        /// What RocksDB says.
+        /// The underlying error message.
         why: String,
     },
-    /// The database is of another node or another life than the identity file.
-    #[error("the database belongs to {theirs}, the identity file to {ours}; put back the one that was exchanged")]
+    /// The database and the identity file belong to different nodes or incarnations.
+    #[error("the database belongs to {theirs}, but the identity file belongs to {ours}; restore the matching database \
+     or identity file")]
     ForeignDatabase {
-        /// Owner in the database.
+        /// The owner recorded in the database.
         theirs: String,
-        /// Owner in the identity file.
+        /// The owner recorded in the identity file.
         ours: String,
     },
-    /// A record that this program cannot read.
-    #[error("a record of the store is damaged or newer: {why}")]
+    /// A stored record cannot be decoded.
+    #[error("a stored record is damaged or was written by a newer version: {why}")]
     DamagedRecord {
-        /// What is wrong.
+        /// The decoding error.
         why: String,
     },
-    /// A write failed and nothing of it counts.
-    #[error("the disk refused a write: {why}")]
+    /// A write failed and was not acknowledged.
+    #[error("disk write failed: {why}")]
     WriteFailed {
-        /// What RocksDB says.
+        /// The underlying error message.
         why: String,
     },
-    /// A record could not be read.
-    #[error("the disk refused a read: {why}")]
+    /// A read from the database failed.
+    #[error("disk read failed: {why}")]
     ReadFailed {
-        /// What RocksDB says.
+        /// The underlying error message.
         why: String,
     },
-    /// No room for more.
+    /// The store is out of disk space or has too many open segments.
     #[error("{why}")]
     NoRoom {
-        /// What is used up.
+        /// A description of the exhausted resource.
         why: String,
     },
     /// The segment was deleted, or its session ended.
-    #[error("segment {segment} was dropped")]
+    #[error("segment {segment} was deleted or its session ended")]
     Dropped {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
-    /// The segment takes no more cells.
-    #[error("segment {segment} is sealed")]
+    /// The segment is sealed and accepts no more cells.
+    #[error("segment {segment} is already sealed")]
     AlreadySealed {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
-    /// The segment is here under another transaction or with another chunk.
-    #[error("segment {segment} is here as another chunk or by another transaction")]
+    /// The store has the segment under a different transaction or chunk index.
+    #[error("segment {segment} already exists on this node with a different chunk index or transaction")]
     AnotherChunk {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
     /// The cells belong to a stream that the writer has replaced.
     #[error("cannot store cells of segment {segment}: the writer has started a later attempt")]
     OldAttempt {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
-    /// An earlier write of this segment failed half way, so what it holds is not known.
-    #[error("an earlier write of segment {segment} failed: {why}")]
+    /// An earlier write to the segment failed midway, so its contents are unknown.
+    #[error("cannot write to segment {segment}: {why}")]
     Broken {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
-        /// The failure.
+        /// The cause of the earlier failure.
         why: String,
     },
-    /// The writer counts otherwise.
+    /// The stored cells do not match the totals that the writer expects.
     #[error("{why}")]
     SealMismatch {
-        /// Both counts.
+        /// A description of the stored and expected totals.
         why: String,
     },
-    /// No such chunk, or no such cell in it.
-    #[error("segment {segment} has no such chunk or cell")]
+    /// The requested chunk or cell does not exist.
+    #[error("the requested chunk or cell of segment {segment} is not on this node")]
     NotFound {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
-    /// Sealed here with another digest.
-    #[error("segment {segment} has another digest here")]
+    /// The sealed chunk has a different digest than requested.
+    #[error("the chunk of segment {segment} on this node has a different digest")]
     Stale {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
     },
-    /// The cell failed its checks.
+    /// A stored cell is unreadable or failed validation.
     #[error("segment {segment} stripe {} row {} chunk {chunk}: {why}", position.stripe, position.row)]
     CellCorrupt {
-        /// The segment.
+        /// The segment id.
         segment: SegmentId,
-        /// Where in the chunk.
+        /// The cell's position in the chunk.
         position: Position,
-        /// The chunk's index.
+        /// The chunk's index within the segment.
         chunk: u8,
-        /// Which check.
+        /// The check that failed.
         why: String,
     },
 }

@@ -8,21 +8,23 @@ use rocksdb::Options;
 use super::database::Rocks;
 use super::error::StoreError;
 
-/// Name of the first generation; later ones have their number behind it.
+/// Column family name of generation 0. Later generations append their number.
 const FIRST: &str = "cells";
 const PREFIX: &str = "cells-";
-/// Beside the tables: a table of logged cells could not be compacted, so the next start leaves its generation.
+/// Marker file in the database directory. It records that a compaction found a damaged table, and makes the next start
+/// retire the newest generation.
 const MARKER: &str = "cells.damaged";
 
-/// The generations of the family of logged cells. The newest is written to. The others hold a damaged table, which no
-/// compaction may touch: their cells move to the newest, and then they go as a whole, unread.
+/// The generations (column families) of logged cells. New cells go to the newest generation. Older generations are
+/// retired: they contain a damaged table and must not be compacted. Their cells are moved to the newest generation, and
+/// they are then dropped without being read.
 #[derive(Debug)]
 pub(crate) struct Generations {
     numbers: Mutex<BTreeSet<u32>>,
 }
 
 impl Generations {
-    /// Those among the families of a database; the first where there is none yet.
+    /// Finds the generations among a database's column families. A new database starts with generation 0.
     pub(crate) fn among(families: &[String]) -> Self {
         let mut numbers: BTreeSet<u32> = families.iter().filter_map(|name| number(name)).collect();
         if numbers.is_empty() {
@@ -31,16 +33,16 @@ impl Generations {
         Self { numbers: Mutex::new(numbers) }
     }
 
-    /// Their numbers, the newest last.
+    /// Returns the numbers of all generations, oldest first.
     pub(crate) fn all(&self) -> Vec<u32> {
         self.numbers.lock().iter().copied().collect()
     }
 
     pub(crate) fn newest(&self) -> u32 {
-        *self.numbers.lock().last().expect("there is always one")
+        *self.numbers.lock().last().expect("at least one generation exists")
     }
 
-    /// Makes a newer one than `left`, which is not compacted any more. A success if there is one already.
+    /// Disables compaction of generation `left` and creates its successor. Does nothing if a newer generation exists.
     pub(crate) fn leave(&self, left: u32, rocks: &Rocks, options: &Options) -> Result<(), StoreError> {
         let failed = |error: rocksdb::Error| StoreError::WriteFailed { why: error.to_string() };
         let mut numbers = self.numbers.lock();
@@ -55,7 +57,7 @@ impl Generations {
         Ok(())
     }
 
-    /// Drops one that nothing names any more. Its tables are not read for that.
+    /// Drops a retired generation without reading its tables. No record may reference the generation.
     pub(crate) fn drop_left(&self, left: u32, rocks: &Rocks) -> Result<(), StoreError> {
         let mut numbers = self.numbers.lock();
         if numbers.last().is_none_or(|newest| *newest <= left) || !numbers.contains(&left) {
@@ -67,12 +69,12 @@ impl Generations {
     }
 }
 
-/// Name of the family of a generation.
+/// Returns the column family name of a generation.
 pub(crate) fn name(generation: u32) -> String {
     if generation == 0 { FIRST.to_owned() } else { format!("{PREFIX}{generation}") }
 }
 
-/// The generation that a family is, if it is one.
+/// Parses the generation number from a column family name. Returns `None` for other families.
 pub(crate) fn number(family: &str) -> Option<u32> {
     if family == FIRST { Some(0) } else { family.strip_prefix(PREFIX)?.parse().ok() }
 }
@@ -81,7 +83,7 @@ fn marker(dir: &Path) -> PathBuf {
     dir.join(MARKER)
 }
 
-/// Has the next start leave the newest generation.
+/// Creates the marker file that makes the next start retire the newest generation.
 pub(crate) fn mark_damaged(dir: &Path) -> std::io::Result<()> {
     fs::File::create(marker(dir))?.sync_all()
 }
@@ -90,7 +92,7 @@ pub(crate) fn is_marked_damaged(dir: &Path) -> bool {
     marker(dir).exists()
 }
 
-/// The generation is left, durably.
+/// Removes the marker file. The generation must have been durably retired.
 pub(crate) fn forget_mark(dir: &Path) -> std::io::Result<()> {
     fs::remove_file(marker(dir))
 }

@@ -2,14 +2,14 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Tables on their way into the database, counted so that a store is not left while one still holds it.
+/// A counter of in-flight table ingestions. The store waits for it to reach zero before closing the database.
 #[derive(Default)]
 pub(crate) struct Ingestions {
     running: Mutex<usize>,
     ended: Condvar,
 }
 
-/// One table on its way; counted until it is dropped.
+/// A guard that counts one ingestion as in flight until it is dropped.
 pub(crate) struct Ingestion {
     all: Arc<Ingestions>,
 }
@@ -20,7 +20,7 @@ impl Ingestions {
         Ingestion { all: Arc::clone(self) }
     }
 
-    /// Returns when none is running.
+    /// Blocks until no ingestion is in flight.
     pub(crate) fn wait(&self) {
         let mut running = self.running.lock();
         self.ended.wait_while(&mut running, |running| *running > 0);

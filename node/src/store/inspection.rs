@@ -7,30 +7,30 @@ use super::key::Position;
 use super::placement::{Lookup, Placement};
 use super::table_check::SuspectTable;
 
-/// What is found of a cell.
+/// The result of inspecting one cell.
 #[derive(Debug, Clone)]
 pub enum Inspected {
-    /// It is right, and stays where it is.
+    /// The cell is intact and can stay in place.
     Sound(Frame),
-    /// It is right, and lies in a table that must go.
+    /// The cell is intact, but must be moved out of a damaged table or retired generation.
     ToMove(Frame),
-    /// It cannot be read, or is not there.
+    /// The cell is unreadable or missing.
     Unreadable,
 }
 
-/// Looks at the cells of a sealed chunk one by one. Its calls block on the disk.
+/// A reader that classifies the cells of a sealed chunk for repair. Its methods block on disk I/O.
 #[derive(Clone)]
 pub struct Inspector {
     pub(super) cells: Cells,
     pub(super) placement: Placement,
-    /// Logged cells lie in a generation that is being left.
+    /// Whether the chunk's logged cells are in a retired generation.
     pub(super) moves_logged: bool,
-    /// Tables that cannot be opened anew.
+    /// The chunk's tables that can no longer be opened.
     pub(super) suspects: Vec<SuspectTable>,
 }
 
 impl Inspector {
-    /// Reads a cell.
+    /// Reads the cell at `position` and returns its status.
     pub fn inspect(&self, position: Position) -> Inspected {
         let bulk = |family| self.read(position, self.cells.bulk(family, position), self.is_suspect(position));
         let found = match self.placement.lookup(position) {
@@ -44,7 +44,7 @@ impl Inspector {
         found.unwrap_or(Inspected::Unreadable)
     }
 
-    /// The frame that some bytes are, checked.
+    /// Parses `bytes` and checks that they are the frame for `position`.
     pub(super) fn parsed(&self, position: Position, bytes: Bytes) -> Result<Frame, StoreError> {
         self.cells.parsed(position, bytes)
     }

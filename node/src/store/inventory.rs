@@ -9,32 +9,32 @@ use super::error::StoreError;
 use super::key::chunks;
 use super::{Store, Tally, settings};
 
-/// A sealed chunk, as an inventory lists it.
+/// An inventory entry for one sealed chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedChunk {
-    /// Its segment.
+    /// The segment that the chunk belongs to.
     pub segment: SegmentId,
-    /// Who wrote it.
+    /// The transaction that wrote the chunk.
     pub transaction: TransactionId,
-    /// Its place in every row.
+    /// The chunk's index within the segment.
     pub chunk_index: u8,
-    /// What it holds.
+    /// The chunk's cell count, size and digest.
     pub tally: Tally,
-    /// What its writer was about to commit, encoded; empty where that is not known.
+    /// The writer's encoded commit request. Empty if unknown.
     pub commit: Bytes,
 }
 
-/// Part of an inventory, in order of segment ids.
+/// One page of a store's inventory, sorted by segment id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InventoryPage {
-    /// The chunks.
+    /// The chunks on this page.
     pub chunks: Vec<ListedChunk>,
-    /// Whether there are more after the last.
+    /// Whether more chunks follow this page.
     pub more: bool,
 }
 
 impl Store {
-    /// Lists at most `limit` sealed chunks after `start_after`, of one session or of all. Blocks on the disk.
+    /// Lists up to `limit` sealed chunks after `start_after`, optionally filtered by session. Blocks on disk I/O.
     pub fn list(
         &self,
         session: Option<SessionId>,
@@ -46,7 +46,7 @@ impl Store {
         segments.truncate(limit);
         let mut chunks = Vec::with_capacity(segments.len());
         for segment in segments {
-            // Deleted since the key was read: it is no longer in the inventory.
+            // Skip a chunk that was deleted after its key was read.
             if let Some(record) = self.record(segment)? {
                 let ChunkRecord { transaction, chunk_index, tally, commit, .. } = record;
                 chunks.push(ListedChunk { segment, transaction, chunk_index, tally, commit });
@@ -55,7 +55,7 @@ impl Store {
         Ok(InventoryPage { chunks, more })
     }
 
-    /// Looks at the record of every sealed chunk. Blocks on the disk.
+    /// Calls `look` with the record of every sealed chunk. Blocks on disk I/O.
     pub(super) fn each_record(&self, mut look: impl FnMut(&ChunkRecord)) -> Result<(), StoreError> {
         let database = &self.context.database;
         let family = database.logged(LoggedFamily::Chunks);
@@ -90,7 +90,7 @@ impl Store {
             if !key.starts_with(&prefix) || segments.len() >= limit {
                 break;
             }
-            let why = || StoreError::DamagedRecord { why: format!("a key of {} bytes", key.len()) };
+            let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
             segments.push(chunks::segment(&key).ok_or_else(why)?);
         }
         Ok(segments)

@@ -1,24 +1,26 @@
-//! Keys of the store. All are fixed-length and big endian, so that their order is the order of what they name.
+//! The store's key encoding. Keys have a fixed length and are big-endian, so their byte order matches their logical
+//! order.
 
 use cairn_proto::ids::{SegmentId, SessionId};
 
 const SEGMENT_BYTES: usize = 16;
 const CELL_KEY_BYTES: usize = SEGMENT_BYTES + 4 + 4;
 
-/// Key of a cell: segment, stripe, row. The chunk index is not in it, because a node keeps one chunk of a segment.
+/// The key of a cell: segment, stripe and row. The chunk index is omitted because a node stores only one chunk per
+/// segment.
 pub(crate) type CellKey = [u8; CELL_KEY_BYTES];
 
-/// Where a cell lies in its chunk.
+/// The position of a cell within its chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Stripe of the segment.
+    /// The stripe index within the segment.
     pub stripe: u32,
-    /// Row in the stripe.
+    /// The row index within the stripe.
     pub row: u32,
 }
 
 impl Position {
-    /// Key of the cell of `segment` that lies here.
+    /// Returns the key of the cell at this position in `segment`.
     pub(crate) fn key(self, segment: SegmentId) -> CellKey {
         let mut key = [0; CELL_KEY_BYTES];
         key[..SEGMENT_BYTES].copy_from_slice(segment.as_bytes());
@@ -28,36 +30,36 @@ impl Position {
     }
 }
 
-/// First key that a cell of `segment` can have.
+/// Returns the lowest possible cell key of `segment`.
 pub(crate) fn first_cell(segment: SegmentId) -> CellKey {
     Position { stripe: 0, row: 0 }.key(segment)
 }
 
-/// Last key that a cell of `segment` can have.
+/// Returns the highest possible cell key of `segment`.
 pub(crate) fn last_cell(segment: SegmentId) -> CellKey {
     Position { stripe: u32::MAX, row: u32::MAX }.key(segment)
 }
 
-/// The first key past every cell of `segment`.
+/// Returns the exclusive upper bound of the cell keys of `segment`.
 pub(crate) fn end_of_cells(segment: SegmentId) -> Vec<u8> {
     let mut end = last_cell(segment).to_vec();
     end.push(0);
     end
 }
 
-/// The segment that a cell key starts with.
+/// Extracts the segment id from a cell key.
 pub(crate) fn segment_of(key: &[u8]) -> Option<SegmentId> {
     key.get(..SEGMENT_BYTES).and_then(|bytes| SegmentId::from_wire(bytes).ok())
 }
 
-/// Where the cell of this key lies in its chunk.
+/// Extracts the position from a cell key.
 pub(crate) fn position_of(key: &[u8]) -> Option<Position> {
     let (stripe, row) = key.get(SEGMENT_BYTES..CELL_KEY_BYTES)?.split_at(4);
     let number = |bytes: &[u8]| bytes.try_into().map(u32::from_be_bytes).ok();
     Some(Position { stripe: number(stripe)?, row: number(row)? })
 }
 
-/// Keys of the `chunks` family, told apart by their first byte.
+/// Keys of the `chunks` column family. The first byte identifies the kind of key.
 pub(crate) mod chunks {
     use super::{SEGMENT_BYTES, SegmentId, SessionId, segment_of};
 
@@ -66,37 +68,37 @@ pub(crate) mod chunks {
     const SESSION: u8 = b's';
     const SESSION_BYTES: usize = 8;
 
-    /// Key of a sealed chunk's record.
+    /// Returns the key of a sealed chunk's record.
     pub(crate) fn record(segment: SegmentId) -> Vec<u8> {
         [&[RECORD], segment.as_bytes().as_slice()].concat()
     }
 
-    /// Key of the note that a segment has cells and no record yet.
+    /// Returns the key of the marker for a segment that has cells but no record yet.
     pub(crate) fn open(segment: SegmentId) -> Vec<u8> {
         [&[OPEN], segment.as_bytes().as_slice()].concat()
     }
 
-    /// Key of the entry by which a session's sealed segments are listed.
+    /// Returns the key of a sealed segment in the per-session index.
     pub(crate) fn of_session(session: SessionId, segment: SegmentId) -> Vec<u8> {
         [&[SESSION], session.0.to_be_bytes().as_slice(), segment.as_bytes()].concat()
     }
 
-    /// What every record key starts with.
+    /// Returns the common prefix of all chunk record keys.
     pub(crate) fn record_prefix() -> Vec<u8> {
         vec![RECORD]
     }
 
-    /// What every note of an open segment starts with.
+    /// Returns the common prefix of all open-segment marker keys.
     pub(crate) fn open_prefix() -> Vec<u8> {
         vec![OPEN]
     }
 
-    /// What every entry of `session` starts with.
+    /// Returns the common prefix of the index keys of `session`.
     pub(crate) fn session_prefix(session: SessionId) -> Vec<u8> {
         [&[SESSION], session.0.to_be_bytes().as_slice()].concat()
     }
 
-    /// The segment that a key of this family ends with.
+    /// Extracts the segment id from any key of this column family.
     pub(crate) fn segment(key: &[u8]) -> Option<SegmentId> {
         let known = match key.first()? {
             &RECORD | &OPEN => key.len() == 1 + SEGMENT_BYTES,

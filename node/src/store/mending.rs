@@ -1,7 +1,7 @@
-//! Puts the cells of a sealed chunk right where it is.
+//! In-place repair of sealed chunks, and migration of logged cells out of retired generations.
 //!
-//! What cannot be read, or lies in a table that must go, is written once more through the log, where it shadows what was
-//! there; then the record says so. A repair that breaks off leaves cells that nothing names, or equal ones.
+//! Cells that are unreadable or stored in a damaged table are rewritten through the write-ahead log, where they shadow
+//! the old cells. The chunk record is updated last. An interrupted repair leaves only unreferenced or identical cells.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use super::reclaim::drop_table;
 use super::writer::Durability;
 use super::{Store, Tally};
 
-/// A sealed chunk that is being put right.
+/// The state of an in-place repair of one sealed chunk.
 pub struct Mending {
     segment: SegmentId,
-    /// As it was at the beginning. If it is another at the end, nothing of this counts.
+    /// The chunk record at the start of the repair. The repair is discarded if the record changes before it finishes.
     before: ChunkRecord,
     after: Placement,
     inspector: Inspector,
@@ -31,18 +31,18 @@ pub struct Mending {
 }
 
 impl Mending {
-    /// What looks at its cells.
+    /// Returns the inspector for the chunk's cells.
     pub fn inspector(&self) -> &Inspector {
         &self.inspector
     }
 
-    /// Leaves damaged tables of its own alone.
+    /// Excludes the chunk's damaged bulk tables from the repair, so that they are not dropped.
     pub(super) fn without_suspects(mut self) -> Self {
         self.inspector.suspects.clear();
         self
     }
 
-    /// A row that was logged before, in the same generation, is counted already.
+    /// Counts a rewritten cell in the new placement, unless it was already logged in the same generation.
     fn count(&mut self, position: Position, payload_bytes: u64) {
         let in_tables = self.after.bulk.is_some_and(|bulk| position >= bulk.first);
         if in_tables || self.inspector.moves_logged {
@@ -52,7 +52,8 @@ impl Mending {
 }
 
 impl Store {
-    /// Begins to put a chunk right; `None` if it has no record here. The tally must be the record's.
+    /// Starts an in-place repair. Returns `None` if the store has no such chunk, and fails if the chunk index or
+    /// `expected` does not match the record.
     pub fn begin_mending(
         &self,
         segment: SegmentId,
@@ -78,7 +79,7 @@ impl Store {
         Ok(Some(Mending { segment, before, after, inspector, has_written: false }))
     }
 
-    /// Writes cells that are right. They count from the end of the mending on.
+    /// Writes repaired cells. The chunk record references them only after [`Self::finish_repair`].
     pub async fn write_mended(&self, mending: &mut Mending, frames: Vec<Frame>) -> Result<(), StoreError> {
         self.let_in(&frames)?;
         self.require_newest(mending)?;
@@ -93,7 +94,7 @@ impl Store {
         self.write(changes, Durability::Buffered).await
     }
 
-    /// Has the record name what was written; durable on return. Tables that must go are gone then.
+    /// Durably updates the chunk record to reference the repaired cells, then drops the chunk's damaged tables.
     pub async fn end_mending(&self, mending: Mending) -> Result<Tally, StoreError> {
         let (segment, tally) = (mending.segment, mending.before.tally);
         {
@@ -121,7 +122,7 @@ impl Store {
         Ok(tally)
     }
 
-    /// The chunk was deleted or changed meanwhile.
+    /// Abandons a repair whose chunk was deleted or changed concurrently. Always returns an error.
     async fn drop_mended(&self, mending: &Mending) -> Result<Tally, StoreError> {
         let segment = mending.segment;
         if self.record(segment)?.is_none() && mending.has_written {
@@ -138,7 +139,7 @@ impl Store {
         }
         Err(StoreError::Broken {
             segment: mending.segment,
-            why: "its logged cells are to lie elsewhere now".to_owned(),
+            why: "its generation of logged cells was retired during the repair".to_owned(),
         })
     }
 }

@@ -13,22 +13,22 @@ use super::key::{Position, end_of_cells, first_cell, position_of};
 use super::mending::Mending;
 use super::{Store, settings};
 
-/// Cells that are moved at once.
+/// Number of cell bytes moved in one batch.
 const PIECE_BYTES: usize = 4 << 20;
 
 impl Store {
-    /// Cells are logged to a newer generation than this one from now on, because it has a damaged table.
+    /// Retires a generation that has a damaged table, so that new cells go to a newer generation.
     pub fn leave_generation(&self, generation: u32) -> Result<(), StoreError> {
         self.context.database.leave_generation(generation)
     }
 
-    /// The generations of logged cells, the newest last. All but the newest are being left.
+    /// Returns the generations of logged cells, oldest first. All except the newest are retired.
     pub fn generations(&self) -> Vec<u32> {
         self.context.database.generations()
     }
 
-    /// Moves the logged cells of a sealed chunk to the newest generation, if they lie in another. `true`: they did. An
-    /// error, if one of them cannot be read: then it takes other nodes to put the chunk right.
+    /// Moves a sealed chunk's logged cells to the newest generation. Returns true if they were moved. Fails if a cell
+    /// is unreadable, in which case the chunk must be repaired from other nodes.
     pub async fn move_logged(&self, segment: SegmentId) -> Result<bool, StoreError> {
         let Some(record) = self.record(segment)? else { return Ok(false) };
         if record.placement.generation == self.context.database.newest_generation() {
@@ -53,7 +53,7 @@ impl Store {
         }
     }
 
-    /// Some logged cells from a key on, and where the next are.
+    /// Reads one batch of logged cells starting at key `from`. Also returns the next key, if more cells follow.
     fn logged_piece(
         &self,
         segment: SegmentId,
@@ -83,7 +83,8 @@ impl Store {
         Ok((frames, None))
     }
 
-    /// Drops the generations that no chunk and no writer names any more; answers how many are left beside the newest.
+    /// Drops the retired generations that no chunk or open segment uses. Returns the number of retired generations that
+    /// remain.
     pub async fn drop_left_generations(&self) -> Result<usize, StoreError> {
         let database = &self.context.database;
         let newest = database.newest_generation();
@@ -93,7 +94,7 @@ impl Store {
             .filter(|generation| *generation != newest)
             .partition(|generation| self.segments.use_generation(*generation));
         let mut kept = used.len();
-        // In this order: what was open in one and is sealed by now has a record.
+        // Read the records after checking the open segments, so that a segment sealed in between is not missed.
         let named = if left.is_empty() { BTreeSet::new() } else { self.named_generations()? };
         let _sealed = self.sealed_changes.lock().await;
         for generation in left {
@@ -101,10 +102,10 @@ impl Store {
                 kept += 1;
                 continue;
             }
-            // What was moved out of it is on stable storage before it goes.
+            // The moved cells must be durable before their old generation is dropped.
             database.rocks().flush_wal(true).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
             database.drop_generation(generation)?;
-            tracing::info!(generation, "a generation of logged cells with a damaged table is gone");
+            tracing::info!(generation, "dropped a generation of logged cells that had a damaged table");
         }
         Ok(kept)
     }
@@ -118,7 +119,8 @@ impl Store {
     }
 }
 
-/// Without the record's word, a logged row that lies in tables is what a repair that broke off has left.
+/// Returns true if the record references the logged cell at `position`. Unless the record is marked as shadowed, a
+/// logged cell in the bulk range is left over from an interrupted repair.
 fn is_named(record: &ChunkRecord, position: Position) -> bool {
     record.placement.shadowed || record.placement.bulk.is_none_or(|bulk| position < bulk.first)
 }

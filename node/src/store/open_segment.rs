@@ -20,38 +20,38 @@ use super::staging::{StagingArea, StagingFile};
 use super::tally::{CellMark, Tally};
 use crate::fatal::Fatal;
 
-/// Steps that a seal adds to its cells'.
+/// Maximum number of changes that a seal adds to the batch of cells.
 const SEALING_CHANGES: usize = 3;
 
-/// What an open segment works on; shared by all of a store.
+/// The resources shared by all open segments of a store.
 pub(crate) struct StoreContext {
     pub(crate) database: Arc<Database>,
     pub(crate) staging: StagingArea,
     pub(crate) ingestions: Arc<Ingestions>,
-    /// Payload bytes of a chunk from which on rows are worth tables.
+    /// The chunk size, in payload bytes, from which rows are written directly to tables.
     pub(crate) bulk_from_bytes: u64,
     pub(crate) fatal: Fatal,
 }
 
-/// A segment that takes cells. It lives in this process only: what is not sealed is not kept over a restart.
+/// A segment that is open for writing. Unsealed segments do not survive a restart.
 pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) transaction: TransactionId,
     pub(crate) chunk_index: u8,
-    /// The generation that its logged cells go to.
+    /// The generation that receives the segment's logged cells.
     pub(crate) generation: u32,
     reservation: Reservation,
     progress: Mutex<SegmentProgress>,
 }
 
-/// How far a segment has come. Its size does not depend on how much was written.
+/// The mutable write state of an open segment. Its size is independent of the amount of data written.
 pub(crate) struct SegmentProgress {
     phase: Phase,
     tally: Tally,
     placement: Placement,
     highest: Option<(Position, CellMark)>,
     staging: Option<StagingFile>,
-    /// The table before `staging`, on its way into the database. There is at most one.
+    /// The ingestion of the previous table. At most one ingestion per segment is in flight.
     closing: Option<JoinHandle<Result<(), StoreError>>>,
     noted: bool,
     /// The highest attempt that the writer has used.
@@ -62,7 +62,7 @@ enum Phase {
     Writing,
     Sealed(ChunkRecord),
     Dropped,
-    /// A write did not come to its end, so the tally may not tell what is stored.
+    /// A write did not complete, so the tally may not match the stored cells.
     Broken(String),
 }
 
@@ -91,15 +91,15 @@ impl OpenSegment {
         self.progress.lock().await
     }
 
-    /// Takes in checked frames of this chunk. Rows for a table are in it when this returns; all else is
-    /// in the changes, which the caller must write before it releases `progress` and then call `settle`.
+    /// Appends validated frames to the chunk. Bulk rows are written to the staging table; all other rows are returned
+    /// as changes. The caller must write the changes and call `settle` before it releases `progress`.
     pub(crate) async fn absorb(
         &self,
         progress: &mut SegmentProgress,
         frames: Vec<Frame>,
         context: &Arc<StoreContext>,
     ) -> Result<Vec<Change>, StoreError> {
-        progress.phase = Phase::Broken("it was cut off".to_owned());
+        progress.phase = Phase::Broken("an earlier write was interrupted".to_owned());
         let mut changes = Vec::with_capacity(frames.len() + SEALING_CHANGES);
         let mut in_changes = HashMap::new();
         for frame in frames {
@@ -129,7 +129,7 @@ impl OpenSegment {
         Ok(changes)
     }
 
-    /// The cell that a row written again replaces, if there is one.
+    /// Returns the mark of the existing cell at `position`, which a rewritten row replaces.
     async fn old_mark(
         &self,
         progress: &mut SegmentProgress,
@@ -151,7 +151,8 @@ impl OpenSegment {
         Ok(read.map_err(|error| cut_off(&error))??.map(|frame| CellMark::of(&frame)))
     }
 
-    /// Puts a rising row into a table, unless the chunk is too small yet or no table is to be had.
+    /// Appends a row to the staging table. Returns false if the chunk is still too small or no staging table is
+    /// available.
     async fn stage(
         &self,
         progress: &mut SegmentProgress,
@@ -181,12 +182,13 @@ impl OpenSegment {
         }
     }
 
-    /// What can be read of the segment now. Tables must be closed first to be seen.
+    /// Returns a reader for the cells written so far. Rows in a staging table are visible only after the table is
+    /// closed.
     pub(crate) fn cells(&self, progress: &SegmentProgress, context: &StoreContext) -> Cells {
         Cells::new(Arc::clone(&context.database), self.id, self.chunk_index, progress.placement)
     }
 
-    /// The record by which the segment would be sealed now.
+    /// Builds the chunk record for sealing the segment in its current state.
     pub(crate) fn record(&self, progress: &SegmentProgress, commit: Bytes) -> ChunkRecord {
         ChunkRecord {
             transaction: self.transaction,
@@ -197,14 +199,14 @@ impl OpenSegment {
         }
     }
 
-    /// The note by which a start finds the cells of a segment that was never sealed. It must be in the
-    /// log before them or with them.
+    /// Returns the change that marks the segment as open, unless the marker was already written. Recovery uses the
+    /// marker to find unsealed cells, so it must be logged no later than the cells.
     pub(crate) fn note(&self, progress: &SegmentProgress) -> Option<Change> {
         let family = LoggedFamily::Chunks;
         (!progress.noted).then(|| Change::Put { family, key: chunks::open(self.id), value: Bytes::new() })
     }
 
-    /// The steps that seal the segment under `record` and take back its note.
+    /// Returns the changes that write the chunk record and remove the open-segment marker.
     pub(crate) fn sealing(&self, progress: &SegmentProgress, record: &ChunkRecord) -> Vec<Change> {
         let family = LoggedFamily::Chunks;
         let of_session = chunks::of_session(self.transaction.session, self.id);
@@ -227,7 +229,7 @@ impl OpenSegment {
         Ok(())
     }
 
-    /// Refuses unless the segment takes cells.
+    /// Fails unless the segment accepts cells.
     pub(crate) fn require_writing(&self, progress: &SegmentProgress) -> Result<(), StoreError> {
         let segment = self.id;
         match &progress.phase {
@@ -248,7 +250,7 @@ impl SegmentProgress {
         self.placement
     }
 
-    /// The record, if the segment was sealed while the caller waited for it.
+    /// Returns the chunk record if the segment was sealed while the caller waited for the lock.
     pub(crate) fn sealed(&self) -> Option<&ChunkRecord> {
         match &self.phase {
             Phase::Sealed(record) => Some(record),
@@ -256,17 +258,17 @@ impl SegmentProgress {
         }
     }
 
-    /// The note is written, with or before the cells.
+    /// Records that the open-segment marker has been written.
     pub(crate) fn noted(&mut self) {
         self.noted = true;
     }
 
-    /// All changes are written: the tally tells what is stored.
+    /// Marks the current write as complete, so that the tally matches the stored cells again.
     pub(crate) fn settle(&mut self) {
         self.phase = Phase::Writing;
     }
 
-    /// A write failed: the segment takes nothing more.
+    /// Marks the segment as broken after a failed write. Further writes are refused.
     pub(crate) fn break_off(&mut self, error: &StoreError) {
         self.phase = Phase::Broken(error.to_string());
     }
@@ -275,7 +277,8 @@ impl SegmentProgress {
         self.phase = Phase::Sealed(record);
     }
 
-    /// Takes no more cells; tables that are being written vanish. Returns whether it had a seal already.
+    /// Stops accepting cells and discards the staging table. Returns true, without changing anything, if the segment is
+    /// already sealed.
     pub(crate) async fn drop_cells(&mut self) -> bool {
         if matches!(self.phase, Phase::Sealed(_)) {
             return true;
@@ -285,13 +288,13 @@ impl SegmentProgress {
         if let Some(closing) = self.closing.take()
             && let Err(error) = closing.await
         {
-            tracing::error!(%error, "a table was cut off on its way into the store");
+            tracing::error!(%error, "a table ingestion task failed");
         }
         false
     }
 
-    /// Sends the table being written on its way and waits for the one before it, so that a stream
-    /// never has more than two.
+    /// Waits for the previous ingestion, then starts ingesting the staging table. A stream thus never has more than two
+    /// pending tables.
     async fn close_table(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.await_closing().await?;
         if let Some(table) = self.staging.take() {
@@ -299,7 +302,7 @@ impl SegmentProgress {
             let context = Arc::clone(context);
             self.closing = Some(tokio::task::spawn_blocking(move || {
                 let outcome = table.ingest(&context.database, &context.fatal);
-                // Whoever waits for the ingestion may close the database.
+                // Release the database first, because a thread that waits for the ingestion may close it.
                 drop(context);
                 drop(ingestion);
                 outcome
@@ -308,13 +311,13 @@ impl SegmentProgress {
         Ok(())
     }
 
-    /// Returns when every row so far is in the database; those in tables are durable too.
+    /// Ingests the staging table and waits until all bulk rows written so far are durable and readable.
     pub(crate) async fn close_tables(&mut self, context: &Arc<StoreContext>) -> Result<(), StoreError> {
         self.close_table(context).await?;
         self.await_closing().await
     }
 
-    /// Returns when every row of the stripes up to `last_stripe` is in the database.
+    /// Waits until all rows of the stripes up to `last_stripe` are readable.
     pub(crate) async fn close_tables_through(
         &mut self,
         last_stripe: u32,
@@ -335,5 +338,5 @@ impl SegmentProgress {
 }
 
 fn cut_off(error: &tokio::task::JoinError) -> StoreError {
-    StoreError::WriteFailed { why: format!("a task of the store was cut off: {error}") }
+    StoreError::WriteFailed { why: format!("a store task failed: {error}") }
 }

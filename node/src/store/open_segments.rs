@@ -10,13 +10,13 @@ use super::rebuilder::outlives;
 use super::reservation::Reservations;
 use crate::recent::Recent;
 
-/// Segments that may be open at once; the state of each is small.
+/// Maximum number of open segments per store.
 const OPEN_SEGMENTS: usize = 16_384;
 
-/// Deleted segments that are remembered, so that cells which come late do not bring one back.
+/// Maximum number of deleted segments to remember, so that delayed cells cannot recreate them.
 const REMEMBERED_SEGMENTS: usize = 65_536;
 
-/// Every segment that takes cells, and the ids that must not any more.
+/// The registry of a store's open segments and recently deleted segment ids.
 pub(crate) struct OpenSegments {
     state: Mutex<OpenSegmentTable>,
     reservations: Reservations,
@@ -24,7 +24,8 @@ pub(crate) struct OpenSegments {
 
 struct OpenSegmentTable {
     open: HashMap<SegmentId, Arc<OpenSegment>>,
-    /// Those that are to take no more cells, until theirs are gone or a seal was faster. None of them is open.
+    /// Segments that no longer accept cells. An entry stays until its cells are deleted or a concurrent seal completes.
+    /// No segment is in both `open` and `closed`.
     closed: HashMap<SegmentId, Arc<OpenSegment>>,
     dropped: Recent<SegmentId>,
 }
@@ -38,8 +39,8 @@ impl Default for OpenSegments {
 }
 
 impl OpenSegments {
-    /// The open segment, or a new one if `may_open` allows it. That is asked under the lock that `close`
-    /// and `close_session` take, so that nothing opens behind their back.
+    /// Returns the open segment, or opens a new segment if `may_open` allows it. `may_open` runs under the lock that
+    /// `close` and `close_session` take, so it cannot race with either.
     pub(crate) fn open(
         &self,
         segment: SegmentId,
@@ -56,20 +57,21 @@ impl OpenSegments {
             return Err(StoreError::Dropped { segment });
         }
         if state.open.len() + state.closed.len() >= OPEN_SEGMENTS {
-            return Err(StoreError::NoRoom { why: format!("{OPEN_SEGMENTS} segments are open") });
+            return Err(StoreError::NoRoom { why: format!("too many open segments (the limit is {OPEN_SEGMENTS})") });
         }
         may_open()?;
         if state.closed.contains_key(&segment) {
-            return Err(StoreError::Broken { segment, why: "its cells are still being deleted".to_owned() });
+            return Err(StoreError::Broken { segment, why: "its previous cells are still being deleted".to_owned() });
         }
-        // Asked under the lock, so that a generation which is left gets no further segment behind its back.
+        // Choose the generation under the lock, so that `use_generation` cannot miss a new segment in a retired
+        // generation.
         let reservation = self.reservations.begin();
         let open = Arc::new(OpenSegment::new(segment, transaction, chunk_index, generation(), reservation));
         state.open.insert(segment, Arc::clone(&open));
         Ok(open)
     }
 
-    /// The open segment, if it is this transaction's.
+    /// Returns the open segment, if any. Fails if it has a different transaction or chunk index.
     pub(crate) fn find(
         &self,
         segment: SegmentId,
@@ -80,21 +82,20 @@ impl OpenSegments {
         open.map(|open| Self::matching(&open, transaction, chunk_index)).transpose()
     }
 
-    /// The segment is sealed, and found by its record from now on; or its cells are gone, and it may be written anew.
+    /// Removes a segment from the registry after it was sealed or its cells were deleted.
     pub(crate) fn forget(&self, segment: SegmentId) {
         let mut state = self.state.lock();
         state.open.remove(&segment);
         state.closed.remove(&segment);
     }
 
-    /// Whether the cells of a closed segment are still to be dropped: who closed it before may have done so.
+    /// Returns true if the closed segment's cells still need to be deleted. A concurrent caller may have deleted them.
     pub(crate) fn is_closed(&self, segment: &Arc<OpenSegment>) -> bool {
         self.state.lock().closed.get(&segment.id).is_some_and(|closed| Arc::ptr_eq(closed, segment))
     }
 
-    /// No cell of the segment is taken in from now on, on the order of the state at log index `deleted_at`. Hands over
-    /// the open one for its cells to be dropped, also if it was closed before and they are still there. What is rebuilt
-    /// on a later order goes on.
+    /// Closes a segment that the master deleted at Raft log index `deleted_at`, and refuses further cells for it.
+    /// Returns the segment if it still has cells to delete. A rebuild requested at a later index is not affected.
     pub(crate) fn close(&self, segment: SegmentId, deleted_at: u64) -> Option<Arc<OpenSegment>> {
         let mut state = self.state.lock();
         if state.open.get(&segment).is_some_and(|open| outlives(open.transaction, deleted_at)) {
@@ -104,25 +105,25 @@ impl OpenSegments {
         state.close(segment)
     }
 
-    /// Whether a segment without a record has cells in a generation.
+    /// Returns true if any unsealed segment has cells in `generation`.
     pub(crate) fn use_generation(&self, generation: u32) -> bool {
         self.state.lock().all().any(|open| open.generation == generation)
     }
 
-    /// A master wants the segment here again.
+    /// Allows a deleted segment to be opened again.
     pub(crate) fn readmit(&self, segment: SegmentId) {
         self.state.lock().dropped.remove(segment);
     }
 
-    /// Closes an open segment of a transaction, without remembering it as deleted. Hands over one that was closed
-    /// before, whoever wrote it: what is left of it is in the way of the next.
+    /// Closes a transaction's open segment without marking it as deleted, and returns it. Also returns a segment that
+    /// was already closed, regardless of its writer, because its remaining cells block the next write.
     pub(crate) fn take(&self, segment: SegmentId, transaction: TransactionId) -> Option<Arc<OpenSegment>> {
         let mut state = self.state.lock();
         let is_anothers = state.open.get(&segment).is_some_and(|open| open.transaction != transaction);
         if is_anothers { None } else { state.close(segment) }
     }
 
-    /// The same for every open segment of a session, which must not be admitted any more.
+    /// Closes and returns all unsealed segments of a session. The caller must end the session first.
     pub(crate) fn close_session(&self, session: SessionId) -> Vec<Arc<OpenSegment>> {
         let mut state = self.state.lock();
         let of_session = state.all().filter(|open| open.transaction.session == session);
@@ -130,13 +131,13 @@ impl OpenSegments {
         segments.into_iter().filter_map(|segment| state.close(segment)).collect()
     }
 
-    /// Whether it has cells and no record.
+    /// Returns true if the segment is open, or is closed and still has cells.
     pub(crate) fn contains(&self, segment: SegmentId) -> bool {
         let state = self.state.lock();
         state.open.contains_key(&segment) || state.closed.contains_key(&segment)
     }
 
-    /// What those that are open are expected to take yet.
+    /// Returns the space reserved for further writes to open segments.
     pub(crate) fn expected_bytes(&self) -> u64 {
         self.reservations.bytes()
     }
@@ -159,7 +160,7 @@ impl OpenSegments {
 }
 
 impl OpenSegmentTable {
-    /// Those that have cells and no record.
+    /// Iterates over all open and closed segments.
     fn all(&self) -> impl Iterator<Item = &Arc<OpenSegment>> {
         self.open.values().chain(self.closed.values())
     }
@@ -214,7 +215,7 @@ mod tests {
         let first = segments.close(id, 0).unwrap();
         segments.readmit(id);
         assert!(matches!(segments.open(id, rebuilder(8), 0, || 0, || Ok(())), Err(StoreError::Broken { .. })));
-        assert!(segments.contains(id) && segments.use_generation(0), "its cells are there");
+        assert!(segments.contains(id) && segments.use_generation(0), "the closed segment still has cells");
         let of_session = segments.close_session(SessionId(3)).pop();
         let again = [segments.close(id, 0), segments.take(id, rebuilder(8)), of_session];
         assert_eq!(again.iter().flatten().filter(|again| Arc::ptr_eq(again, &first)).count(), 3);
@@ -228,7 +229,7 @@ mod tests {
         let id = SegmentId::generate();
         segments.open(id, rebuilder(8), 0, || 0, || Ok(())).unwrap();
         assert!(segments.close(id, 7).is_none());
-        segments.open(id, rebuilder(8), 0, || 0, || panic!("it is open")).unwrap();
+        segments.open(id, rebuilder(8), 0, || 0, || panic!("the segment is already open")).unwrap();
         assert!(segments.close(id, 8).is_some());
     }
 

@@ -10,15 +10,15 @@ use super::generations::{self, Generations};
 use super::record_copies::RecordCopy;
 use super::settings::Settings;
 
-/// What an instance may lack and is opened all the same.
+/// The amount of damage that is tolerated when the database is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Allowance {
-    /// Nothing.
+    /// No damage is tolerated.
     Nothing,
-    /// The end of its log, from the first record on that cannot be read. That is where a power cut leaves a log: all that
-    /// was synced lies before. What a disk damaged looks alike.
+    /// The write-ahead log is truncated at its first unreadable record. After a power failure this loses only unsynced
+    /// writes. Disk corruption in the log is indistinguishable from that case.
     EndOfLog,
-    /// Whatever cannot be read, of the log and of tables.
+    /// All unreadable log records and tables are skipped.
     Anything,
 }
 
@@ -26,17 +26,18 @@ impl Allowance {
     const ALL: [Self; 3] = [Self::Nothing, Self::EndOfLog, Self::Anything];
 }
 
-/// An open instance.
+/// A newly opened RocksDB instance and its column family layout.
 pub(super) struct OpenedDatabase {
     pub(super) rocks: Rocks,
     /// Number of bulk families.
     pub(super) bulk_families: u32,
     pub(super) generations: Generations,
-    /// Synced data was damaged, and what is there may name what is not.
+    /// Whether synced data was skipped, so that records may reference missing cells.
     pub(super) has_gaps: bool,
 }
 
-/// Opens what is in `dir`, and says what it lacks. `damaged`: the newest generation is not to be compacted.
+/// Opens the database in `dir` with the strictest recovery mode that succeeds. A partial database is more useful than
+/// none, because the masters rebuild the missing chunks. If `damaged` is true, the newest generation is not compacted.
 pub(super) fn open(dir: &Path, settings: &Settings, create: bool, damaged: bool) -> Result<OpenedDatabase, Error> {
     let mut refusals = Vec::new();
     for allowance in Allowance::ALL {
@@ -45,12 +46,12 @@ pub(super) fn open(dir: &Path, settings: &Settings, create: bool, damaged: bool)
                 tell(dir, allowance, &refusals);
                 return Ok(opened);
             }
-            // Of anything else, such as a disk that does not answer, the data may be whole.
+            // Other errors, such as I/O errors, do not imply that data is lost.
             Err(error) if error.kind() != ErrorKind::Corruption => return Err(error),
             Err(error) => refusals.push(error),
         }
     }
-    Err(refusals.pop().expect("every allowance was refused"))
+    Err(refusals.pop().expect("every recovery mode failed with an error"))
 }
 
 fn tell(dir: &Path, allowance: Allowance, refusals: &[Error]) {
@@ -61,19 +62,20 @@ fn tell(dir: &Path, allowance: Allowance, refusals: &[Error]) {
         Allowance::EndOfLog => tracing::warn!(
             %dir,
             why,
-            "the end of the log cannot be read and is left out: after a power cut, what was never acknowledged; \
-             if the disk damaged more, the masters have the missing chunks made again"
+            "the end of the log cannot be read and was discarded; after a power failure this affects only \
+             unacknowledged writes, and after disk corruption the masters rebuild the missing chunks"
         ),
         Allowance::Anything => tracing::error!(
             %dir,
             why,
-            "the disk damaged the database; what cannot be read is left out, all the rest is verified now, and \
-             the masters have the missing chunks made again"
+            "the database is damaged; skipping unreadable data and starting a full scrub, and the masters \
+             will rebuild the missing chunks"
         ),
     }
 }
 
-/// Opens the instance with all families it has. Only the newest generation is compacted, unless it is `damaged` too.
+/// Opens the database with all its column families. Only the newest generation is compacted, and only if `damaged` is
+/// false.
 fn open_families(
     dir: &Path,
     settings: &Settings,
@@ -89,7 +91,8 @@ fn open_families(
         .all()
         .into_iter()
         .map(|generation| (generations::name(generation), settings.logged(generation == newest && !damaged)));
-    // Those that an older store has not, and one that was being made anew, are made when it is open.
+    // Missing record families are created after opening. A family is missing if the store predates mirroring or a
+    // restore was interrupted.
     let is_there = |copy: &RecordCopy| create || names.iter().any(|name| name == copy.name());
     let records = RecordCopy::ALL.into_iter().filter(is_there);
     let records = records.map(|copy| (copy.name().to_owned(), settings.records(!damaged)));
@@ -104,7 +107,8 @@ fn open_families(
     Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: allowance == Allowance::Anything })
 }
 
-/// Families are made in order and never dropped, so the highest number tells how many there are.
+/// Returns the number of bulk families. They are created in order and never dropped, so the highest number determines
+/// the count.
 fn count_bulk(names: &[String]) -> u32 {
     names.iter().filter_map(|name| Database::bulk_number(name)).max().map_or(0, |highest| highest + 1)
 }

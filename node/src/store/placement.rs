@@ -1,32 +1,32 @@
 use super::key::{CellKey, Position};
 
-/// Payload bytes of a chunk that go through the write-ahead log before its rows are worth tables of their own.
+/// Payload bytes of a chunk that go through the write-ahead log before further rows are written directly to tables.
 pub const BULK_FROM_BYTES: u64 = 8 << 20;
 
-/// Where the cells of one chunk lie: in the logged family, in tables of one bulk family, or in both.
+/// The location of a chunk's cells: in a logged generation, in the tables of one bulk family, or in both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Placement {
-    /// Cells in the logged family, and their payload bytes.
+    /// The number of logged cells and their total payload size.
     pub(crate) logged_cells: u64,
     pub(crate) logged_bytes: u64,
-    /// The generation of the logged family that they lie in.
+    /// The generation that holds the logged cells.
     pub(crate) generation: u32,
-    /// Where rows went from `BULK_FROM_BYTES` on.
+    /// The location of the rows written after the chunk reached `BULK_FROM_BYTES`.
     pub(crate) bulk: Option<BulkPlace>,
-    /// Whether a row at or past the first bulk one also went to the logged family, and wins there.
+    /// Whether any row in the bulk range was also logged. The logged cell then takes precedence.
     pub(crate) shadowed: bool,
 }
 
-/// The bulk part of a chunk.
+/// The location of a chunk's bulk rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BulkPlace {
-    /// Number of the family; a chunk stays in one.
+    /// The number of the bulk family. All tables of a chunk are in the same family.
     pub(crate) family: u32,
-    /// Its lowest row there.
+    /// The position of the first bulk row.
     pub(crate) first: Position,
 }
 
-/// Which families may hold a row; the first that has it wins.
+/// The column families to search for a row, in order of precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Logged,
@@ -34,21 +34,21 @@ pub(crate) enum Lookup {
     LoggedThenBulk(u32),
 }
 
-/// What a stored cell takes beside its payload: header, key, and what a table adds to each entry.
+/// Storage overhead per cell: the frame header, the key and the table's per-entry overhead.
 const CELL_OVERHEAD_BYTES: u64 = (cairn_codec::FRAME_HEADER_BYTES + size_of::<CellKey>() + 60) as u64;
 
 impl Placement {
-    /// What its logged cells take in tables, about.
+    /// Estimates the disk space used by the chunk's logged cells.
     pub(crate) fn logged_stored_bytes(&self) -> u64 {
         self.logged_bytes + self.logged_cells * CELL_OVERHEAD_BYTES
     }
 
-    /// Whether a row that rises above all rows before it should go into a table.
+    /// Returns true if the next appended row should be written directly to a table.
     pub(crate) fn wants_bulk(&self, length_bytes: u64, bulk_from_bytes: u64) -> bool {
         self.bulk.is_some() || length_bytes >= bulk_from_bytes
     }
 
-    /// Counts a row that goes to the logged family.
+    /// Accounts for a row that is written through the write-ahead log.
     pub(crate) fn count_logged(&mut self, position: Position, payload_bytes: u64) {
         self.logged_cells += 1;
         self.logged_bytes += payload_bytes;

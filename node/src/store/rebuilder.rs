@@ -1,20 +1,21 @@
 use cairn_proto::ids::{SessionId, TransactionId};
 
-/// Writes rebuilt chunks: no client's session, so no client's end takes them away.
+/// The reserved session id for rebuilds. No client has this id, so revoking a session never discards a rebuild.
 const REBUILDER: SessionId = SessionId(u64::MAX);
 
-/// The writer of what is rebuilt on the order of the state at log index `ordered_at`.
+/// Returns the transaction id for a rebuild requested at Raft log index `ordered_at`.
 pub(crate) fn rebuilder(ordered_at: u64) -> TransactionId {
     TransactionId { session: REBUILDER, sequence: ordered_at }
 }
 
-/// Whether both write the same chunk: an order to rebuild that comes again may rest on a later state.
+/// Returns true if both ids refer to the same writer. All rebuilds count as one writer, because a retried rebuild may
+/// have a later log index.
 pub(crate) fn is_same_writer(one: TransactionId, other: TransactionId) -> bool {
     one == other || (one.session == REBUILDER && other.session == REBUILDER)
 }
 
-/// Whether it was rebuilt on a later state than a deletion was decided on: what was meant to be deleted is gone, and this
-/// is another chunk in its place.
+/// Returns true if `writer` is a rebuild that was requested after the deletion at log index `deleted_at`. The deletion
+/// then refers to an earlier chunk and must not remove the rebuilt chunk.
 pub(crate) fn outlives(writer: TransactionId, deleted_at: u64) -> bool {
     writer.session == REBUILDER && writer.sequence > deleted_at
 }

@@ -14,23 +14,23 @@ use super::key::{CellKey, end_of_cells, first_cell};
 use super::writer::write_failure;
 use crate::fatal::Fatal;
 
-/// Logged bytes that may lie dead before the log and the tables are rewritten without them.
+/// Amount of deleted logged data that triggers a flush and compaction.
 const DEAD_BYTES: u64 = 4 << 20;
-/// The same, once nothing has been deleted for a while.
+/// Amount of deleted logged data that triggers a compaction when the store is idle.
 const IDLE_DEAD_BYTES: u64 = 256 << 10;
-/// How long that is.
+/// Time without deletions after which the store counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
-/// A dropped segment from which on its own range is worth compacting.
+/// Minimum logged size for which a deleted segment's key range is compacted separately.
 const LARGE_SEGMENT_BYTES: u64 = 1 << 20;
-/// Large segments that are remembered apart.
+/// Maximum number of large deleted segments that are tracked individually.
 const LARGE_SEGMENTS: usize = 1_024;
-/// The whole span of dropped segments is compacted in one go unless live data in it outweighs them so
-/// many times, beyond what is cheap anyway.
+/// The key range that spans all deleted segments is compacted in one operation if its size is at most `SPAN_FACTOR`
+/// times the deleted bytes plus `SPAN_CHEAP_BYTES`.
 const SPAN_FACTOR: u64 = 4;
 const SPAN_CHEAP_BYTES: u64 = 16 << 20;
 
-/// Gives the space of deleted cells back soon: RocksDB by itself keeps dead bytes in its log and buffers
-/// until more is written.
+/// A background thread that promptly frees the space of deleted cells. Without it, RocksDB would keep deleted data in
+/// its log and buffers until more data is written.
 pub(crate) struct Reclaimer {
     dead: Arc<Mutex<Dead>>,
     wake: Option<SyncSender<()>>,
@@ -44,12 +44,12 @@ struct Dead {
     large: Vec<SegmentId>,
 }
 
-/// Dead cells that the last process did not give back.
+/// Deleted cells whose space the previous process did not reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeftOver {
-    /// Their bytes, as far as table sizes tell.
+    /// The size of the deleted cells, estimated from table sizes.
     pub(crate) bytes: u64,
-    /// The first and the last segment whose cells may be among them.
+    /// The first and last segment of the key range that contains the deleted cells.
     pub(crate) span: (SegmentId, SegmentId),
 }
 
@@ -63,16 +63,16 @@ impl Reclaimer {
                 let dead = Arc::clone(&dead);
                 move || reclaim_when_woken(&database, &dead, &woken, &fatal)
             })
-            .map_err(|error| StoreError::WriteFailed { why: format!("no reclaiming thread: {error}") })?;
+            .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the space reclamation thread: {error}") })?;
         Ok(Self { dead, wake: Some(wake), thread: Some(thread) })
     }
 
-    /// Counts a segment whose deletion is written.
+    /// Records a deleted segment, after the deletion has been written.
     pub(crate) fn dropped(&self, segment: SegmentId, logged_bytes: u64) {
         self.count(|dead| dead.add(segment, logged_bytes));
     }
 
-    /// Counts what a start found.
+    /// Records the unreclaimed space found during recovery.
     pub(crate) fn left_over(&self, found: Option<LeftOver>) {
         let Some(LeftOver { bytes, span: (first, last) }) = found else { return };
         self.count(|dead| {
@@ -88,7 +88,7 @@ impl Reclaimer {
         if dead.bytes > DEAD_BYTES
             && let Some(wake) = &self.wake
         {
-            // A full channel: the thread is about to look anyway.
+            // If the channel is full, a wakeup is already pending.
             let _ = wake.try_send(());
         }
     }
@@ -100,7 +100,7 @@ impl Drop for Reclaimer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the store's reclaiming thread panicked");
+            tracing::error!("the space reclamation thread panicked");
         }
     }
 }
@@ -115,7 +115,8 @@ impl Dead {
         }
     }
 
-    /// Whether it is worth the work now; `is_quiet` if nothing was deleted for a while.
+    /// Returns true if enough data was deleted to justify a compaction. `is_quiet` means that there were no recent
+    /// deletions.
     fn is_due(&self, is_quiet: bool) -> bool {
         self.bytes > DEAD_BYTES || (is_quiet && self.bytes >= IDLE_DEAD_BYTES)
     }
@@ -139,7 +140,7 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<Dead>, woken: &Receiver<
             std::mem::take(&mut *dead)
         };
         if let Err(error) = reclaim(database, &batch, fatal) {
-            tracing::warn!(%error, bytes = batch.bytes, "the space of deleted cells comes back later");
+            tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells; a later compaction will free it");
         }
     }
 }
@@ -149,7 +150,7 @@ fn reclaim(database: &Database, dead: &Dead, fatal: &Fatal) -> Result<(), StoreE
     flush(database, fatal)?;
     let (from, to) = (first_cell(first), end_of_cells(last));
     let span = Range::new(&from, &to);
-    // Older generations are not compacted: they go as a whole.
+    // Retired generations are never compacted; they are dropped as a whole.
     let cells = database.logged(LoggedFamily::Cells(database.newest_generation()));
     let span_bytes: u64 = database.rocks().get_approximate_sizes_cf(&cells, &[span]).iter().sum();
     if span_bytes <= SPAN_FACTOR * dead.bytes + SPAN_CHEAP_BYTES {
@@ -160,11 +161,11 @@ fn reclaim(database: &Database, dead: &Dead, fatal: &Fatal) -> Result<(), StoreE
             database.rocks().compact_range_cf(&cells, Some(from.as_slice()), Some(to.as_slice()));
         }
     }
-    tracing::debug!(bytes = dead.bytes, span_bytes, "gave the space of deleted cells back");
+    tracing::debug!(bytes = dead.bytes, span_bytes, "reclaimed the space of deleted cells");
     Ok(())
 }
 
-/// Empties the write buffers of every family, after which all older log files go.
+/// Flushes the write buffers of all logged families, which lets RocksDB delete the old log files.
 pub(crate) fn flush(database: &Database, fatal: &Fatal) -> Result<(), StoreError> {
     let families = database.logged_families();
     let mut options = FlushOptions::default();
@@ -173,14 +174,14 @@ pub(crate) fn flush(database: &Database, fatal: &Fatal) -> Result<(), StoreError
     database.rocks().flush_cfs_opt(&handles, &options).map_err(|error| write_failure(&error, fatal))
 }
 
-/// Removes the tables of `segment` from a bulk family. Only whole files go, and a file has one segment.
+/// Deletes the tables of `segment` from a bulk family. Each table holds only one segment, so no other data is affected.
 pub(crate) fn drop_tables(database: &Database, family: u32, segment: SegmentId) -> Result<(), StoreError> {
     let Some(family) = database.bulk(family) else { return Ok(()) };
     let (from, to) = (first_cell(segment), super::key::last_cell(segment));
     database.rocks().delete_file_in_range_cf(&family, from, to).map_err(|error| read_failure(&error))
 }
 
-/// Removes the one table of a bulk family that has these rows.
+/// Deletes the table that covers the keys `first` to `last` from a bulk family.
 pub(crate) fn drop_table(database: &Database, family: u32, first: CellKey, last: CellKey) -> Result<(), StoreError> {
     let Some(family) = database.bulk(family) else { return Ok(()) };
     database.rocks().delete_file_in_range_cf(&family, first, last).map_err(|error| read_failure(&error))

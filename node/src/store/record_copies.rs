@@ -1,5 +1,7 @@
-//! Records are small and without them nothing else counts, so each is kept twice, in two families. One that has a damaged
-//! table is made anew from the other.
+//! The column families that are written through the write-ahead log.
+//!
+//! Records are small, and a chunk is lost without its record, so each record is mirrored in two column families. A
+//! family with a damaged table is restored from its mirror.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,21 +14,21 @@ use super::database::{Database, read_failure};
 use super::error::StoreError;
 use super::{Store, settings};
 
-/// Beside the tables: the name of the family that is being made anew.
+/// Marker file in the database directory that holds the name of the record family being restored.
 const MARKER: &str = "records.renewed";
-/// Records that are copied at once.
+/// Number of record bytes copied in one batch during a restore.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// One of the two families of some records.
+/// A column family that holds records. Each record is mirrored in two families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordCopy {
-    /// Records of chunks, as they are read.
+    /// The primary family for chunk records.
     Chunks,
-    /// The same once more.
+    /// The mirror of the chunk records.
     ChunksAgain,
-    /// Records of the node itself, as they are read.
+    /// The primary family for the node's system records.
     System,
-    /// The same once more.
+    /// The mirror of the system records.
     SystemAgain,
 }
 
@@ -46,7 +48,7 @@ impl RecordCopy {
         Self::ALL.into_iter().find(|copy| copy.name() == name)
     }
 
-    /// The family that has the same records.
+    /// Returns the other family of the mirrored pair.
     #[must_use]
     pub fn other(self) -> Self {
         match self {
@@ -57,7 +59,7 @@ impl RecordCopy {
         }
     }
 
-    /// Where records of a logged family are: the copy that is read first, then the other. Cells have none.
+    /// Returns the primary and mirror families for `family`, or `None` for cells, which are not mirrored.
     pub(crate) fn pair(family: LoggedFamily) -> Option<[Self; 2]> {
         match family {
             LoggedFamily::Cells(_) => None,
@@ -68,7 +70,8 @@ impl RecordCopy {
 }
 
 impl Database {
-    /// Makes the families whole that have a damaged table, or that are not all there. Nothing else works on the database.
+    /// Restores the record families that are damaged, missing or incomplete. The caller must have exclusive access to
+    /// the database.
     pub(crate) fn settle_records(&self) -> Result<(), StoreError> {
         let broken_off = fs::read_to_string(marker(self.dir())).ok();
         if let Some(copy) = broken_off.as_deref().and_then(RecordCopy::named) {
@@ -76,7 +79,7 @@ impl Database {
         }
         for copy in RecordCopy::ALL {
             if let Err(error) = self.scan_records(copy) {
-                tracing::warn!(family = copy.name(), %error, "records are copied from where they are kept once more");
+                tracing::warn!(family = copy.name(), %error, "a record family is damaged or missing; restoring it from its mirror");
                 self.scan_records(copy.other())?;
                 self.renew_records(copy)?;
             }
@@ -84,9 +87,9 @@ impl Database {
         Ok(())
     }
 
-    /// Reads all records of a family.
+    /// Reads all records of a family to check that they are readable.
     pub(crate) fn scan_records(&self, copy: RecordCopy) -> Result<(), StoreError> {
-        let missing = || StoreError::ReadFailed { why: format!("there is no family {}", copy.name()) };
+        let missing = || StoreError::ReadFailed { why: format!("column family {} does not exist", copy.name()) };
         let family = self.rocks().cf_handle(copy.name()).ok_or_else(missing)?;
         let mut records = self.rocks().raw_iterator_cf_opt(&family, settings::scan());
         records.seek_to_first();
@@ -96,8 +99,8 @@ impl Database {
         records.status().map_err(|error| read_failure(&error))
     }
 
-    /// Makes a family anew from the other that has the same records. Nothing may be written to either meanwhile; what is
-    /// read is read from the other.
+    /// Recreates a record family from its mirror. The caller must block writes to both families; reads use the mirror
+    /// meanwhile.
     pub(crate) fn renew_records(&self, copy: RecordCopy) -> Result<(), StoreError> {
         let failed = |error: std::io::Error| StoreError::WriteFailed { why: error.to_string() };
         mark(self.dir(), copy).map_err(failed)?;
@@ -132,14 +135,14 @@ impl Database {
 }
 
 impl Store {
-    /// The families of records that cannot be read, and why.
+    /// Returns the unreadable record families, each with its error message.
     pub fn scan_records(&self) -> Vec<(RecordCopy, String)> {
         let database = &self.context.database;
         let damaged = |copy: RecordCopy| Some((copy, database.scan_records(copy).err()?.to_string()));
         RecordCopy::ALL.into_iter().filter_map(damaged).collect()
     }
 
-    /// Makes a family of records anew from the other one. Writes wait meanwhile.
+    /// Recreates a record family from its mirror. Writes are blocked until the copy is complete.
     pub async fn renew_records(&self, copy: RecordCopy) -> Result<(), StoreError> {
         self.writer.renew(copy).await
     }

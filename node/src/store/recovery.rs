@@ -12,27 +12,27 @@ use super::key::{chunks, end_of_cells, first_cell, segment_of};
 use super::reclaim::{LeftOver, drop_tables};
 use super::settings;
 
-/// Deletions that go into one batch of a start.
+/// Maximum number of segments deleted in one write batch during recovery.
 const BATCH_SEGMENTS: usize = 1_024;
 
 const OWNER: &[u8] = b"owner";
 
-/// What a start found.
+/// The result of crash recovery.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Recovered {
     pub(crate) sealed_chunks: u64,
-    /// Segments that were open when the last process ended, with bytes they had in tables of the logged family.
+    /// The unsealed segments that were discarded, each with the approximate size of its logged cells.
     pub(crate) dropped: Vec<(SegmentId, u64)>,
-    /// Deleted cells that the last process did not give back.
+    /// Deleted cells whose space the previous process did not reclaim.
     pub(crate) left_over: Option<LeftOver>,
 }
 
-/// Binds the database to its owner, or refuses another's. The binding is durable on return.
+/// Durably records `owner` in a new database, or fails if the database belongs to a different owner.
 pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreError> {
     match database.record(LoggedFamily::System, OWNER)? {
         Some(theirs) if theirs == owner.as_bytes() => Ok(()),
         Some(theirs) => Err(foreign(&String::from_utf8_lossy(&theirs), owner)),
-        None if has_chunks(database)? => Err(foreign("nobody", owner)),
+        None if has_chunks(database)? => Err(foreign("an unknown node", owner)),
         None => {
             let mut batch = WriteBatch::new();
             let (key, value) = (OWNER.to_vec(), Bytes::copy_from_slice(owner.as_bytes()));
@@ -42,14 +42,14 @@ pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreE
     }
 }
 
-/// Drops what was never sealed. Its writers know from the new boot id that it is gone.
+/// Discards all unsealed data. Writers detect the loss from the node's new boot id.
 pub(crate) fn recover(database: &Database) -> Result<Recovered, StoreError> {
     let dropped = drop_open_segments(database)?;
     drop_unsealed_tables(database)?;
     let (mut sealed_chunks, mut live_bytes) = (0, 0);
     each_entry(database, &chunks::record_prefix(), |_, record| {
         sealed_chunks += 1;
-        // One that cannot be read is found by whoever reads the chunk; here it only makes the estimate worse.
+        // An undecodable record is reported when the chunk is read; here it only affects the size estimate.
         live_bytes += ChunkRecord::decode(record).map_or(0, |record| record.placement.logged_stored_bytes());
         Ok(())
     })?;
@@ -57,8 +57,8 @@ pub(crate) fn recover(database: &Database) -> Result<Recovered, StoreError> {
     Ok(Recovered { sealed_chunks, dropped, left_over })
 }
 
-/// Deleted cells that still take space, if tables have marks of deletions: such marks go with what they delete, so it was
-/// not given back yet. What all tables take beyond `live_bytes` is dead.
+/// Estimates the deleted data that still occupies space. Tombstones in a table indicate that it has not been compacted,
+/// and everything in the tables beyond `live_bytes` counts as deleted.
 fn left_over(database: &Database, live_bytes: u64) -> Result<Option<LeftOver>, StoreError> {
     let (mut table_bytes, mut span) = (0_u64, None);
     for file in database.rocks().live_files().map_err(|error| read_failure(&error))? {
@@ -77,7 +77,7 @@ fn left_over(database: &Database, live_bytes: u64) -> Result<Option<LeftOver>, S
     Ok(span.map(|span| LeftOver { bytes: table_bytes.saturating_sub(live_bytes), span }))
 }
 
-/// A store whose records cannot be read is refused with the next step.
+/// Converts a failure to read records into an `Open` error, whose message tells the operator how to recover.
 pub(crate) fn refused_if_unreadable(dir: &Path, error: StoreError) -> StoreError {
     match error {
         StoreError::ReadFailed { why } | StoreError::DamagedRecord { why } => {
@@ -131,14 +131,14 @@ fn table_bytes(database: &Database, segment: SegmentId) -> u64 {
     sizes.sum()
 }
 
-/// A table may be in the database durably while the note of its segment is lost with the log's tail, so
-/// tables are checked against the records themselves.
+/// Deletes the bulk tables that have no chunk record. The open-segment markers are not sufficient here: a table can be
+/// durable while its marker is lost with the end of the log.
 fn drop_unsealed_tables(database: &Database) -> Result<(), StoreError> {
     for file in database.rocks().live_files().map_err(|error| read_failure(&error))? {
         let Some(family) = Database::bulk_number(&file.column_family_name) else { continue };
         let Some(segment) = file.start_key.as_deref().and_then(segment_of) else { continue };
         if database.record(LoggedFamily::Chunks, &chunks::record(segment))?.is_none() {
-            tracing::info!(%segment, table = file.name, "dropped a table that was never sealed");
+            tracing::info!(%segment, table = file.name, "deleted a table of an unsealed segment");
             drop_tables(database, family, segment)?;
         }
     }
@@ -164,7 +164,7 @@ fn each_entry(
         if !key.starts_with(prefix) {
             break;
         }
-        let why = || StoreError::DamagedRecord { why: format!("a key of {} bytes", key.len()) };
+        let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
         visit(chunks::segment(&key).ok_or_else(why)?, &value)?;
     }
     Ok(())

@@ -1,17 +1,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is kept free for an open segment at first, and at most. Between them, as much as it has taken.
+/// Minimum and maximum space reserved for an open segment. Between these limits, the reservation equals the bytes
+/// written so far.
 const FIRST_BYTES: u64 = 64 << 10;
 const MOST_BYTES: u64 = 64 << 20;
 
-/// Room that the open segments of a store are expected to take yet.
+/// The total space reserved for further writes to a store's open segments.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reservations {
     bytes: Arc<AtomicU64>,
 }
 
-/// What is kept free for one open segment, until it is dropped.
+/// The space reserved for one open segment. Dropping the value releases the reservation.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     all: Reservations,
@@ -30,10 +31,10 @@ impl Reservations {
 }
 
 impl Reservation {
-    /// The segment has taken so much more. One task at a time says so.
+    /// Records that `bytes` more were written to the segment. Must not be called concurrently.
     pub(crate) fn took(&self, bytes: u64) {
         let before = self.taken_bytes.fetch_add(bytes, Ordering::Relaxed);
-        // What is kept free never falls.
+        // The reservation never shrinks, so the subtraction cannot underflow.
         self.all.bytes.fetch_add(ahead_of(before + bytes) - ahead_of(before), Ordering::Relaxed);
     }
 }
@@ -44,7 +45,7 @@ impl Drop for Reservation {
     }
 }
 
-/// A writer that has sent so much is expected to send as much again.
+/// Returns the space to reserve, assuming that a writer will send as much again as it has sent so far.
 fn ahead_of(taken_bytes: u64) -> u64 {
     taken_bytes.clamp(FIRST_BYTES, MOST_BYTES)
 }

@@ -13,9 +13,8 @@ use super::writer::Durability;
 use super::{Store, Tally, Target};
 
 impl Store {
-    /// Takes in the last cells, makes all of the chunk durable and refuses further ones. The cells, the
-    /// tables and the record that counts them are on stable storage on return. Repeated, it answers the same. `commit`
-    /// is kept with the record.
+    /// Stores the final cells and seals the chunk, so that it accepts no more cells. The cells and the chunk record,
+    /// which includes `commit`, are durable on return. Repeating the call returns the same result.
     pub async fn seal(
         &self,
         target: &Target,
@@ -30,7 +29,7 @@ impl Store {
             self.let_in(&frames)?;
             self.open_segment(target, may_open).map(Some)
         };
-        // After the look for an open segment: one that was sealed meanwhile is found here.
+        // Check the record after the open segments, so that a concurrent seal is not missed.
         if let Some(tally) = self.sealed(target, expected)? {
             return Ok(tally);
         }
@@ -50,8 +49,8 @@ impl Store {
         self.write_sealed(&segment, &mut progress, changes, commit).await
     }
 
-    /// What a repeated seal is told; nothing if the segment is not sealed here. A seal outlives the boot
-    /// and the session that made it.
+    /// Returns the result for a repeated seal, or `None` if the segment is not sealed in this store. The result does
+    /// not depend on the current boot or session.
     pub fn sealed(&self, target: &Target, expected: &Tally) -> Result<Option<Tally>, StoreError> {
         self.record(target.segment)?.map(|record| sealed_again(target, &record, expected)).transpose()
     }
@@ -78,7 +77,7 @@ impl Store {
     }
 }
 
-/// What a seal that comes again is told: the same, if it is the same.
+/// Returns the chunk's tally if a repeated seal matches the existing record, and an error otherwise.
 fn sealed_again(target: &Target, record: &ChunkRecord, expected: &Tally) -> Result<Tally, StoreError> {
     if !is_same_writer(record.transaction, target.transaction) || record.chunk_index != target.chunk_index {
         return Err(StoreError::AlreadySealed { segment: target.segment });
@@ -88,12 +87,12 @@ fn sealed_again(target: &Target, record: &ChunkRecord, expected: &Tally) -> Resu
 
 fn mismatch(held: &Tally, expected: &Tally) -> StoreError {
     let why = format!(
-        "{} cells of {} bytes are here and the writer names {} of {}{}",
+        "the stored chunk (cells: {}, bytes: {}) does not match the writer's totals (cells: {}, bytes: {}){}",
         held.cells,
         held.length_bytes,
         expected.cells,
         expected.length_bytes,
-        if held.digest == expected.digest { "" } else { ", with another digest" },
+        if held.digest == expected.digest { "" } else { "; the digests differ" },
     );
     StoreError::SealMismatch { why }
 }

@@ -10,44 +10,46 @@ use serde::{Deserialize, Serialize};
 
 use super::opening::Allowance;
 
-/// Write buffers of the logged family: one being filled, the others being flushed.
+/// Number of write buffers for logged cells: one is active while the others are flushed.
 const WRITE_BUFFERS: usize = 3;
-/// Its write buffer, and what the memory setting may shrink it to.
+/// Maximum and minimum size of a write buffer for logged cells.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
 const LEAST_WRITE_BUFFER_BYTES: usize = 2 << 20;
-/// Write buffer of each family of small records, and what several devices may shrink it to.
+/// Default and minimum write buffer size of a record family. The default is divided among the devices.
 const RECORD_BUFFER_BYTES: usize = 1 << 20;
 const LEAST_RECORD_BUFFER_BYTES: usize = 256 << 10;
-/// The least that may wait for the log writer of a store.
+/// Minimum capacity of a store's write queue.
 const LEAST_WRITE_QUEUE_BYTES: usize = 2 << 20;
-/// Log bytes after which the oldest buffers are flushed so that log files can go.
+/// Size of the write-ahead log at which the oldest write buffers are flushed, so that log files can be deleted.
 const LOG_BYTES: u64 = 48 << 20;
-/// Open tables of a node; each keeps its index and file descriptor. And those that each of several devices has.
+/// Maximum number of open tables per node, and the minimum per device. Each open table holds its index and a file
+/// descriptor.
 const OPEN_TABLES: i32 = 512;
 const LEAST_OPEN_TABLES: i32 = 64;
-/// Tables that a second look at the database has open.
+/// Maximum number of open tables in the read-only instance that checks tables.
 const SECOND_LOOK_TABLES: i32 = 20;
-/// Bytes written before the kernel is asked to start writing them back, so that a sync finds little to do.
+/// Number of written bytes after which the kernel is asked to start writeback, which keeps later syncs short.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
-/// Log and manifest files are small and few, so that an idle directory is.
+/// Size limits for RocksDB's info logs and manifest, which keep an idle database directory small.
 const INFO_LOG_BYTES: usize = 256 << 10;
 const INFO_LOG_FILES: usize = 2;
 const MANIFEST_BYTES: usize = 1 << 20;
 const MANIFEST_PREALLOCATION_BYTES: usize = 64 << 10;
-/// Cache of cells. The kernel's page cache keeps them; this one is there because RocksDB lends out a value without a
-/// copy only from a block that is in a cache. What is lent counts beyond it, and is bounded by the streams being read.
+/// Size of the block cache for cells. The kernel's page cache does the real caching; this cache exists because RocksDB
+/// returns a value without copying only from a cached block. Pinned blocks can exceed this size, and are bounded by the
+/// number of read streams.
 const CELL_CACHE_BYTES: usize = 1 << 20;
-/// Version of the table format that ties a block's checksum to its place in the file.
+/// The table format version. Version 6 ties a block's checksum to its offset in the file.
 const TABLE_FORMAT: i32 = 6;
 
-/// What is done to make cells smaller on the disk.
+/// The compression algorithm for stored cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
-    /// Nothing: most large files are compressed already.
+    /// No compression. This is the default because most large files are already compressed.
     #[default]
     None,
-    /// Quick, and little for what hardly shrinks.
+    /// LZ4, which is fast and adds little overhead for incompressible data.
     Lz4,
 }
 
@@ -60,29 +62,29 @@ impl From<Compression> for DBCompressionType {
     }
 }
 
-/// How the configured memory is shared out.
+/// The division of the configured memory among buffers, caches and streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryShares {
-    /// One write buffer of the logged family.
+    /// Size of one write buffer for logged cells.
     pub write_buffer_bytes: usize,
-    /// One write buffer of a family of small records.
+    /// Size of one write buffer of a record family.
     pub record_buffer_bytes: usize,
-    /// Tables that are kept open.
+    /// Maximum number of open tables.
     pub open_tables: i32,
-    /// Cache of table blocks.
+    /// Size of the block cache for records.
     pub block_cache_bytes: usize,
-    /// Frames waiting for the log writer.
+    /// Capacity of the queue in front of the writer thread.
     pub write_queue_bytes: usize,
-    /// Tables being written at once.
+    /// Maximum number of tables being written concurrently.
     pub staging_files: usize,
-    /// Streams being read at once.
+    /// Maximum number of concurrent read streams.
     pub read_streams: usize,
-    /// Chunks being rebuilt at once.
+    /// Maximum number of concurrent rebuilds.
     pub rebuilds: usize,
 }
 
 impl MemoryShares {
-    /// Shares of `memory_bytes`. A quarter is left to the process, its code and what malloc keeps.
+    /// Divides `memory_bytes` into shares. A quarter is left for the program's code and allocator overhead.
     pub fn of(memory_bytes: u64) -> Self {
         let memory = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
         Self {
@@ -91,16 +93,17 @@ impl MemoryShares {
             open_tables: OPEN_TABLES,
             block_cache_bytes: memory / 16,
             write_queue_bytes: (memory / 16).clamp(4 << 20, 64 << 20),
-            // A table being written has a file buffer of 1 MiB, a block, and an index that grows.
+            // Each staging table needs a 1 MiB file buffer, a block and a growing index.
             staging_files: (memory / (12 << 20)).clamp(4, 256),
-            // A stream being read holds up to three messages of 512 KiB.
+            // Each read stream buffers up to three messages of 512 KiB.
             read_streams: (memory / (6 << 20)).clamp(8, 256),
-            // A chunk being rebuilt holds up to 11 MiB; they share the quarter that is left.
+            // Each rebuild needs up to 11 MiB, which comes from the remaining quarter.
             rebuilds: (memory / (48 << 20)).clamp(1, 16),
         }
     }
 
-    /// The part of each of so many stores that share the memory. Streams and chunks being rebuilt are the node's.
+    /// Returns the shares of one store when `stores` stores split the memory. The limits on read streams and rebuilds
+    /// apply to the whole node and are unchanged.
     #[must_use]
     pub fn divided_by(self, stores: usize) -> Self {
         let stores = stores.max(1);
@@ -116,13 +119,13 @@ impl MemoryShares {
         }
     }
 
-    /// Room that flushing and compacting need beside the data: never let RocksDB run out of space first.
+    /// Returns the free disk space that flushes and compactions need, so that RocksDB never runs out of space.
     pub fn headroom_bytes(&self) -> u64 {
         2 * self.write_buffer_bytes as u64 * WRITE_BUFFERS as u64
     }
 }
 
-/// RocksDB's settings for the families of one store.
+/// The RocksDB options and block caches for the column families of one store.
 pub(crate) struct Settings {
     shares: MemoryShares,
     compression: Compression,
@@ -136,23 +139,23 @@ impl Settings {
         Self { shares, compression, records, cells: Cache::new_lru_cache(CELL_CACHE_BYTES) }
     }
 
-    /// Empties the caches of blocks.
+    /// Clears the block caches for cells and records.
     pub(crate) fn forget_blocks(&self) {
         self.forget_cells();
         empty(&self.records, self.shares.block_cache_bytes);
     }
 
-    /// Empties the cache of cells.
+    /// Clears the block cache for cells.
     pub(crate) fn forget_cells(&self) {
         empty(&self.cells, CELL_CACHE_BYTES);
     }
 
-    /// The whole database, to look into its tables anew beside the store that has it open. Nothing is kept of what is
-    /// read, and what RocksDB itself notes goes to `scratch`.
+    /// Returns the database options for the read-only instance that checks tables. That instance caches nothing and
+    /// writes its info log to `scratch`.
     pub(crate) fn second_look(scratch: &Path) -> Options {
         let mut options = Options::default();
         options.set_max_open_files(SECOND_LOOK_TABLES);
-        // Without it RocksDB would have to write the manifest, which such a look cannot.
+        // Without this option RocksDB would have to write the manifest, which a read-only instance cannot do.
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_db_log_dir(scratch);
         options.set_keep_log_file_num(1);
@@ -164,7 +167,7 @@ impl Settings {
         options
     }
 
-    /// Any family of it.
+    /// Returns the column family options for the read-only instance that checks tables.
     pub(crate) fn second_look_family() -> Options {
         let mut options = Options::default();
         options.set_block_based_table_factory(&table(None));
@@ -172,12 +175,12 @@ impl Settings {
         options
     }
 
-    /// The whole database, to be opened although it lacks something or only if it does not.
+    /// Returns the database options for the given recovery mode.
     pub(crate) fn database(&self, create: bool, allowance: Allowance) -> Options {
-        // The bindings have no call for this one. Preallocated log space would count as used.
+        // The Rust bindings have no setter for this option. Preallocated log space would count as used space.
         let mut options = Options::default()
             .get_options_from_string("allow_fallocate=false")
-            .expect("the option has had this name since it exists");
+            .expect("`allow_fallocate` is a valid RocksDB option");
         options.create_if_missing(create);
         options.create_missing_column_families(true);
         options.set_paranoid_checks(allowance != Allowance::Anything);
@@ -187,7 +190,7 @@ impl Settings {
             Allowance::Anything => DBRecoveryMode::SkipAnyCorruptedRecord,
         });
         options.set_track_and_verify_wals_in_manifest(allowance != Allowance::Anything);
-        // With it on, kernel read-ahead is off: cold bulk reads take almost twice as long.
+        // This option disables kernel read-ahead, which makes cold bulk reads almost twice as slow.
         options.set_advise_random_on_open(false);
         options.set_max_open_files(self.shares.open_tables);
         options.set_max_background_jobs(2);
@@ -204,18 +207,18 @@ impl Settings {
         options
     }
 
-    /// Cells that went through the write-ahead log.
+    /// Returns the column family options for logged cells.
     pub(crate) fn logged(&self, compacted: bool) -> Options {
         let mut options = family(self.compression.into(), &self.cells);
         options.set_disable_auto_compactions(!compacted);
         options.set_write_buffer_size(self.shares.write_buffer_bytes);
-        options.set_max_write_buffer_number(i32::try_from(WRITE_BUFFERS).expect("a small constant"));
+        options.set_max_write_buffer_number(i32::try_from(WRITE_BUFFERS).expect("the constant fits in an i32"));
         options.set_target_file_size_base(16 << 20);
         options.set_max_bytes_for_level_base(64 << 20);
         options
     }
 
-    /// Tables as they were ingested. They never overlap, so there is nothing to compact.
+    /// Returns the column family options for ingested tables. These tables never overlap, so compaction is disabled.
     pub(crate) fn bulk(&self) -> Options {
         let mut options = family(self.compression.into(), &self.cells);
         options.set_write_buffer_size(64 << 10);
@@ -223,7 +226,7 @@ impl Settings {
         options
     }
 
-    /// Small records.
+    /// Returns the column family options for records.
     pub(crate) fn records(&self, compacted: bool) -> Options {
         let mut options = family(DBCompressionType::Lz4, &self.records);
         options.set_disable_auto_compactions(!compacted);
@@ -253,12 +256,12 @@ fn table(cache: Option<&Cache>) -> BlockBasedOptions {
         Some(cache) => table.set_block_cache(cache),
         None => table.disable_cache(),
     }
-    // Most lookups of a record are for one that is not there.
+    // A Bloom filter helps because most record lookups are for keys that do not exist.
     table.set_bloom_filter(10.0, false);
     table
 }
 
-/// Settings of tables written for ingestion. They outlive every writer, which only borrows them.
+/// Returns the options for staging tables. They are static because each table writer borrows them.
 pub(crate) fn staging(compression: Compression) -> &'static Options {
     static PLAIN: LazyLock<Options> = LazyLock::new(|| staged(DBCompressionType::None));
     static LZ4: LazyLock<Options> = LazyLock::new(|| staged(DBCompressionType::Lz4));
@@ -276,28 +279,28 @@ fn staged(compression: DBCompressionType) -> Options {
     options
 }
 
-/// A write that must be on stable storage, with all before it, when it returns.
+/// Returns options for a synced write, which also makes all earlier writes durable.
 pub(crate) fn durable() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
     options
 }
 
-/// The table moves in by its name. Synced by RocksDB: the file, the folder and the manifest.
+/// Returns options that ingest a table by moving its file. RocksDB syncs the file, the directory and the manifest.
 pub(crate) fn ingestion() -> IngestExternalFileOptions {
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
     options
 }
 
-/// Through the cache of cells, so that they can be handed on where they lie.
+/// Returns options for reading cells through the block cache, so that they can be sent without a copy.
 pub(crate) fn cell_reads() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);
     options
 }
 
-/// One pass over many cells, none of which is wanted again.
+/// Returns options for a sequential scan, which does not fill the block cache.
 pub(crate) fn scan() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);

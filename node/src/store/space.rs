@@ -8,35 +8,35 @@ use parking_lot::Mutex;
 use super::database::Database;
 use super::error::StoreError;
 
-/// Age after which the figures are taken anew.
+/// Maximum age of the cached disk statistics.
 const FRESH_FOR: Duration = Duration::from_millis(250);
-/// Bytes let in after which they are taken anew, whatever their age.
+/// Number of admitted bytes after which the disk statistics are refreshed regardless of their age.
 const FRESH_BYTES: u64 = 16 << 20;
-/// A node without room for this says that it refuses writes.
+/// A store that lacks space for a write of this size reports that it refuses writes.
 const SMALL_WRITE_BYTES: u64 = 1 << 20;
-/// Share of the device that is kept free, one part in this many, and at most this much of it.
+/// The free space reserve is 1/`FLOOR_PART` of the disk, capped at `FLOOR_LIMIT_BYTES`.
 const FLOOR_PART: u64 = 20;
 const FLOOR_LIMIT_BYTES: u64 = 1 << 30;
 
-/// How much the store holds and may hold.
+/// The used space and storage limit of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Bytes it may hold.
+    /// The maximum number of bytes that the store can hold.
     pub limit_bytes: u64,
-    /// Bytes it holds.
+    /// The number of bytes in use.
     pub used_bytes: u64,
 }
 
-/// What is known of the disk at one moment.
+/// A snapshot of the disk's space statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::struct_field_names, reason = "names end in their unit")]
+#[allow(clippy::struct_field_names, reason = "the field names end in their unit")]
 struct Figures {
     used_bytes: u64,
     free_bytes: u64,
     device_bytes: u64,
 }
 
-/// Decides whether there is room, from figures that are at most a moment or a few MiB old.
+/// Admission control for disk space, based on briefly cached disk statistics.
 pub(crate) struct Space {
     database: Arc<Database>,
     configured_limit: Option<u64>,
@@ -56,14 +56,14 @@ impl Space {
         Ok(Self { database, configured_limit: limit, headroom_bytes, state: Mutex::new(state) })
     }
 
-    /// Says why not even a small write would be let in, if so.
+    /// Fails if there is not enough free space for a small write.
     pub(crate) fn require_room(&self, staged_bytes: u64) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         self.refresh(&mut state, 0, staged_bytes)?;
         refusal(&state.figures, self.configured_limit, self.headroom_bytes, state.let_in_bytes + SMALL_WRITE_BYTES)
     }
 
-    /// Counts `bytes` more, or says why there is no room for them.
+    /// Accounts for a write of `bytes`, or fails if there is not enough free space.
     pub(crate) fn let_in(&self, bytes: u64, staged_bytes: u64) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         self.refresh(&mut state, bytes, staged_bytes)?;
@@ -93,14 +93,14 @@ fn take(database: &Database, staged_bytes: u64) -> Result<Figures, StoreError> {
     Ok(Figures { used_bytes: database.used_bytes()? + staged_bytes, free_bytes, device_bytes })
 }
 
-#[allow(clippy::useless_conversion, reason = "the fields' widths differ between platforms")]
+#[allow(clippy::useless_conversion, reason = "the field widths differ between platforms")]
 fn device(dir: &Path) -> Result<(u64, u64), StoreError> {
     let stat = statvfs(dir).map_err(|error| StoreError::ReadFailed { why: format!("{}: {error}", dir.display()) })?;
     let unit = u64::from(stat.fragment_size());
     Ok((u64::from(stat.blocks_available()) * unit, u64::from(stat.blocks()) * unit))
 }
 
-/// Free space below which RocksDB never works.
+/// Returns the free space reserve. Writes that would use the reserve are refused.
 fn floor(figures: &Figures, headroom_bytes: u64) -> u64 {
     (figures.device_bytes / FLOOR_PART).min(FLOOR_LIMIT_BYTES).max(headroom_bytes)
 }
@@ -115,11 +115,11 @@ fn refusal(figures: &Figures, configured: Option<u64>, headroom_bytes: u64, more
     if let Some(limit) = configured
         && figures.used_bytes + more > limit
     {
-        let why = format!("{} of its limit of {limit} bytes are used", figures.used_bytes);
+        let why = format!("storage limit reached: {} of {limit} bytes are used", figures.used_bytes);
         return Err(StoreError::NoRoom { why });
     }
     if figures.free_bytes < floor + more {
-        let why = format!("{} bytes are free on its disk and {floor} must stay so", figures.free_bytes);
+        let why = format!("the disk is nearly full: {} bytes are free and {floor} are reserved", figures.free_bytes);
         return Err(StoreError::NoRoom { why });
     }
     Ok(())
@@ -135,13 +135,13 @@ mod tests {
     #[test]
     fn writes_end_at_the_configured_limit() {
         assert!(refusal(&FIGURES, Some(600), HEADROOM, 100).is_ok());
-        assert!(refusal(&FIGURES, Some(600), HEADROOM, 101).unwrap_err().to_string().contains("limit of 600"));
+        assert!(refusal(&FIGURES, Some(600), HEADROOM, 101).unwrap_err().to_string().contains("500 of 600"));
     }
 
     #[test]
     fn writes_end_at_the_floor_whatever_the_limit() {
         assert!(refusal(&FIGURES, Some(u64::MAX), HEADROOM, 500).is_ok());
-        assert!(refusal(&FIGURES, None, HEADROOM, 501).unwrap_err().to_string().contains("500 must stay"));
+        assert!(refusal(&FIGURES, None, HEADROOM, 501).unwrap_err().to_string().contains("500 are reserved"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::settings::{self, Compression};
 use super::writer::write_failure;
 use crate::fatal::Fatal;
 
-/// The folder where tables are written, and how many at once.
+/// The directory in which tables are written before ingestion, with a limit on concurrent tables.
 pub(crate) struct StagingArea {
     dir: PathBuf,
     compression: Compression,
@@ -23,7 +23,8 @@ pub(crate) struct StagingArea {
     bytes: Arc<AtomicU64>,
 }
 
-/// A table being written: rising rows of one stripe of one chunk. Not ingested, it is removed when dropped.
+/// A table being written, which holds ascending rows of one stripe of one chunk. Dropping it before ingestion deletes
+/// the file.
 pub(crate) struct StagingFile {
     writer: SstFileWriter<'static>,
     path: PathBuf,
@@ -35,7 +36,7 @@ pub(crate) struct StagingFile {
 }
 
 impl StagingArea {
-    /// Empties the folder: what is in it was never ingested, so nothing counts on it.
+    /// Opens and empties the staging directory. Its files were never ingested, so nothing references them.
     pub(crate) fn open(dir: &Path, files: usize, compression: Compression) -> Result<Self, StoreError> {
         let clear = || -> std::io::Result<()> {
             std::fs::create_dir_all(dir)?;
@@ -54,17 +55,17 @@ impl StagingArea {
         })
     }
 
-    /// The folder. A start empties it.
+    /// Returns the staging directory, which is emptied at every start.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Bytes in tables that are being written.
+    /// Returns the total size of the tables being written.
     pub(crate) fn staged_bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// A new table, or none while as many as memory allows are being written.
+    /// Creates a staging table. Returns `None` if the limit on concurrent tables is reached.
     pub(crate) fn begin(&self, family: u32, stripe: u32) -> Result<Option<StagingFile>, StoreError> {
         let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { return Ok(None) };
         let path = self.dir.join(format!("{}.sst", self.next.fetch_add(1, Ordering::Relaxed)));
@@ -80,7 +81,7 @@ impl StagingFile {
         self.stripe
     }
 
-    /// Appends a cell. Nothing is durable before `ingest`.
+    /// Appends a cell. The cell is not durable until `ingest` returns.
     pub(crate) fn put(
         &mut self,
         segment: SegmentId,
@@ -94,13 +95,13 @@ impl StagingFile {
         Ok(())
     }
 
-    /// Makes the table durable and readable: its bytes, its name and the manifest are synced on return.
+    /// Ingests the table into the database. The file, its directory and the manifest are synced on return.
     pub(crate) fn ingest(mut self, database: &Database, fatal: &Fatal) -> Result<(), StoreError> {
         self.writer.finish().map_err(|error| write_failure(&error, fatal))?;
         fail_point!("staging-finished", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         let family = database
             .bulk(self.family)
-            .ok_or_else(|| StoreError::WriteFailed { why: format!("no bulk family {}", self.family) })?;
+            .ok_or_else(|| StoreError::WriteFailed { why: format!("bulk column family {} does not exist", self.family) })?;
         database
             .rocks()
             .ingest_external_file_cf_opts(&family, &settings::ingestion(), vec![&self.path])
@@ -113,11 +114,11 @@ impl StagingFile {
 impl Drop for StagingFile {
     fn drop(&mut self) {
         self.staged.fetch_sub(self.size_bytes, Ordering::Relaxed);
-        // Ingestion moves the file away, so most often there is nothing left to remove.
+        // Ingestion moves the file, so it is usually already gone.
         if let Err(error) = std::fs::remove_file(&self.path)
             && error.kind() != std::io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.path.display(), %error, "a staging file stays until the next start");
+            tracing::warn!(path = %self.path.display(), %error, "cannot delete a staging file; it will be deleted at the next start");
         }
     }
 }

@@ -14,37 +14,38 @@ use super::reclaim::flush;
 use super::record_copies::RecordCopy;
 use super::settings;
 
-/// Segments whose damaged tables are remembered until they are repaired; more are found by the next pass.
+/// Maximum number of segments whose damaged tables are tracked for repair. The next pass finds any others.
 const SUSPECTS_LIMIT: usize = 65_536;
 
-/// How often it is tried to open the database a second time.
+/// Number of attempts to open the read-only instance.
 const SECOND_LOOK_ATTEMPTS: usize = 5;
 
-/// The tables of a segment that cannot be opened.
+/// The bulk tables that cannot be opened, by segment.
 pub(crate) type Suspects = HashMap<SegmentId, Vec<SuspectTable>>;
 
-/// A table of one segment, by its rows.
+/// A bulk table that cannot be opened, identified by its first and last row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SuspectTable {
     pub(crate) first: Position,
     pub(crate) last: Position,
 }
 
-/// The tables that cannot be opened, and why.
+/// The result of a table check: the tables that cannot be opened, with their error messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TableReport {
-    /// How many were looked at.
+    /// The number of tables checked.
     pub tables: usize,
-    /// Segments that have one of their own.
+    /// The segments that have a damaged bulk table.
     pub segments: BTreeMap<SegmentId, String>,
-    /// Generations of logged cells that have one.
+    /// The generations of logged cells that have a damaged table.
     pub generations: BTreeMap<u32, String>,
-    /// Families of records that have one.
+    /// The record families that have a damaged table.
     pub records: BTreeMap<RecordCopy, String>,
 }
 
 impl Store {
-    /// Opens every table anew. Blocks on the disk.
+    /// Checks that every table can still be opened. A second database instance is used, because an open table never
+    /// rereads its index from disk. Blocks on disk I/O.
     pub fn check_tables(&self) -> Result<TableReport, StoreError> {
         let look = self.second_look()?;
         let files = look.live_files().map_err(|error| read_failure(&error))?;
@@ -57,10 +58,10 @@ impl Store {
         Ok(report)
     }
 
-    /// Log files and generations come and go while it is opened, which fails then.
+    /// Opens the read-only instance. Retries on failure, because log files and generations can be deleted concurrently.
     fn second_look(&self) -> Result<Rocks, StoreError> {
         let (database, scratch) = (&self.context.database, self.context.staging.dir());
-        // What is in the log is read into memory, so there had better be little.
+        // Flush first, because the new instance loads the write-ahead log into memory.
         let look = || flush(database, &self.context.fatal).and_then(|()| database.second_look(scratch));
         let mut looked = look();
         for _ in 1..SECOND_LOOK_ATTEMPTS {
@@ -74,7 +75,7 @@ impl Store {
 
     fn note_damaged(&self, file: &LiveFile, why: String, report: &mut TableReport) {
         let family = &file.column_family_name;
-        tracing::error!(table = file.name, family, why, "a table cannot be opened");
+        tracing::error!(table = file.name, family, why, "cannot open a table");
         if let Some(generation) = generations::number(family) {
             report.generations.insert(generation, why);
         } else if Database::bulk_number(family).is_some() {
@@ -95,7 +96,7 @@ impl Store {
     }
 }
 
-/// Why a table cannot be opened, if so. One that is not there any more was merged or deleted meanwhile.
+/// Returns the error message if a table cannot be opened. Ignores a table that was compacted or deleted meanwhile.
 fn failure(look: &Rocks, file: &LiveFile) -> Option<String> {
     let (family, start) = (look.cf_handle(&file.column_family_name)?, file.start_key.as_ref()?);
     let mut options = settings::scan();

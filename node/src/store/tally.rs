@@ -1,17 +1,17 @@
 use cairn_codec::{CellId, Digest, Frame, cell_digest};
 
-/// What a chunk holds in all. Kept up to date cell by cell, in constant space.
+/// The totals of a chunk: cell count, payload size and digest. They are updated incrementally in constant space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tally {
-    /// Cells that exist.
+    /// The number of cells.
     pub cells: u64,
-    /// Payload bytes of those cells.
+    /// The total payload size of the cells.
     pub length_bytes: u64,
-    /// Sum of the cells' digests.
+    /// The sum of the cells' digests.
     pub digest: Digest,
 }
 
-/// All that the tally needs to know of a cell to take it out again.
+/// The id, length and checksum of a cell, which suffice to add it to a `Tally` or remove it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CellMark {
     id: CellId,
@@ -21,7 +21,7 @@ pub(crate) struct CellMark {
 
 impl CellMark {
     pub(crate) fn of(frame: &Frame) -> Self {
-        let length = u32::try_from(frame.payload_len()).expect("a checked frame is far below 4 GiB");
+        let length = u32::try_from(frame.payload_len()).expect("a validated frame is smaller than 4 GiB");
         Self { id: frame.id(), length, crc: frame.crc() }
     }
 
@@ -31,7 +31,7 @@ impl CellMark {
 }
 
 impl Tally {
-    /// A chunk without cells.
+    /// The totals of a chunk without cells.
     pub const EMPTY: Self = Self { cells: 0, length_bytes: 0, digest: Digest::ZERO };
 
     pub(crate) fn add(&mut self, cell: &CellMark) {

@@ -1,4 +1,5 @@
-//! Reads what is sealed, and says whether it is what its record says.
+//! Integrity checks for scrubbing: verification of chunks against their records, and checks of tables and record
+//! families.
 
 use std::collections::BTreeSet;
 
@@ -15,56 +16,58 @@ use super::placement::BulkPlace;
 use super::tally::CellMark;
 use super::{Store, Tally, settings};
 
-/// What one step of a scan reads at most before it returns, or the look at a chunk before it pauses.
+/// Number of bytes read in one scan step, and between two pauses while verifying a chunk.
 const SCAN_STEP_BYTES: u64 = 4 << 20;
 
-/// What a sealed chunk is, as it lies on the disk.
+/// The result of verifying a sealed chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All of it is there as its record says; so many bytes were read.
+    /// The chunk matches its record. Holds the number of payload bytes read.
     Sound(u64),
-    /// It is not here any more.
+    /// The chunk no longer exists.
     Gone,
-    /// It was not looked at to its end, so nothing is known.
+    /// The verification was interrupted, so the chunk's state is unknown.
     BrokenOff,
-    /// Some of it is not.
+    /// The chunk has missing or corrupt cells.
     Damaged {
-        /// Its place in every row.
+        /// The chunk's index within the segment.
         chunk_index: u8,
-        /// What is wrong.
+        /// A description of the damage.
         why: String,
-        /// The generation of logged cells that has a table which cannot be read.
+        /// The generation of logged cells that has an unreadable table, if that is the cause.
         generation: Option<u32>,
     },
 }
 
-/// Where a scan of a family of logged cells has come to.
+/// The result of one step of a scan over a generation of logged cells.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ScanStep {
-    /// So much was read, and the next step begins here.
+    /// More cells follow. Holds the next key and the number of bytes read.
     Next(Vec<u8>, u64),
-    /// All was read.
+    /// The scan is complete. Holds the number of bytes read in the last step.
     End(u64),
-    /// A table cannot be read.
+    /// A table is unreadable. Holds the error message.
     Damaged(String),
 }
 
-/// One look at all cells of a chunk.
+/// The state of a scan that verifies all cells of one chunk.
 struct Walk<'a> {
     database: &'a Database,
     segment: SegmentId,
     cells: Cells,
     tally: Tally,
-    /// Logged cells of rows that lie in tables too.
+    /// The bulk rows that are shadowed by logged cells.
     shadows: BTreeSet<Position>,
-    /// Read since the last pause.
+    /// Bytes read since the last pause.
     read_bytes: u64,
     pause: &'a dyn Fn(u64) -> bool,
 }
 
 impl Store {
-    /// Reads every cell of a sealed chunk, and compares count, bytes and digest with the record's. Blocks on the disk,
-    /// and tells now and then how much was read since the last time, to be held up there, and asks whether to go on.
+    /// Reads every cell of a sealed chunk and compares the count, size and digest with its record. Blocks on disk I/O.
+    ///
+    /// `pause` is called periodically with the bytes read since the previous call. It may block to throttle the scan,
+    /// and returns false to interrupt it.
     pub fn verify(&self, segment: SegmentId, pause: &dyn Fn(u64) -> bool) -> Result<Verdict, StoreError> {
         loop {
             let Some(record) = self.record(segment)? else { return Ok(Verdict::Gone) };
@@ -72,18 +75,20 @@ impl Store {
             if !matches!(verdict, Verdict::Damaged { .. }) || self.record(segment)?.as_ref() == Some(&record) {
                 return Ok(verdict);
             }
-            // Deleted, moved or put right while it was read: what counts is how it is now.
+            // The chunk was deleted, moved or repaired during the scan, so verify its new state.
         }
     }
 
-    /// What a look at all that is sealed reads: each chunk, and what was logged once more. Blocks on the disk.
+    /// Returns the number of bytes that a scrub pass reads. Logged cells count twice, because they are also scanned by
+    /// generation. Blocks on disk I/O.
     pub fn bytes_to_verify(&self) -> Result<u64, StoreError> {
         let mut bytes = 0;
         self.each_record(|record| bytes += record.tally.length_bytes + record.placement.logged_stored_bytes())?;
         Ok(bytes)
     }
 
-    /// Reads on in a generation of logged cells, also what lies between chunks: a compaction reads that too.
+    /// Scans one step of a generation, starting at key `from`. This includes cells that belong to no chunk, because a
+    /// compaction would read them too.
     pub fn scan_generation(&self, generation: u32, from: &[u8]) -> ScanStep {
         let database = &self.context.database;
         let Some(family) = database.generation(generation) else { return ScanStep::End(0) };
@@ -103,7 +108,7 @@ impl Store {
         }
     }
 
-    /// Forgets all blocks that were read, so that what is read next comes from the disk.
+    /// Clears all block caches, so that subsequent reads go to disk.
     pub fn forget_blocks(&self) {
         self.context.database.forget_blocks();
     }
@@ -134,7 +139,7 @@ impl<'a> Walk<'a> {
         if let Some(bulk) = record.placement.bulk {
             self.bulk(bulk)?;
         }
-        // All was read, so it does not matter whether to go on.
+        // The scan is complete, so a request to stop can be ignored.
         (self.pause)(self.read_bytes);
         Ok(())
     }
@@ -147,7 +152,8 @@ impl<'a> Walk<'a> {
         while let Some((key, value)) = rows.item() {
             let position = position_of(key).ok_or_else(no_position)?;
             let in_tables = first_bulk.is_some_and(|first| position >= first);
-            // Without the record's word, cells before the tables' are what a repair that broke off has left.
+            // Unless the record is marked as shadowed, logged cells in the bulk range are left over from an interrupted
+            // repair.
             if !in_tables || record.placement.shadowed {
                 self.count(position, value)?;
             }
@@ -159,8 +165,8 @@ impl<'a> Walk<'a> {
         rows.status().map_err(|error| CountFailure::LoggedTable(error.to_string()))
     }
 
-    /// What is shadowed does not count, and need not be readable: after a block that is not, it goes on behind the next
-    /// row that is shadowed. Whatever else was skipped is missing in the count.
+    /// Counts the chunk's bulk cells. Shadowed rows are not counted and need not be readable, so after an unreadable
+    /// block the scan resumes after the next shadowed row. Any other skipped row causes a tally mismatch.
     fn bulk(&mut self, bulk: BulkPlace) -> Result<(), CountFailure> {
         let Some(family) = self.database.bulk(bulk.family) else { return Ok(()) };
         let from = bulk.first.key(self.segment).to_vec();
@@ -215,21 +221,22 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Why not all cells of a chunk were counted.
+/// The reason a chunk's cells could not all be counted.
 enum CountFailure {
-    /// One is another than was written, or lies in a table of the chunk's own that cannot be read.
+    /// A cell is corrupt or is in an unreadable bulk table.
     Cell(String),
     /// RocksDB cannot read a table of logged cells.
     LoggedTable(String),
-    /// It was not to go on.
+    /// The `pause` callback interrupted the scan.
     BrokenOff,
 }
 
 fn no_position() -> CountFailure {
-    CountFailure::Cell("a key that is none".to_owned())
+    CountFailure::Cell("a cell has an invalid key".to_owned())
 }
 
 fn missing(there: &Tally, expected: &Tally) -> String {
     let Tally { cells, length_bytes, .. } = there;
-    format!("{cells} cells of {length_bytes} bytes are there, of {} of {}", expected.cells, expected.length_bytes)
+    format!("the stored cells (count: {cells}, bytes: {length_bytes}) do not match the chunk record (count: {}, \
+     bytes: {}) or its digest", expected.cells, expected.length_bytes)
 }

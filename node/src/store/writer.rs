@@ -11,32 +11,34 @@ use super::record_copies::RecordCopy;
 use super::settings;
 use crate::fatal::Fatal;
 
-/// Requests that may wait for the writer.
+/// Maximum number of requests in the writer's queue.
 const QUEUE_REQUESTS: usize = 1024;
 
-/// Bytes after which a batch is closed, so that one sync does not wait for too much.
+/// Batch size at which no more requests are added. This bounds the latency of one sync.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Whether a write must be on stable storage before it returns.
+/// The durability that a write requires before it returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It, and every logged write before it.
+    /// The write and all earlier logged writes are durable on return.
     Synced,
-    /// Readable; on stable storage with the next synced write.
+    /// The write is readable on return, and becomes durable with the next synced write.
     Buffered,
 }
 
-/// Whether a write that must be durable is made so.
+/// The sync mode of the write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogSyncing {
-    /// As it must be.
+    /// Writes that require durability are synced.
     #[default]
     Synced,
-    /// Never. For the power cut that must be noticed, and for nothing else: no configuration asks for it.
+    /// The log is never synced. This mode exists only to prove that the power failure tests detect data loss; it cannot
+    /// be configured.
     Unsynced,
 }
 
-/// The only thread that writes to the log. It turns all that waits into one batch with one sync.
+/// The thread that writes to the write-ahead log. It combines queued requests into one batch with one sync (group
+/// commit).
 pub(crate) struct Writer {
     queue: Option<mpsc::Sender<Request>>,
     room: Arc<Semaphore>,
@@ -47,7 +49,7 @@ pub(crate) struct Writer {
 struct Request {
     changes: Vec<Change>,
     durability: Durability,
-    /// A family of records to make anew behind the changes.
+    /// A record family to restore after the changes are written.
     renewal: Option<RecordCopy>,
     done: oneshot::Sender<Result<(), StoreError>>,
     _room: OwnedSemaphorePermit,
@@ -64,17 +66,17 @@ impl Writer {
         let thread = std::thread::Builder::new()
             .name("store-writer".to_owned())
             .spawn(move || write_batches(&database, requests, syncing, &fatal))
-            .map_err(|error| StoreError::WriteFailed { why: format!("no writer thread: {error}") })?;
+            .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the writer thread: {error}") })?;
         let room_bytes = queue_bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
         Ok(Self { queue: Some(queue), room: Arc::new(Semaphore::new(room_bytes)), room_bytes, thread: Some(thread) })
     }
 
-    /// Applies `changes` as one: all or none. Waits for its turn while the queue is full.
+    /// Applies `changes` atomically. Waits while the queue is full.
     pub(crate) async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
         self.ask(changes, durability, None).await
     }
 
-    /// Makes a family of records anew. Nothing is written meanwhile.
+    /// Recreates a record family from its mirror. Other writes are blocked meanwhile.
     pub(crate) async fn renew(&self, copy: RecordCopy) -> Result<(), StoreError> {
         self.ask(Vec::new(), Durability::Synced, Some(copy)).await
     }
@@ -85,9 +87,9 @@ impl Writer {
         durability: Durability,
         renewal: Option<RecordCopy>,
     ) -> Result<(), StoreError> {
-        let stopped = || StoreError::WriteFailed { why: "the writer has stopped".to_owned() };
+        let stopped = || StoreError::WriteFailed { why: "the writer thread has stopped".to_owned() };
         let size = changes.iter().map(Change::size_bytes).sum::<usize>().clamp(1, self.room_bytes);
-        let permits = u32::try_from(size).expect("clamped to the room, which fits");
+        let permits = u32::try_from(size).expect("the size is clamped to the queue capacity, which fits in a u32");
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| stopped())?;
         let (done, answer) = oneshot::channel();
         let request = Request { changes, durability, renewal, done, _room: room };
@@ -97,7 +99,7 @@ impl Writer {
 }
 
 impl Drop for Writer {
-    /// Returns when the thread has written what was queued and let go of the database.
+    /// Waits until the thread has written all queued requests and released the database.
     fn drop(&mut self) {
         self.queue = None;
         if let Some(thread) = self.thread.take()
@@ -118,7 +120,7 @@ fn write_batches(database: &Arc<Database>, mut requests: mpsc::Receiver<Request>
         for request in gathered {
             let renewed = request.renewal.filter(|_| outcome.is_ok()).map(|copy| database.renew_records(copy));
             let outcome = renewed.unwrap_or_else(|| outcome.clone());
-            // Nobody waits any more: the caller is gone, the write is done all the same.
+            // The caller may have stopped waiting; the write is applied regardless.
             let _ = request.done.send(outcome);
         }
     }
@@ -153,22 +155,23 @@ fn write(database: &Database, requests: &[Request], syncing: LogSyncing, fatal: 
     })
 }
 
-/// RocksDB takes no writes any more, because it met a damaged block when it compacted tables. The next start does not
-/// compact them.
+/// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Stops the node and marks
+/// the database, so that the next start does not compact the damaged table.
 fn damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
     let why = error.to_string();
     if let Err(error) = database.mark_damaged() {
-        tracing::error!(%error, "the damaged table is met again at the next start");
+        tracing::error!(%error, "cannot write the damage marker; the next start will hit the damaged table again");
     }
-    fatal.raise(format!("a table of its database is damaged: {why}"));
+    fatal.raise(format!("a database table is damaged: {why}"));
     StoreError::WriteFailed { why }
 }
 
-/// Tells a full disk, from which RocksDB recovers by itself, from one that lost a write.
+/// Converts a RocksDB write error. An I/O error stops the node, unless it is a full disk, from which RocksDB recovers
+/// by itself.
 pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
     let why = error.to_string();
     if error.kind() == ErrorKind::IOError && !why.contains("No space left") {
-        fatal.raise(format!("the disk lost a write: {why}"));
+        fatal.raise(format!("a disk write failed and may have lost data: {why}"));
     }
     StoreError::WriteFailed { why }
 }

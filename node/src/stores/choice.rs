@@ -1,29 +1,29 @@
 use std::cmp::Reverse;
 
-/// A device, as a new segment sees it.
+/// The capacity and usage of a device, used to place new segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Room<'a> {
-    /// Its name.
+    /// The device name.
     pub(super) device: &'a str,
     pub(super) limit_bytes: u64,
-    /// What it holds, and what its open segments are expected to take yet.
+    /// The used space plus the space reserved for open segments.
     pub(super) taken_bytes: u64,
     pub(super) takes_writes: bool,
 }
 
-/// Parts of a device's limit that are told apart.
+/// Fixed-point scale for the free fraction of a device.
 const STEPS: u128 = 1 << 32;
 
 impl Room<'_> {
-    /// The part of its limit that is left.
+    /// Returns the free fraction of the device's limit, scaled by `STEPS`.
     fn free_part(&self) -> u128 {
         let free_bytes = self.limit_bytes.saturating_sub(self.taken_bytes);
         u128::from(free_bytes) * STEPS / u128::from(self.limit_bytes.max(1))
     }
 }
 
-/// The device for a new segment, by its place: the one with the largest part of its limit left, and of equal ones the first
-/// by name. Those that refuse writes come last, so that they are asked, and say why, only when all refuse.
+/// Returns the index of the device with the largest fraction of free space; ties go to the first name. A device that
+/// refuses writes is chosen only if all devices refuse, so that the caller gets its error.
 pub(super) fn choose(rooms: &[Room<'_>]) -> usize {
     let rank = |room: &Room<'_>| (room.takes_writes, room.free_part());
     let order = |index: &usize| (rank(&rooms[*index]), Reverse(rooms[*index].device));
@@ -88,7 +88,7 @@ mod tests {
                 let chosen = choose(&rooms);
                 rooms[chosen].taken_bytes += segment;
             }
-            // None is further ahead than by the last segment that it took.
+            // No device is ahead of the others by more than one segment.
             let filled = |room: &Room<'_>, bytes: u64| u128::from(bytes) * u128::from(total) / u128::from(room.limit_bytes);
             let least = rooms.iter().map(|room| filled(room, room.taken_bytes)).min().unwrap();
             for room in &rooms {

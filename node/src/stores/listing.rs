@@ -2,8 +2,8 @@ use cairn_proto::ids::SegmentId;
 
 use crate::store::{InventoryPage, ListedChunk, StoreError};
 
-/// A page that names a chunk if there are any. All that one would have named may have been deleted while it was read: then
-/// those behind them come next.
+/// Calls `list` until it returns a non-empty or final page. A page can be empty if all its chunks were deleted while it
+/// was being read.
 pub(super) fn begun(list: impl Fn() -> Result<InventoryPage, StoreError>) -> Result<InventoryPage, StoreError> {
     loop {
         let page = list()?;
@@ -13,8 +13,8 @@ pub(super) fn begun(list: impl Fn() -> Result<InventoryPage, StoreError>) -> Res
     }
 }
 
-/// One page of at most `limit` chunks out of one of each device, all from the same place on. It ends where the first of
-/// them ends that has more, so that no chunk is skipped.
+/// Merges one page from each device, all with the same start, into a page of at most `limit` chunks. The result ends
+/// with the earliest page that has more chunks, so that no chunk is skipped.
 pub(super) fn merge(pages: Vec<InventoryPage>, limit: usize) -> InventoryPage {
     let last = |page: &InventoryPage| page.chunks.last().map(|chunk| chunk.segment);
     let end: Option<SegmentId> = pages.iter().filter(|page| page.more).filter_map(last).min();
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn a_page_that_lost_chunks_meanwhile_ends_before_what_it_has_not_seen() {
-        // The first device has more behind 3, and named one chunk less than it might have.
+        // The first device has more chunks after 3, but its page lost one chunk to a concurrent deletion.
         let first = InventoryPage { chunks: vec![listed(1), listed(3)], more: true };
         let second = InventoryPage { chunks: vec![listed(2), listed(9)], more: false };
         let merged = merge(vec![first, second], 3);

@@ -1,5 +1,5 @@
-//! A log that cannot be read to its end: after a power cut what was sealed is all there, and where the disk damaged more, the
-//! store opens with the rest.
+//! Tests of recovery from a damaged write-ahead log. A power failure loses no sealed chunk, and after disk corruption
+//! the store opens with the remaining data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::scrubbing::{assert_put_right, flip, put_right, reads_right, scrub, sm
 
 const PAGE_BYTES: usize = 4096;
 
-/// Files of the log, the oldest first.
+/// Returns the write-ahead log files, oldest first.
 fn logs(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir.join("db")).unwrap().map(|file| file.unwrap().path());
     let mut logs: Vec<_> = files.filter(|path| path.extension().is_some_and(|ending| ending == "log")).collect();
@@ -21,7 +21,7 @@ fn logs(dir: &Path) -> Vec<PathBuf> {
     logs
 }
 
-/// The file of the log that has these bytes, and where.
+/// Returns the log file that contains `bytes`, and their offset.
 fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     let found = logs(dir).into_iter().find_map(|path| {
         let contents = fs::read(&path).unwrap();
@@ -39,7 +39,7 @@ async fn smalls(store: &Store, count: u64) -> Vec<Chunk> {
     chunks
 }
 
-/// A file gets its new size with the next commit of the file system's journal, by whomever, and its pages in any order.
+/// After a power failure, a file can have its new size while any subset of its unsynced pages is lost.
 #[tokio::test]
 async fn a_log_whose_unsynced_pages_are_lost_in_any_order_opens_with_all_that_was_sealed() {
     let dir = tempfile::tempdir().unwrap();
@@ -54,7 +54,7 @@ async fn a_log_whose_unsynced_pages_are_lost_in_any_order_opens_with_all_that_wa
         drop(store);
         let mut bytes = fs::read(&log).unwrap();
         let unsynced = &mut bytes[synced_bytes.next_multiple_of(PAGE_BYTES)..];
-        assert!(unsynced.len() > 1 << 20, "the cells went through the log");
+        assert!(unsynced.len() > 1 << 20, "the cells must be written through the log");
         for (number, page) in unsynced.chunks_mut(PAGE_BYTES).enumerate() {
             if kept_of_8 & 1 << (number % 8) == 0 {
                 page.fill(0);
@@ -78,21 +78,22 @@ async fn a_bit_that_flips_in_the_synced_log_costs_what_lies_behind_it_and_nothin
     flip(&log, (start + 100) * 8);
     let store = open(dir.path());
     assert!(chunks[..20].iter().all(|chunk| reads_right(&store, chunk)));
-    // Masters compare what is listed with their records, and have the rest made again.
+    // The masters compare the inventory with their records and rebuild the missing chunks.
     let listed = store.list(None, None, 100).unwrap().chunks;
     assert!(chunks[20..].iter().all(|chunk| listed.iter().all(|listed| listed.segment != chunk.target.segment)));
     assert_eq!(listed.len(), 20);
     assert_put_right(dir.path(), store, &chunks[..20]).await;
 }
 
-/// Tables of one family are newer than the damage, so that no moment is left at which all of them were as they are.
+/// One column family has tables that are newer than the damage, so point-in-time recovery cannot find a consistent
+/// state.
 #[tokio::test]
 async fn a_log_damaged_before_what_tables_hold_opens_without_the_damaged_records_alone() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunks = smalls(&store, 20).await;
     let mut sequence = 1000;
-    // Cells fill the buffer of their family long before their records fill theirs.
+    // The write buffer for cells fills long before the write buffer for records.
     while tables(dir.path()).len() < 2 || logs(dir.path()).len() < 2 {
         assert!(sequence < 1400, "no table was written");
         let mut chunk = Chunk::new(sequence);
@@ -107,12 +108,12 @@ async fn a_log_damaged_before_what_tables_hold_opens_without_the_damaged_records
     flip(&log, (start + 100) * 8);
 
     let store = Store::open(&options(dir.path()), Fatal::new()).unwrap();
-    assert!(store.has_gaps(), "all of it is to be verified");
+    assert!(store.has_gaps(), "a lossy recovery must trigger a full scrub");
     let found = scrub(&store).await;
     let listed = store.list(None, None, 1000).unwrap().chunks;
     let (kept, lost): (Vec<Chunk>, Vec<Chunk>) =
         chunks.into_iter().partition(|chunk| listed.iter().any(|listed| listed.segment == chunk.target.segment));
-    // Of the block of 32 KiB that the bit is in, no more is read.
+    // Only the rest of the damaged 32 KiB log block is lost.
     assert!((1..=8).contains(&lost.len()), "{} of {} are lost", lost.len(), listed.len());
     let unreadable = kept.iter().filter(|chunk| !reads_right(&store, chunk)).map(|chunk| chunk.target.segment);
     assert!(unreadable.into_iter().all(|segment| found.chunks.contains(&segment)), "{found:?}");

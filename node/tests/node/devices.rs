@@ -1,4 +1,4 @@
-//! The directories of a node with several devices.
+//! Tests of the directories of a node with several devices.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -7,7 +7,7 @@ use std::path::Path;
 use cairn_node::{Device, DeviceConfig, DeviceError, Home, IdentityError, Places};
 use tempfile::TempDir;
 
-/// The directory of a node, and beside it those of its devices.
+/// A temporary directory that contains a node directory and its device directories.
 struct Machine {
     root: TempDir,
     devices: Vec<DeviceConfig>,
@@ -41,7 +41,7 @@ impl Machine {
         self.open_without(&[])
     }
 
-    /// Opens it, and has every device keep something.
+    /// Opens the node directory and creates a fake database on every device.
     fn fill(&self) -> Home {
         let home = self.open().unwrap();
         for device in home.devices() {
@@ -92,7 +92,7 @@ fn a_disk_that_is_not_mounted_is_missing_and_not_new() {
         let said = machine.refused().to_string();
         assert!(said.contains("device slow is missing") && said.contains("--without-device slow"), "{said}");
     }
-    assert_eq!(fs::read_dir(slow).unwrap().count(), 0, "nothing was made there");
+    assert_eq!(fs::read_dir(slow).unwrap().count(), 0, "no files may be created in the empty directory");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_device_that_is_not_configured_any_more_is_asked_for() {
     machine.devices.clear();
     assert!(
         matches!(machine.refused(), DeviceError::NotConfigured { .. }),
-        "not even its own directory is taken instead"
+        "the node must not fall back to its own directory"
     );
 }
 
@@ -115,10 +115,10 @@ fn a_device_that_was_given_up_does_not_come_back_with_its_chunks() {
     let home = machine.open_without(&["slow"]).unwrap();
     assert_eq!((names(&home), home.identity().incarnation), (vec!["fast"], before.incarnation));
     drop(home);
-    assert_eq!(names(&machine.open_without(&["slow"]).unwrap()), ["fast"], "the option may stay");
+    assert_eq!(names(&machine.open_without(&["repeating --without-device is allowed"]).unwrap()), ["fast"], "the option may stay");
     assert!(matches!(machine.refused(), DeviceError::GivenUp { name, .. } if name == "slow"));
     fs::remove_dir_all(&machine.devices[1].dir).unwrap();
-    assert_eq!(names(&machine.open().unwrap()), ["fast", "slow"], "an empty disk takes its place");
+    assert_eq!(names(&machine.open().unwrap()), ["an empty disk replaces the removed device", "slow"], "an empty disk takes its place");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_node_without_any_device_is_refused() {
     drop(machine.fill());
     let refused = machine.open_without(&["fast"]);
     assert!(matches!(refused, Err(IdentityError::Device(DeviceError::NoneLeft))));
-    assert_eq!(names(&machine.open().unwrap()), ["fast"], "and keeps what it has");
+    assert_eq!(names(&machine.open().unwrap()), ["the failed start must not remove the device"], "and keeps what it has");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn devices_of_others_and_exchanged_ones_are_refused_and_left_alone() {
     let first = exchanged.devices[0].dir.clone();
     exchanged.devices[0].dir = std::mem::replace(&mut exchanged.devices[1].dir, first);
     let said = exchanged.refused().to_string();
-    assert!(said.contains("is device slow, the configuration names it fast"), "{said}");
+    assert!(said.contains("holds device slow, but is configured as device fast"), "{said}");
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_device_in_use_is_refused() {
     let before = fs::read(&copy).unwrap();
     let refused = Home::open(&other.home(), "node-1", &places);
     assert!(matches!(refused, Err(IdentityError::Device(DeviceError::Locked { .. }))));
-    assert!(fs::read(&copy).unwrap() == before && !machine.devices[1].dir.exists(), "nothing was changed");
+    assert!(fs::read(&copy).unwrap() == before && !machine.devices[1].dir.exists(), "the failed start must not change anything");
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_node_of_one_directory_takes_further_devices() {
     let mut machine = Machine::with(&[]);
     let before = machine.fill().identity().clone();
     machine.add("new", "new");
-    assert!(matches!(machine.refused(), DeviceError::Undivided { .. }), "its own directory must not be forgotten");
+    assert!(matches!(machine.refused(), DeviceError::Undivided { .. }), "the node directory must be listed as a device");
     machine.add("data", "home");
     let home = machine.open().unwrap();
     assert_eq!(names(&home), ["new", "data"]);

@@ -1,4 +1,4 @@
-//! A store in a directory of its own, and a writer that counts what it sends.
+//! Test fixtures: a store in a temporary directory, and a chunk writer that tracks the cells it has sent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(crate) fn options(dir: &Path) -> StoreOptions {
     }
 }
 
-/// Cases that a property test draws: a few for every change, and eight times as many where `CAIRN_FULL=1` is set.
+/// Returns a property test configuration with `few` cases, or eight times as many if `CAIRN_FULL=1` is set.
 pub(crate) fn cases(few: u32) -> ProptestConfig {
     let is_full = std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1");
     ProptestConfig {
@@ -46,7 +46,7 @@ pub(crate) fn at(stripe: u32, row: u32) -> Position {
     Position { stripe, row }
 }
 
-/// Bytes that do not compress and that tell rows and versions apart.
+/// Returns incompressible pseudo-random bytes derived from `seed`.
 pub(crate) fn payload(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut bytes = Vec::with_capacity(length + 8);
@@ -60,7 +60,7 @@ pub(crate) fn payload(seed: u64, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// One chunk as its client sees it.
+/// The client-side view of one chunk.
 pub(crate) struct Chunk {
     pub(crate) target: Target,
     pub(crate) cells: BTreeMap<Position, Frame>,
@@ -79,7 +79,7 @@ impl Chunk {
         }
     }
 
-    /// A cell of the chunk, remembered as the latest one of its place.
+    /// Builds a cell and records it as the latest version at `position`.
     pub(crate) fn cell(&mut self, position: Position, payload: &[u8]) -> Frame {
         let id = CellId {
             segment: *self.target.segment.as_bytes(),
@@ -105,7 +105,7 @@ impl Chunk {
         store.put(&self.target, frames, || Ok(())).await
     }
 
-    /// Sends `rows` full rows of `stripe` from `first` on.
+    /// Writes `rows` cells of `length` bytes to `stripe`, starting at row `first`.
     pub(crate) async fn put_rows(&mut self, store: &Store, stripe: u32, first: u32, rows: u32, length: usize) {
         for row in first..first + rows {
             let frame = self.cell(at(stripe, row), &payload(u64::from(stripe) << 32 | u64::from(row), length));
@@ -122,7 +122,7 @@ impl Chunk {
         store.sealed_cells(self.target.segment, self.target.chunk_index, digest.as_bytes())
     }
 
-    /// Every cell reads back as it was sent last.
+    /// Asserts that every cell reads back as it was last written.
     pub(crate) fn assert_reads(&self, cells: &Cells) {
         for (position, frame) in &self.cells {
             let read = cells.read(*position).unwrap().unwrap_or_else(|| panic!("{position:?} is missing"));
@@ -131,12 +131,12 @@ impl Chunk {
     }
 }
 
-/// Blocks that the files below `dir` take on the disk, in bytes.
+/// Returns the disk space allocated to the files under `dir`, in bytes.
 pub(crate) fn allocated_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
-        // A file may go between listing and looking.
+        // A file may be deleted between listing the directory and reading its metadata.
         let Ok(entry) = entry else { continue };
         let Ok(metadata) = entry.metadata() else { continue };
         sum += if metadata.is_dir() { allocated_bytes(&entry.path()) } else { metadata.blocks() * 512 };

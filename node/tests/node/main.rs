@@ -1,4 +1,4 @@
-//! Behaviour of the storage node: its store by itself, and the whole of it over gRPC.
+//! Integration tests of the storage node: the store in isolation, and the whole node over gRPC.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

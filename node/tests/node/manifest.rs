@@ -1,4 +1,4 @@
-//! A manifest that is not as long as it was is refused before `RocksDB` removes what the rest of it does not name.
+//! Tests that a truncated manifest is detected before RocksDB deletes the tables that it no longer lists.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,20 +10,20 @@ use cairn_node::store::{BULK_FROM_BYTES, Store, StoreError};
 use crate::fixtures::{Chunk, at, open, options};
 
 const CELL: usize = 64 << 10;
-/// Rows that go into a table, behind those that go through the log.
+/// Number of rows written to a table after the logged rows.
 const TABLE_ROWS: u32 = 20;
 
 fn rows() -> u32 {
     u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536 + TABLE_ROWS
 }
 
-/// The manifest that is in use.
+/// Returns the path of the current manifest.
 fn manifest(dir: &Path) -> PathBuf {
     let current = fs::read_to_string(dir.join("db/CURRENT")).unwrap();
     dir.join("db").join(current.trim_end())
 }
 
-/// Every file of the database with its size.
+/// Returns the size of every file in the database directory.
 fn files(dir: &Path) -> BTreeMap<PathBuf, u64> {
     let files = fs::read_dir(dir.join("db")).unwrap().map(|file| file.unwrap());
     files.map(|file| (file.path(), file.metadata().unwrap().len())).collect()
@@ -33,7 +33,8 @@ fn cut(file: &Path, length: u64) {
     fs::OpenOptions::new().write(true).open(file).unwrap().set_len(length).unwrap();
 }
 
-/// A store with one chunk that has rows in a table, closed. Answers the length of the manifest before there was a table.
+/// Creates and closes a store with one chunk that has bulk rows. Also returns the manifest's length before the table
+/// was ingested.
 async fn closed_store(dir: &Path) -> (Chunk, u64) {
     let store = open(dir);
     let without_table = fs::metadata(manifest(dir)).unwrap().len();
@@ -54,11 +55,11 @@ async fn a_manifest_cut_anywhere_is_refused_and_nothing_is_removed() {
         fs::write(&manifest, &whole).unwrap();
         cut(&manifest, kept);
         let before = files(dir.path());
-        let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("a manifest that was cut");
+        let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("a truncated manifest must be refused");
         assert!(matches!(error, StoreError::Open { .. }), "{error}");
         let said = error.to_string();
         let name = manifest.file_name().unwrap().to_str().unwrap();
-        for told in [name, &format!("{kept} bytes"), &format!("{length} were"), "aside to have the node join"] {
+        for told in [name, &format!("{kept} bytes"), &format!("{length} were"), "move the directory aside"] {
             assert!(said.contains(told), "{told} is not in: {said}");
         }
         assert_eq!(files(dir.path()), before, "{kept}");
@@ -77,17 +78,17 @@ async fn without_the_mark_a_cut_manifest_loses_a_sealed_chunk() {
     fs::remove_file(dir.path().join("db/manifest.synced")).unwrap();
     let store = open(dir.path());
     let last = chunk.sealed(&store).unwrap().read(at(0, rows() - 1));
-    assert!(!matches!(last, Ok(Some(_))), "the cut changes nothing, so the other tests show nothing");
+    assert!(!matches!(last, Ok(Some(_))), "the truncation must lose data, or the other tests prove nothing");
 }
 
-/// As a power cut leaves what the database was writing: the file has its new size, and not all of its bytes.
+/// Simulates a power failure during a manifest write: the file has its new size, but not all of its data.
 #[tokio::test]
 async fn a_manifest_whose_unsynced_end_reads_as_zeros_opens_with_all_that_was_sealed() {
     let dir = tempfile::tempdir().unwrap();
     let (chunk, _) = closed_store(dir.path()).await;
     let manifest = manifest(dir.path());
     let whole = fs::read(&manifest).unwrap();
-    // A checksum, a length of 200 bytes, the type of a record in one piece, and some of it.
+    // A partial record: checksum, length (200 bytes), record type (full) and the start of the payload.
     let record = [&[7, 7, 7, 7, 200, 0, 1], [9; 50].as_slice(), &[0; 150]].concat();
     fs::write(&manifest, [whole, record].concat()).unwrap();
     let store = open(dir.path());
@@ -98,7 +99,7 @@ async fn a_manifest_whose_unsynced_end_reads_as_zeros_opens_with_all_that_was_se
 async fn a_mark_that_lies_behind_is_no_alarm() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    // As after a kill right at the start: this manifest grows, and later ones take its place.
+    // Simulate a crash right after startup: the mark is old, while the manifest grows and is later replaced.
     let mark = fs::read(dir.path().join("db/manifest.synced")).unwrap();
     drop(store);
     let mut chunks = Vec::new();

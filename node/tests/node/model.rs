@@ -1,7 +1,7 @@
-//! The store against a model of a few maps, over random histories.
+//! A model-based test of the store with random operation sequences.
 //!
-//! Cells of 2 MiB turn a chunk to tables after four of them, so that short histories reach every way a row
-//! can take: logged, in a table being written, in an ingested one, shadowed.
+//! With 2 MiB cells a chunk switches to tables after four cells, so short sequences cover every state of a row: logged,
+//! staged, ingested and shadowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +19,11 @@ const ROWS_PER_STRIPE: u32 = 3;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Sends the row after the highest.
+    /// Appends the next row.
     PutNext(usize),
-    /// Sends a row that was sent before, with another, short payload; counted from the latest one.
+    /// Rewrites an existing row, counted back from the last row, with a short payload.
     PutAgain(usize, usize),
-    /// Sends any row, with a short payload.
+    /// Writes an arbitrary row with a short payload.
     PutAt(usize, Position),
     ReadUnsealed(usize),
     Seal(usize),
@@ -50,9 +50,9 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the store should hold.
+/// The expected contents of the store.
 struct Model {
-    /// The chunk of each slot that is being written; its session is the slot's and the model's life.
+    /// The open chunk of each slot. All open chunks belong to the model's current session.
     open: Vec<Chunk>,
     sealed: Vec<Chunk>,
     deleted: Vec<Chunk>,

@@ -1,4 +1,4 @@
-//! Bits that flip in tables: all of them are found, none is ever read, and what was there is put right.
+//! Tests with flipped bits in tables: the damage is always detected, never returned to a reader, and repaired.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,14 +16,14 @@ use tokio::runtime::Runtime;
 use crate::fixtures::{Chunk, at, cases, open, options, payload};
 
 const CELL: usize = 64 << 10;
-/// Bytes at a table's end in which its properties, its index and its footer lie.
+/// Size of the end of a table file, which holds its properties, index and footer.
 const TAIL_BYTES: u64 = 600;
 
 fn logged_rows() -> u32 {
     u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536
 }
 
-/// A chunk of a few small cells, of which several share a block.
+/// Writes and seals a chunk of small cells, several of which share a block.
 pub(crate) async fn small(store: &Store, sequence: u64) -> Chunk {
     let mut chunk = Chunk::new(sequence);
     let cell = |row: u32| (at(0, row), payload(sequence << 32 | u64::from(row), 700));
@@ -33,7 +33,7 @@ pub(crate) async fn small(store: &Store, sequence: u64) -> Chunk {
     chunk
 }
 
-/// A chunk with rows in the log and in two tables.
+/// Writes and seals a chunk with logged rows and two bulk tables.
 async fn large(store: &Store, sequence: u64) -> Chunk {
     let mut chunk = Chunk::new(sequence);
     chunk.put_rows(store, 0, 0, logged_rows() + 12, CELL).await;
@@ -44,7 +44,7 @@ async fn large(store: &Store, sequence: u64) -> Chunk {
     chunk
 }
 
-/// A closed store whose cells and records are all in tables.
+/// Creates and closes a store whose cells and records have all been flushed to tables.
 async fn closed_store(dir: &Path, larges: u64) -> Vec<Chunk> {
     let store = open(dir);
     let mut chunks = Vec::new();
@@ -55,7 +55,7 @@ async fn closed_store(dir: &Path, larges: u64) -> Vec<Chunk> {
         chunks.push(small(&store, sequence).await);
     }
     drop(store);
-    // What was in the log goes to tables when it is opened again.
+    // Reopening the store flushes the write-ahead log to tables.
     drop(open(dir));
     chunks
 }
@@ -78,7 +78,7 @@ fn length(path: &Path) -> u64 {
     fs::metadata(path).unwrap().len()
 }
 
-/// The table that holds these bytes, and where.
+/// Returns the table file that contains `bytes`, and their offset.
 fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     let found = tables(dir).into_iter().find_map(|path| {
         let contents = fs::read(&path).unwrap();
@@ -88,13 +88,13 @@ fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     found.expect("no table holds the cell")
 }
 
-/// What one pass finds.
+/// The damage found by one scrub pass.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     pub(crate) chunks: BTreeSet<SegmentId>,
     generations: BTreeSet<u32>,
     records: BTreeSet<RecordCopy>,
-    /// Some records cannot be read in either of their families.
+    /// Whether both mirrors of a record family are unreadable.
     has_lost_records: bool,
 }
 
@@ -130,7 +130,7 @@ pub(crate) async fn scrub(store: &Store) -> Found {
     found
 }
 
-/// What the chunks are, once the records can be read.
+/// Verifies every chunk and adds the damage to `found`. The records must be readable.
 fn verify(store: &Store, found: &mut Found) {
     for chunk in store.list(None, None, 10_000).unwrap().chunks {
         if let Verdict::Damaged { generation, .. } = store.verify(chunk.segment, &|_| true).unwrap() {
@@ -140,26 +140,26 @@ fn verify(store: &Store, found: &mut Found) {
     }
 }
 
-/// Every cell that can be read is right; answers whether all can.
+/// Asserts that every readable cell is correct. Returns true if all cells are readable.
 pub(crate) fn reads_right(store: &Store, chunk: &Chunk) -> bool {
     let Ok(cells) = chunk.sealed(store) else { return false };
     let right = chunk.cells.iter().map(|(position, frame)| match cells.read(*position) {
         Ok(Some(read)) => {
-            assert!(read.bytes() == frame.bytes(), "{position:?} has other bytes");
+            assert!(read.bytes() == frame.bytes(), "{position:?} has wrong contents");
             true
         }
         Ok(None) | Err(_) => false,
     });
-    // Each is looked at, also behind one that cannot be read.
+    // Collect first, so that cells after an unreadable cell are checked too.
     let right: Vec<bool> = right.collect();
     right.into_iter().all(|right| right)
 }
 
-/// Puts a chunk right with the cells that other nodes would give. Answers how many were written.
+/// Repairs a chunk with the cells that other nodes would supply. Returns the number of cells written.
 async fn mend(store: &Store, chunk: &Chunk) -> usize {
     let target = &chunk.target;
     let begun = store.begin_mending(target.segment, target.chunk_index, &chunk.tally()).unwrap();
-    let mut mending = begun.expect("it has a record");
+    let mut mending = begun.expect("the chunk has a record");
     let inspect = |position| mending.inspector().inspect(position);
     let is_sound = |position| matches!(inspect(position), Inspected::Sound(_));
     let bad = chunk.cells.iter().filter(|(position, _)| !is_sound(**position));
@@ -172,7 +172,7 @@ async fn mend(store: &Store, chunk: &Chunk) -> usize {
     written
 }
 
-/// Does what a node does with what it found.
+/// Repairs all damage in `found`, as a node would.
 pub(crate) async fn put_right(store: &Store, found: &Found, chunks: &[Chunk]) {
     for generation in &found.generations {
         store.leave_generation(*generation).unwrap();
@@ -190,12 +190,12 @@ pub(crate) async fn put_right(store: &Store, found: &Found, chunks: &[Chunk]) {
 
 pub(crate) async fn assert_put_right(dir: &Path, store: Store, chunks: &[Chunk]) {
     assert!(chunks.iter().all(|chunk| reads_right(&store, chunk)));
-    assert_eq!(scrub(&store).await, Found::default(), "a second pass finds nothing");
+    assert_eq!(scrub(&store).await, Found::default(), "a second pass must find no damage");
     drop(store);
     let store = open(dir);
     assert!(chunks.iter().all(|chunk| reads_right(&store, chunk)));
     assert_eq!(scrub(&store).await, Found::default());
-    // Nothing is left that cannot be written and deleted any more.
+    // The repaired store must accept writes and deletions.
     let more = small(&store, 7_000).await;
     let segments: Vec<SegmentId> = chunks.iter().chain([&more]).map(|chunk| chunk.target.segment).collect();
     store.delete(&segments, u64::MAX).await.unwrap();
@@ -297,18 +297,18 @@ async fn leftover_of_an_interrupted_repair_is_detected_and_repaired() {
     let target = &chunks[0].target;
     let mut mending = store.begin_mending(target.segment, target.chunk_index, &chunks[0].tally()).unwrap().unwrap();
     let mut other = Chunk { target: *target, cells: std::collections::BTreeMap::new() };
-    // It is a row of a table, of which the record says otherwise.
+    // Write a wrong cell to a bulk row without updating the record.
     let wrong = other.cell(at(1, 4), &payload(77, 900));
     store.write_mended(&mut mending, vec![wrong]).await.unwrap();
     drop(mending);
     let is_shadowed = chunks[0].cells.contains_key(&at(0, logged_rows() + 3));
-    assert!(is_shadowed, "the fixture wrote a row again");
-    assert_eq!(scrub(&store).await.chunks.len(), 1, "a chunk whose record shadows notices it");
+    assert!(is_shadowed, "the fixture must rewrite a bulk row");
+    assert_eq!(scrub(&store).await.chunks.len(), 1, "the scrub must detect the wrong cell in a shadowed chunk");
     mend_with_others(&store, &chunks[0]).await;
     assert_put_right(dir.path(), store, &chunks).await;
 }
 
-/// Writes every cell once more: what is there may be well-formed and another than it should be.
+/// Rewrites every cell of the chunk, because a stored cell may be well-formed but wrong.
 async fn mend_with_others(store: &Store, chunk: &Chunk) {
     let target = &chunk.target;
     let mut mending = store.begin_mending(target.segment, target.chunk_index, &chunk.tally()).unwrap().unwrap();
@@ -325,12 +325,12 @@ async fn a_compaction_that_meets_a_damaged_table_ends_the_node_and_the_next_star
     let fatal = Fatal::new();
     let store = Store::open(&options(dir.path()), fatal.clone()).unwrap();
     flip(&table, (start + 100) * 8);
-    // Deleting enough on both sides has what lies between compacted.
+    // Deleting large chunks on both sides triggers a compaction of the range between them.
     let doomed = [chunks.remove(2), chunks.remove(0)].map(|chunk| chunk.target.segment);
     store.delete(&doomed, u64::MAX).await.unwrap();
     let mut sequence = 200;
     while fatal.cause().is_none() {
-        assert!(sequence < 400, "no compaction has met the table");
+        assert!(sequence < 400, "no compaction reached the damaged table");
         let mut chunk = Chunk::new(sequence);
         let frames = vec![chunk.cell(at(0, 0), &payload(sequence, 700))];
         match store.seal(&chunk.target, frames, &chunk.tally(), Bytes::new(), || Ok(())).await {
@@ -351,7 +351,7 @@ async fn a_compaction_that_meets_a_damaged_table_ends_the_node_and_the_next_star
     assert_put_right(dir.path(), store, &chunks).await;
 }
 
-/// The tables of a family, whose name is among the properties of each.
+/// Returns the table files of a column family, identified by the family name in the table properties.
 fn tables_of(dir: &Path, family: &str) -> Vec<PathBuf> {
     let has = |bytes: &[u8], name: &str| bytes.windows(name.len()).any(|window| window == name.as_bytes());
     let is_of = |path: &PathBuf| {
@@ -379,7 +379,7 @@ async fn damaged_records_are_read_from_where_they_are_kept_once_more() {
             assert_eq!(scrub(&store).await, Found::default());
             assert!(chunks.iter().all(|chunk| reads_right(&store, chunk)));
             drop(store);
-            // Into tables again.
+            // Reopen the store to flush the records to tables again.
             drop(open(dir.path()));
         }
     }
@@ -393,8 +393,8 @@ async fn records_that_are_lost_twice_are_refused_at_the_start_with_the_next_step
     for table in &all {
         flip(table, 20 * 8);
     }
-    let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("no record can be read");
-    assert!(error.to_string().contains("aside to have the node join"), "{error}");
+    let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("a store without readable records must be refused");
+    assert!(error.to_string().contains("move the directory aside"), "{error}");
 }
 
 proptest! {
@@ -418,7 +418,7 @@ proptest! {
                 Ok(store) => store,
                 Err(error) => {
                     let said = error.to_string();
-                    return assert!(said.contains("aside to have the node join"), "{said}");
+                    return assert!(said.contains("move the directory aside"), "{said}");
                 }
             };
             let found = scrub(&store).await;

@@ -1,4 +1,4 @@
-//! The whole node over gRPC, with a stand-in for the masters.
+//! Tests of a whole node over gRPC, with a fake master.
 
 mod cluster;
 mod devices;

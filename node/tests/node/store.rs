@@ -1,4 +1,4 @@
-//! The store by itself.
+//! Tests of the store in isolation.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::fixtures::{Chunk, SESSION, allocated_bytes, at, open, options, payloa
 
 const CELL: usize = 64 << 10;
 
-/// Rows of `CELL` bytes after which a chunk goes to tables.
+/// Returns the number of `CELL`-sized rows after which a chunk switches to tables.
 fn logged_rows() -> u32 {
     u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536
 }
@@ -87,7 +87,7 @@ async fn reading_earlier_stripes_leaves_the_current_table_open() {
     chunk.put_rows(&store, 1, 0, 3, CELL).await;
     let cells = store.unsealed_cells_through(&chunk.target, 0).await.unwrap();
     first_stripe.assert_reads(&cells);
-    assert!(cells.read(at(1, 0)).unwrap().is_none(), "the table of stripe 1 was closed");
+    assert!(cells.read(at(1, 0)).unwrap().is_none(), "the table of stripe 1 must stay open");
     chunk.assert_reads(&store.unsealed_cells_through(&chunk.target, 1).await.unwrap());
 }
 
@@ -175,7 +175,7 @@ async fn space_of_chunks_deleted_before_shutdown_is_freed_after_reopen() {
         drop(open(dir.path()));
         allocated_bytes(dir.path())
     };
-    // Each too little to be worth the work at once.
+    // Each chunk is too small to trigger an immediate compaction.
     let rows = u32::try_from((3 << 20) / CELL).unwrap();
     let mut before: Option<Chunk> = None;
     for sequence in 1..=3 {
@@ -189,7 +189,7 @@ async fn space_of_chunks_deleted_before_shutdown_is_freed_after_reopen() {
     }
     let store = open(dir.path());
     shrinks_to(dir.path(), empty + (5 << 20)).await;
-    let last = before.expect("three were written");
+    let last = before.expect("three chunks were written");
     last.assert_reads(&last.sealed(&store).unwrap());
 }
 
@@ -332,7 +332,7 @@ async fn a_full_store_refuses_writes_and_still_reads_seals_and_deletes() {
     }
     let (rows, error) = refused.expect("the limit is 24 MiB");
     assert!(matches!(error, StoreError::NoRoom { .. }), "{error}");
-    assert!((300..=384).contains(&rows), "{rows} rows of 64 KiB went in");
+    assert!((300..=384).contains(&rows), "the store accepted {rows} rows of 64 KiB");
     assert!(store.refuses_writes().is_some());
     chunk.seal(&store).await.unwrap();
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
@@ -363,7 +363,7 @@ async fn compressed_cells_take_less_and_read_the_same_when_it_is_switched_off() 
     let store = open(dir.path());
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
     let (taken, length) = (allocated_bytes(&dir.path().join("db")), u64::from(rows) * CELL as u64);
-    assert!(taken < length * 2 / 3, "{length} bytes of text take {taken}");
+    assert!(taken < length * 2 / 3, "{length} bytes of text use {taken} bytes on disk");
 }
 
 #[test]
@@ -386,20 +386,20 @@ fn a_damaged_head_of_the_database_is_refused_with_the_next_step() {
         .find(|path| path.file_name().unwrap().to_string_lossy().starts_with("MANIFEST"))
         .unwrap();
     std::fs::write(&manifest, b"").unwrap();
-    let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("a manifest without content");
-    assert!(error.to_string().contains("aside to have the node join"), "{error}");
+    let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("an empty manifest must be refused");
+    assert!(error.to_string().contains("move the directory aside"), "{error}");
 }
 
-/// Waits for the space to come back, which is to happen within five seconds.
+/// Waits up to five seconds for the directory to shrink to `limit_bytes`.
 async fn shrinks_to(dir: &std::path::Path, limit_bytes: u64) {
     let deadline = Instant::now() + Duration::from_secs(5);
     while allocated_bytes(dir) > limit_bytes {
-        assert!(Instant::now() < deadline, "{} bytes are left, {limit_bytes} wanted", allocated_bytes(dir));
+        assert!(Instant::now() < deadline, "{} bytes are still used, expected at most {limit_bytes}", allocated_bytes(dir));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Finds the cell's bytes in a table below `dir` and flips one bit in their middle.
+/// Finds `payload` in a table under `dir` and flips one bit in the middle of the payload.
 fn flip_a_bit_of(dir: &std::path::Path, payload: &[u8]) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

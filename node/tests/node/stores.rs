@@ -1,4 +1,4 @@
-//! The stores of several devices, as one.
+//! Tests of the combined stores of several devices.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ fn assert_reads(stores: &Stores, chunk: &Chunk) {
     chunk.assert_reads(&cells);
 }
 
-/// All that is listed, in pages of `limit`.
+/// Lists all segments, using pages of `limit` chunks.
 fn listed(stores: &Stores, limit: usize) -> Vec<SegmentId> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -149,7 +149,7 @@ async fn a_full_device_is_passed_over_and_a_full_node_says_so() {
     let frame = chunk.cell(at(0, 0), b"more");
     let put = stores.put(&chunk.target, vec![frame], || Ok(())).await;
     assert!(matches!(put, Err(StoreError::NoRoom { .. })), "{put:?}");
-    assert_eq!(stores.open_segments(), 0, "nothing was begun");
+    assert_eq!(stores.open_segments(), 0, "no segment may be opened on a full node");
     let why = stores.refuses_writes().unwrap();
     assert!(why.contains("fast: ") && why.contains("; slow: "), "{why}");
 }

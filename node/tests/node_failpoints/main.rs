@@ -1,4 +1,4 @@
-//! Interrupts the store at each step of a seal or a repair, and opens it again.
+//! Tests that interrupt the store at each step of a seal or repair and then reopen it.
 //!
 //! Failpoints are global to a process. Each test holds a `FailScenario`, which is a lock, for as long as it uses a store:
 //! otherwise it could hit the failpoint of another test.
@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../node/fixtures.rs"]
-#[allow(dead_code, reason = "shared with a larger test program")]
+#[allow(dead_code, reason = "the `node` test binary uses the other fixtures")]
 mod fixtures;
 
 use bytes::Bytes;
@@ -17,10 +17,10 @@ use fixtures::{Chunk, SESSION, allocated_bytes, at, open, payload};
 
 const CELL: usize = 64 << 10;
 
-/// More than a store without cells takes on the disk, and less than what the cut-off chunk took.
+/// A size between the disk usage of an empty store and that of the interrupted chunk.
 const EMPTY_BYTES: u64 = 2 << 20;
 
-/// A chunk with rows in the log and in a table that is not closed yet.
+/// Writes a chunk with logged rows and an open staging table.
 async fn written(store: &Store) -> Chunk {
     let mut chunk = Chunk::new(1);
     let logged = u32::try_from(BULK_FROM_BYTES).unwrap() / 65_536;
@@ -28,7 +28,7 @@ async fn written(store: &Store) -> Chunk {
     chunk
 }
 
-/// Seals a chunk with `failpoint` on, and opens the store again.
+/// Attempts a seal with `failpoint` enabled, then reopens the store.
 async fn cut_off_at(failpoint: &str, dir: &std::path::Path) -> (Chunk, Store) {
     let store = open(dir);
     let chunk = written(&store).await;
@@ -40,7 +40,7 @@ async fn cut_off_at(failpoint: &str, dir: &std::path::Path) -> (Chunk, Store) {
     (chunk, open(dir))
 }
 
-/// Nothing of the chunk is left, and the segment can be written anew.
+/// Asserts that nothing of the chunk remains and that the segment can be written again.
 async fn assert_gone(chunk: Chunk, store: &Store, dir: &std::path::Path) {
     let segment = chunk.target.segment;
     assert!(matches!(chunk.sealed(store), Err(StoreError::NotFound { .. })));
@@ -52,7 +52,7 @@ async fn assert_gone(chunk: Chunk, store: &Store, dir: &std::path::Path) {
     store.seal(&again.target, vec![frame], &again.tally(), Bytes::new(), || Ok(())).await.unwrap();
     let cells = again.sealed(store).unwrap();
     again.assert_reads(&cells);
-    assert!(cells.read(at(0, 0)).unwrap().is_none(), "a cell of {segment} outlived its process");
+    assert!(cells.read(at(0, 0)).unwrap().is_none(), "an unsealed cell of {segment} survived the restart");
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(5);
     while allocated_bytes(dir) > EMPTY_BYTES {
         assert!(std::time::Instant::now() < deadline, "{} bytes are left", allocated_bytes(dir));
@@ -167,6 +167,6 @@ fn devices_whose_forming_is_cut_off_are_formed_to_their_end() {
         drop(home);
         assert_eq!(open().unwrap().identity().node, identity.node);
         let again = std::fs::read_to_string(dir.path().join("fast/device.toml")).unwrap();
-        assert_eq!(formed, again, "what was formed is not formed again");
+        assert_eq!(formed, again, "an initialized device must not be initialized again");
     }
 }

@@ -1,4 +1,4 @@
-//! One node, a registry that takes it in, and the clients of both sides.
+//! Test harness: a node, a fake master that it joins, and RPC clients for the node.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,14 +23,14 @@ use wire::registry_server::{Registry, RegistryServer};
 
 use crate::fixtures::{Chunk, SESSION};
 
-/// What the registry stand-in answers to a join.
+/// The fake master's response to a join request.
 #[derive(Debug, Clone)]
 pub(crate) enum Answer {
     Accept(ClusterId),
     Refuse(Refusal),
 }
 
-/// The registry of a master, which keeps what nodes tell it.
+/// A fake master that implements the registry service and records all requests.
 #[derive(Clone)]
 pub(crate) struct FakeMaster {
     pub(crate) address: SocketAddr,
@@ -57,15 +57,15 @@ impl FakeMaster {
         *self.answer.lock() = answer;
     }
 
-    /// The join that is the `number`-th to come, counted from 1.
+    /// Waits for the join request with the given number, counted from 1, and returns it.
     pub(crate) async fn join(&self, number: usize) -> wire::JoinRequest {
         let mut joins = self.joins.subscribe();
         let joins = joins.wait_for(|joins| joins.len() >= number).await.unwrap();
         joins[number - 1].clone()
     }
 
-    /// What the node at an address says of itself, once it joins after the first `earlier` joins: one that is gone may
-    /// have had the same address. Others may join again meanwhile.
+    /// Waits for the node at `address` to join and returns its description. The first `earlier` joins are ignored,
+    /// because a stopped node may have had the same address.
     async fn node_at(&self, address: SocketAddr, earlier: usize) -> wire::NodeInfo {
         let address = address.to_string();
         let at = |join: &wire::JoinRequest| join.node.clone().filter(|node| node.address == address);
@@ -118,7 +118,7 @@ pub(crate) fn config(dir: &Path, masters: &[String]) -> Config {
     toml::from_str(&text).unwrap()
 }
 
-/// A node that has joined, seen by its master and by a client.
+/// A running node that has joined the fake master, with RPC clients for both of its services.
 pub(crate) struct TestNode {
     pub(crate) address: SocketAddr,
     pub(crate) info: wire::NodeInfo,
@@ -135,12 +135,12 @@ impl TestNode {
         Self::start_with(dir, &master).await
     }
 
-    /// Starts it and waits until it obeys its master.
+    /// Starts a node and waits until it accepts commands from `master`.
     pub(crate) async fn start_with(dir: &Path, master: &FakeMaster) -> Self {
         Self::start_as(config(dir, &[master.address.to_string()]), master).await
     }
 
-    /// The same with a configuration of the test's own.
+    /// Starts a node with a custom configuration and waits until it accepts commands from `master`.
     pub(crate) async fn start_as(config: Config, master: &FakeMaster) -> Self {
         let earlier = master.joins.borrow().len();
         let node = RunningNode::start(config).await.unwrap();
@@ -151,11 +151,11 @@ impl TestNode {
             let _ = stopped.await;
         }));
         let info = master.node_at(address, earlier).await;
-        let Answer::Accept(cluster) = master.answer.lock().clone() else { panic!("the master takes nobody") };
+        let Answer::Accept(cluster) = master.answer.lock().clone() else { panic!("the fake master must accept joins") };
         let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
         let channel = endpoint.connect().await.unwrap();
         let control = NodeControlClient::new(channel.clone());
-        // It sends more than the node takes.
+        // Allow oversized messages, so that tests can exceed the node's limit.
         let chunks = ChunksClient::new(channel).message_limit(2 * BULK_MESSAGE_LIMIT_BYTES);
         let mut node = Self { address, info, cluster, control, chunks, stop, ended };
         while node.stats().await.is_err_and(|status| is(&status, "NOT_READY")) {
@@ -208,7 +208,7 @@ impl TestNode {
         }
     }
 
-    /// Sends frames in one stream, a message for each.
+    /// Sends frames in one stream, one frame per message.
     pub(crate) async fn put(&mut self, chunk: &Chunk, frames: Vec<Frame>) -> Result<u64, Status> {
         let target = self.target(chunk);
         let mut messages = vec![wire::PutChunkRequest { target: Some(target), ..wire::PutChunkRequest::default() }];
@@ -249,7 +249,7 @@ impl TestNode {
             token: Bytes::new(),
         };
         let mut stream = self.chunks.get_chunk(request).await?.into_inner();
-        let message = stream.message().await?.expect("an answer has cells or an error");
+        let message = stream.message().await?.expect("a response has cells or an error");
         Ok(message.cells[0].clone())
     }
 
@@ -277,7 +277,7 @@ impl TestNode {
         Ok(cells)
     }
 
-    /// A sealed chunk of small cells, in a session that is admitted.
+    /// Admits a session, then writes and seals a chunk of small cells.
     pub(crate) async fn sealed_chunk(&mut self, cells: u32) -> Chunk {
         self.admit(SESSION).await.unwrap();
         let mut chunk = Chunk::new(1);
@@ -299,7 +299,7 @@ pub(crate) fn expected(chunk: &Chunk) -> wire::Chunk {
     })
 }
 
-/// The refusal that a status must carry.
+/// Extracts the refusal from `status`. Panics if there is none.
 pub(crate) fn refusal(status: &Status) -> Refusal {
     Refusal::from_status(status).unwrap_or_else(|| panic!("no refusal in {status:?}"))
 }

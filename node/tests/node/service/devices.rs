@@ -11,7 +11,7 @@ use crate::fixtures::{Chunk, SESSION, at, payload};
 
 const CHUNK_BYTES: usize = 100_000;
 
-/// A node with its identity in one folder, and a device in each of two others.
+/// Returns a configuration with a node directory and two separate device directories.
 fn with_devices(dir: &Path, master: &FakeMaster) -> Config {
     let device = |name: &str| DeviceConfig { name: name.to_owned(), dir: dir.join(name), limit: None };
     let mut config = config(&dir.join("home"), &[master.address.to_string()]);
@@ -76,7 +76,7 @@ async fn a_node_whose_device_is_lost_goes_on_without_it_only_when_told_to() {
 
     let without = Config { without_devices: vec!["slow".to_owned()], ..with_devices(dir.path(), &master) };
     let mut node = TestNode::start_as(without, &master).await;
-    assert_eq!(node.info.incarnation, incarnation, "what is left is still there");
+    assert_eq!(node.info.incarnation, incarnation, "the incarnation must not change while a device remains");
     let left = listed(&mut node).await;
     assert!((3..=17).contains(&left.len()), "{} chunks are left", left.len());
     for chunk in &chunks {
@@ -89,7 +89,7 @@ async fn a_node_whose_device_is_lost_goes_on_without_it_only_when_told_to() {
     }
     assert_eq!(node.stats().await.unwrap().node.unwrap().devices.len(), 1);
     node.stop().await.unwrap();
-    // An empty disk in its place is a new device.
+    // An empty replacement disk becomes a new device.
     let mut node = TestNode::start_as(with_devices(dir.path(), &master), &master).await;
     assert_eq!((node.info.devices.len(), listed(&mut node).await), (2, left));
     node.stop().await.unwrap();

@@ -14,7 +14,7 @@ async fn garbage_on_the_port_leaves_the_node_serving() {
         let mut stream = TcpStream::connect(node.address).await.unwrap();
         let preface: &[u8] = if seed % 2 == 0 { b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" } else { b"" };
         let garbage = [preface, &payload(seed, 4_000)].concat();
-        // The node may close the connection in the middle.
+        // The node may close the connection before all data is written.
         let _ = stream.write_all(&garbage).await;
         let _ = stream.shutdown().await;
         let mut answer = Vec::new();

@@ -54,7 +54,7 @@ async fn a_node_at_the_address_of_one_that_is_gone_is_known_as_itself() {
     TestNode::start_as(at(dirs[0].path()), &master).await.stop().await.unwrap();
     let mut node = TestNode::start_as(at(dirs[1].path()), &master).await;
     assert_eq!(node.address, held.address());
-    node.admit(SESSION).await.expect("an order for the node that is there is obeyed");
+    node.admit(SESSION).await.expect("the new node must accept commands");
     node.stop().await.unwrap();
 }
 
@@ -64,7 +64,7 @@ async fn the_elected_master_is_found_by_name_and_past_dead_ones() {
     let elected = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
     let refusal = Refusal::NotElected { elected: elected.address.to_string() };
     let other = FakeMaster::start(Answer::Refuse(refusal)).await;
-    // Bound and not listening: nothing else gets this port, and nothing answers.
+    // A socket that is bound but not listening reserves the port and refuses connections.
     let dead = tokio::net::TcpSocket::new_v4().unwrap();
     dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let masters = [dead.local_addr().unwrap().to_string(), other.address.to_string()];

@@ -1,4 +1,4 @@
-//! Damaged cells made again where their chunk is, from other nodes.
+//! Tests of in-place repair of damaged cells from other nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use super::cluster::{TestNode, config, expected, is};
 use super::rebuilding::Cluster;
 use crate::fixtures::at;
 
-/// Rows of 64 KiB cells: the first 128 of a chunk are logged, the others lie in tables.
+/// Number of rows per chunk. With 64 KiB cells, the first 128 rows are logged and the rest are in bulk tables.
 const ROWS: u64 = 160;
 
 fn layout() -> Layout {
@@ -43,7 +43,7 @@ fn flip(path: &Path, offset: u64) {
 }
 
 impl Cluster {
-    /// Starts a node again, which puts what it logged into tables; a bit of the cell in each of these rows flips then.
+    /// Restarts a node to flush its log to tables, then flips one bit in the cell of each given row.
     async fn damage(&mut self, node: usize, rows: &[u64]) {
         let dir = self.dirs[node].path().to_owned();
         for _ in 0..2 {
@@ -63,7 +63,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a node again with a new device in front of the directory that it had.
+    /// Restarts a node with a new device listed before its original directory.
     async fn divide(&mut self, node: usize) {
         let dir = self.dirs[node].path().to_owned();
         self.nodes.remove(node).stop().await.unwrap();
@@ -74,14 +74,14 @@ impl Cluster {
         self.nodes.insert(node, TestNode::start_as(config, &self.master).await);
     }
 
-    /// The rows that a node cannot give.
+    /// Returns the rows that a node cannot read.
     async fn unreadable(&mut self, node: usize) -> BTreeSet<u64> {
         let mut unreadable = BTreeSet::new();
         for row in 0..ROWS {
             let (chunk, place) = (&self.chunks[node], position(row));
             let read = self.nodes[node].read_cell(chunk, place).await;
             match read {
-                Ok(cell) => assert!(cell == *chunk.cells[&place].bytes(), "row {row} has other bytes"),
+                Ok(cell) => assert!(cell == *chunk.cells[&place].bytes(), "row {row} has wrong contents"),
                 Err(status) => {
                     assert!(is(&status, "CELL_CORRUPT"), "{status}");
                     unreadable.insert(row);
@@ -97,7 +97,7 @@ impl Cluster {
         self.ordered(node, request).await
     }
 
-    /// Has everything verified, and waits for the end of that.
+    /// Requests a scrub pass and waits for it to finish.
     async fn scrub(&mut self, node: usize) -> wire::ScrubStatus {
         let before = self.status(node).await.full_passes;
         let request = wire::StartScrubRequest { order: Some(self.nodes[node].order()), bytes_per_second: 0 };

@@ -49,7 +49,7 @@ async fn highest_state_mark_survives_restart_and_is_sent_to_a_stale_master() {
     assert_eq!(first.told, None);
     for index in [40, 44, 42] {
         let known = node.control.get_stats(ask(&order, Some(mark(index)), first.version)).await.unwrap().into_inner();
-        assert_eq!(known.told, None, "it is told once");
+        assert_eq!(known.told, None, "the mark is sent only in a full response");
     }
     let invalid = Some(wire::StateMark { election: vec![1].into(), ..mark(50) });
     let status = node.control.get_stats(ask(&order, invalid, first.version)).await.unwrap_err();

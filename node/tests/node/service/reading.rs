@@ -10,7 +10,7 @@ use wire::get_chunk_request::Version;
 use super::cluster::{Answer, FakeMaster, TestNode, config, is};
 use crate::fixtures::{Chunk, SESSION, at, payload};
 
-/// Eight million bytes in cells of a hundred thousand, half of which are more than is free at once.
+/// Number of 100 kB cells in a long read. The total of 8 MB is about twice the rate limiter's burst size.
 const CELLS_OF_A_LONG_READ: u32 = 80;
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn background_read_is_limited_to_the_background_bandwidth() {
         read += message.cells.len();
     }
     assert_eq!(read, CELLS_OF_A_LONG_READ as usize);
-    // A quarter of a second's worth is free.
+    // The rate limiter allows a burst of a quarter of a second.
     let least = Duration::from_millis((bytes.saturating_sub(4 << 20)) * 1000 / (16 << 20));
     assert!(begun.elapsed() >= least, "{:?} for {bytes} bytes", begun.elapsed());
     node.stop().await.unwrap();

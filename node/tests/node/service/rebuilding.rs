@@ -1,4 +1,4 @@
-//! Chunks made from others of their segment.
+//! Tests of rebuilding a chunk from the other chunks of its segment.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,16 @@ use tonic::Status;
 use super::cluster::{Answer, FakeMaster, TestNode, expected, is};
 use crate::fixtures::{Chunk, SESSION, at, payload};
 
-/// More than one piece of rows is read at a time.
+/// Number of full rows, enough for more than one batch.
 const FULL_ROWS: u64 = 700;
-/// The last row has one data cell.
+/// Length of the last row, which has only one data cell.
 const LAST_ROW_BYTES: usize = 100;
 
 fn layout() -> Layout {
     Layout::new(2, 2, 4096, 1 << 20).unwrap()
 }
 
-/// A segment of layout 2+2 on four nodes, and a fifth.
+/// Five nodes, four of which store a segment with layout 2+2.
 pub(super) struct Cluster {
     pub(super) dirs: Vec<TempDir>,
     pub(super) nodes: Vec<TestNode>,
@@ -57,7 +57,7 @@ impl Cluster {
         Self { dirs, nodes, chunks, master, segment, layout, full_rows }
     }
 
-    /// The order to make a chunk on the fifth node from all others.
+    /// Builds a request to rebuild a chunk on the fifth node from all other chunks.
     pub(super) fn request(&self, chunk: usize) -> wire::RebuildChunkRequest {
         let others = (0..4).filter(|other| *other != chunk);
         let record = |(index, chunk): (usize, &Chunk)| wire::Chunk {
@@ -102,7 +102,7 @@ impl Cluster {
         self.ordered(4, request).await
     }
 
-    /// What a node answers to an order.
+    /// Sends a rebuild request to a node and returns the final result.
     pub(super) async fn ordered(
         &mut self,
         node: usize,
@@ -114,10 +114,10 @@ impl Cluster {
                 return Ok(chunk);
             }
         }
-        panic!("the answer ended without a chunk");
+        panic!("the response ended without a chunk");
     }
 
-    /// The chunk that was made, and how much was read for it.
+    /// Rebuilds a chunk on the fifth node. Returns the chunk and the number of bytes read.
     async fn rebuild_reading(&mut self, request: wire::RebuildChunkRequest) -> (wire::Chunk, u64) {
         let mut answers = self.nodes[4].control.rebuild_chunk(request).await.unwrap().into_inner();
         while let Some(answer) = answers.message().await.unwrap() {
@@ -125,14 +125,14 @@ impl Cluster {
                 return (chunk, answer.read_bytes);
             }
         }
-        panic!("the answer ended without a chunk");
+        panic!("the response ended without a chunk");
     }
 
     async fn forget(&mut self) {
         self.forget_as_of(1).await;
     }
 
-    /// Deletes the segment on the order of the state at a log index.
+    /// Deletes the segment from the fifth node, as decided at the given Raft log index.
     async fn forget_as_of(&mut self, record_version: u64) {
         let order = Some(wire::Order { record_version, ..self.nodes[4].order() });
         let segments = vec![self.segment.to_wire()];
@@ -145,7 +145,7 @@ impl Cluster {
     }
 }
 
-/// The four chunks of a segment.
+/// Encodes a segment and returns its four chunks.
 fn encoded(segment: SegmentId, layout: Layout, full_rows: u64) -> Vec<Chunk> {
     let coder = Coder::new(layout);
     let transaction = TransactionId { session: SESSION, sequence: 1 };
@@ -176,12 +176,12 @@ async fn every_chunk_is_made_from_the_others_exactly_as_it_was() {
         let place = (node.id.clone(), node.incarnation.clone());
         assert_eq!(made, wire::Chunk { node: place.0, incarnation: place.1, ..wanted });
         let again = cluster.rebuild(cluster.request(chunk)).await.unwrap();
-        assert_eq!(again, made, "it is there already");
+        assert_eq!(again, made, "a repeated rebuild must return the same chunk");
         let read = cluster.nodes[4].read(&cluster.chunks[chunk], 0, 128).await.unwrap();
         let written: Vec<Bytes> =
             cluster.chunks[chunk].cells.values().take(128).map(|cell| cell.bytes().clone()).collect();
         assert_eq!(read, written);
-        // Another chunk of the segment may come here once this one was ordered away.
+        // The node can store another chunk of the segment only after this chunk is deleted.
         cluster.forget().await;
     }
 }
@@ -194,7 +194,7 @@ async fn a_source_that_fails_is_done_without() {
     dead.sources[0].address = "127.0.0.1:1".to_owned();
     cluster.rebuild(dead).await.unwrap();
     cluster.forget().await;
-    // The record knows another digest than the node has.
+    // The record has a different digest than the source node's chunk.
     let mut stale = request;
     stale.segment.as_mut().unwrap().chunks[2].digest = vec![7; 32].into();
     cluster.rebuild(stale).await.unwrap();
@@ -228,7 +228,7 @@ async fn a_chunk_that_is_moved_is_read_once_and_made_from_others_only_if_that_fa
     cluster.forget().await;
     let mut alone = request.clone();
     alone.sources.truncate(1);
-    assert_eq!(cluster.rebuild_reading(alone).await.1, length_bytes, "no others are needed");
+    assert_eq!(cluster.rebuild_reading(alone).await.1, length_bytes, "a move must not read other chunks");
     cluster.forget().await;
     request.sources[0].address = "127.0.0.1:1".to_owned();
     assert!(cluster.rebuild_reading(request).await.1 > length_bytes);
@@ -282,7 +282,7 @@ async fn a_deletion_that_was_on_its_way_for_long_leaves_what_was_rebuilt_since()
     };
     let made = cluster.rebuild(ordered_at(cluster.request(1), 9)).await.unwrap();
     cluster.forget_as_of(8).await;
-    // The next master may order it once more, on a later state; what is there is as old as it is.
+    // A new master may repeat the rebuild at a later log index. The existing chunk keeps its original index.
     assert_eq!(cluster.rebuild(ordered_at(cluster.request(1), 12)).await.unwrap(), made);
     cluster.forget_as_of(8).await;
     assert_eq!(cluster.nodes[4].stats().await.unwrap().sealed_chunks, 1);

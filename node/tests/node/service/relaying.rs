@@ -1,4 +1,4 @@
-//! Cells that a node passes on to copies of its chunk.
+//! Tests of relaying cells to copies of a chunk on other nodes.
 
 use bytes::Bytes;
 use cairn_codec::Frame;
@@ -12,7 +12,7 @@ use crate::fixtures::{Chunk, SESSION, at, payload};
 
 const CELL: usize = 64 << 10;
 
-/// Two nodes of one cluster: what is written to the first is passed on to the second.
+/// Two nodes of one cluster. The first node relays its writes to the second.
 struct Pair {
     first: TestNode,
     second: TestNode,
@@ -27,7 +27,7 @@ impl Pair {
         Self::start_with(&master, &[master.address.to_string()]).await
     }
 
-    /// With these masters to ask, of which `master` takes nodes in.
+    /// Starts both nodes with the addresses in `masters`, of which `master` accepts joins.
     async fn start_with(master: &FakeMaster, masters: &[String]) -> Self {
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let mut first = TestNode::start_as(config(dirs[0].path(), masters), master).await;
@@ -41,7 +41,7 @@ impl Pair {
         Self { first, second, chunk, copy, _dirs: dirs }
     }
 
-    /// A cell, and what its copy is.
+    /// Builds the cell for `row` in both the chunk and its copy, and returns the chunk's cell.
     fn cell(&mut self, row: u32) -> Frame {
         let bytes = payload(u64::from(row), CELL);
         self.copy.cell(at(0, row), &bytes);
