@@ -5,13 +5,13 @@ use cairn_proto::ids::{BootId, SessionId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::recent::Recent;
+use crate::recent_ids::RecentIds;
 
 /// Maximum number of sessions that are admitted at the same time.
-const SESSIONS: usize = 65_536;
+const MAX_SESSIONS: usize = 65_536;
 
 /// Maximum number of ended sessions to remember, so that a delayed admission cannot revive them.
-const REMEMBERED_SESSIONS: usize = 65_536;
+const MAX_ENDED_SESSIONS: usize = 65_536;
 
 /// The sessions that may write to this node. The set is kept in memory only: a restart clears it and discards all
 /// unsealed data.
@@ -22,12 +22,12 @@ pub(crate) struct Admission {
 
 struct AdmissionState {
     admitted: HashMap<SessionId, CancellationToken>,
-    ended: Recent<SessionId>,
+    ended: RecentIds<SessionId>,
 }
 
 impl Admission {
     pub(crate) fn new(boot: BootId) -> Self {
-        let state = AdmissionState { admitted: HashMap::new(), ended: Recent::of(REMEMBERED_SESSIONS) };
+        let state = AdmissionState { admitted: HashMap::new(), ended: RecentIds::with_limit(MAX_ENDED_SESSIONS) };
         Self { boot, state: Mutex::new(state) }
     }
 
@@ -42,8 +42,8 @@ impl Admission {
         if state.ended.contains(session) {
             return Err(not_admitted(session));
         }
-        if state.admitted.len() >= SESSIONS && !state.admitted.contains_key(&session) {
-            return Err(Refusal::NodeRefusesWrites { why: format!("too many sessions (the limit is {SESSIONS})") });
+        if state.admitted.len() >= MAX_SESSIONS && !state.admitted.contains_key(&session) {
+            return Err(Refusal::NodeRefusesWrites { why: format!("too many sessions (the limit is {MAX_SESSIONS})") });
         }
         state.admitted.entry(session).or_default();
         Ok(())
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_session_is_cut_and_stays_out() {
+    fn ended_session_is_cancelled_and_cannot_be_readmitted() {
         let admission = Admission::new(BootId::generate());
         admission.admit(SESSION).unwrap();
         let token = admission.require(SESSION).unwrap();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_that_overtakes_the_admission_wins() {
+    fn session_ended_before_admission_is_refused() {
         let admission = Admission::new(BootId::generate());
         admission.end(SESSION);
         assert_eq!(admission.admit(SESSION), Err(not_admitted(SESSION)));

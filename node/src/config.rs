@@ -10,7 +10,7 @@ use cairn_proto::wire;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::device_config::{self, DeviceConfig, InvalidDevices, least_memory};
+use crate::device_config::{self, DeviceConfig, InvalidDevices, min_memory};
 use crate::locality::{self, Locality};
 use crate::store::Compression;
 
@@ -127,7 +127,7 @@ pub enum InvalidConfig {
     #[error("listen = {0} is a wildcard address that clients cannot connect to; set advertise = \"host:port\"")]
     NoAdvertisedAddress(SocketAddr),
     /// `memory` is below the minimum.
-    #[error("memory = {0} is too low; set it to at least {least}", least = least_memory(1))]
+    #[error("memory = {0} is too low; set it to at least {minimum}", minimum = min_memory(1))]
     Memory(ByteSize),
     /// The device list is invalid.
     #[error(transparent)]
@@ -180,12 +180,12 @@ impl Config {
         if self.listen.ip().is_unspecified() && self.advertise.is_none() {
             return Err(InvalidConfig::NoAdvertisedAddress(self.listen));
         }
-        if self.memory < least_memory(1) {
+        if self.memory < min_memory(1) {
             return Err(InvalidConfig::Memory(self.memory));
         }
         device_config::check(&self.devices, self.memory)?;
         if self.limit.is_some() && !self.devices.is_empty() {
-            return Err(InvalidDevices::LimitOfNode.into());
+            return Err(InvalidDevices::NodeLimitWithDevices.into());
         }
         if self.background_bandwidth < MIN_BACKGROUND_BANDWIDTH {
             return Err(InvalidConfig::BackgroundBandwidth(self.background_bandwidth));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minimal_file_has_the_documented_defaults() {
+    fn minimal_config_has_documented_defaults() {
         let config = with("");
         assert_eq!(config.memory.as_u64(), 256 << 20);
         assert_eq!(config.background_bandwidth.as_u64(), 200 << 20);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_spellings_give_the_intended_settings() {
+    fn common_value_spellings_are_accepted() {
         let config = with("compression = 'LZ4'\nbackground_bandwidth = '100MB/s'\nadvertise = 'http://n1:7011/'");
         assert_eq!(config.compression, super::Compression::Lz4);
         assert_eq!(config.background_bandwidth.as_u64(), 100_000_000);
@@ -252,19 +252,19 @@ mod tests {
     }
 
     #[test]
-    fn label_that_the_masters_would_refuse_fails_the_check() {
+    fn overlong_label_is_rejected() {
         assert_eq!(with(&format!("locality = 'dc={}'", "a".repeat(256))).check(), Ok(()));
         assert_eq!(with(&format!("locality = 'dc={}'", "a".repeat(257))).check(), Err(InvalidConfig::TooLong));
     }
 
     #[test]
-    fn a_label_without_a_value_is_refused() {
+    fn label_without_value_is_rejected() {
         let text = format!("{MINIMAL}\nlocality = [\"rack\"]");
         assert!(toml::from_str::<Config>(&text).unwrap_err().to_string().contains("key=value"));
     }
 
     #[test]
-    fn an_unknown_setting_is_refused() {
+    fn unknown_setting_is_rejected() {
         assert!(toml::from_str::<Config>(&format!("{MINIMAL}\nlimits = \"1G\"")).is_err());
     }
 
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_address_needs_one_to_advertise() {
+    fn wildcard_listen_address_requires_advertise() {
         let mut config = with("insecure = true");
         config.listen = "0.0.0.0:7100".parse().unwrap();
         assert_eq!(config.check(), Err(InvalidConfig::NoAdvertisedAddress(config.listen)));
@@ -291,13 +291,13 @@ mod tests {
     }
 
     #[test]
-    fn devices_have_limits_of_their_own() {
+    fn limits_are_set_per_device() {
         let devices = "devices = [{ name = \"a\", dir = \"/x\", limit = \"1GiB\" }, { name = \"b\", dir = \"/y\" }]";
         let config = with(devices);
         assert_eq!(config.check(), Ok(()));
         assert_eq!(config.devices[0].limit, Some(bytesize::ByteSize::gib(1)));
         let both = with(&format!("{devices}\nlimit = \"2GiB\""));
-        assert_eq!(both.check(), Err(InvalidDevices::LimitOfNode.into()));
+        assert_eq!(both.check(), Err(InvalidDevices::NodeLimitWithDevices.into()));
         assert!(matches!(with(&format!("{devices}\nmemory = \"64MiB\"")).check(), Err(InvalidConfig::Devices(_))));
     }
 
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn too_little_for_background_work_is_refused() {
+    fn low_background_bandwidth_is_rejected() {
         let config = with("background_bandwidth = \"1MiB\"");
         assert!(matches!(config.check(), Err(InvalidConfig::BackgroundBandwidth(_))));
         assert_eq!(with("background_bandwidth = \"16MiB\"").check(), Ok(()));

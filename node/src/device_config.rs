@@ -8,11 +8,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// Maximum number of devices per node.
-pub(crate) const DEVICES_LIMIT: usize = 16;
+pub(crate) const MAX_DEVICES: usize = 16;
 /// Minimum memory for a node with one device. With less, write buffers and stream windows would be too small.
 const MIN_MEMORY: ByteSize = ByteSize::mib(64);
 /// Additional memory required for each device after the first.
-const MEMORY_OF_DEVICE: ByteSize = ByteSize::mib(32);
+const MEMORY_PER_EXTRA_DEVICE: ByteSize = ByteSize::mib(32);
 /// Maximum length of a device name.
 const NAME_LIMIT_BYTES: usize = 64;
 
@@ -35,7 +35,7 @@ pub struct DeviceConfig {
 pub enum InvalidDevices {
     /// The value is not of the form `NAME=DIR` or `NAME=DIR:LIMIT`.
     #[error("device {0:?} is not of the form NAME=DIR or NAME=DIR:LIMIT")]
-    Form(String),
+    InvalidSyntax(String),
     /// The limit in `NAME=DIR:LIMIT` is ambiguous or misspelled.
     #[error("invalid device limit: {0}; if the text is part of the directory name, end the directory with a slash")]
     Limit(InvalidValue),
@@ -44,58 +44,58 @@ pub enum InvalidDevices {
     Name(String),
     /// Two devices have the same name.
     #[error("two devices are named {0:?}; give each device a unique name")]
-    SameName(String),
+    DuplicateName(String),
     /// Two devices have the same directory.
     #[error("two devices use the directory {}; give each device its own directory", .0.display())]
-    SameDirectory(PathBuf),
+    DuplicateDirectory(PathBuf),
     /// The node has more than the maximum number of devices.
-    #[error("too many devices: {0} configured, the maximum is {DEVICES_LIMIT}; run a second node for the rest")]
+    #[error("too many devices: {0} configured, the maximum is {MAX_DEVICES}; run a second node for the rest")]
     TooMany(usize),
     /// The node's `limit` is set together with `devices`.
     #[error("limit cannot be combined with devices; set a limit for each device instead")]
-    LimitOfNode,
+    NodeLimitWithDevices,
     /// `memory` is too low for the number of devices.
-    #[error("memory = {memory} is too low for {devices} devices; set it to at least {least}")]
+    #[error("memory = {memory} is too low for {devices} devices; set it to at least {minimum}")]
     Memory {
         /// The configured memory.
         memory: ByteSize,
         /// The number of devices.
         devices: usize,
         /// The minimum memory for that number of devices.
-        least: ByteSize,
+        minimum: ByteSize,
     },
 }
 
 /// Returns the minimum memory for a node with the given number of devices.
-pub(crate) fn least_memory(devices: usize) -> ByteSize {
-    ByteSize::b(MIN_MEMORY.as_u64() + MEMORY_OF_DEVICE.as_u64() * devices.saturating_sub(1) as u64)
+pub(crate) fn min_memory(devices: usize) -> ByteSize {
+    ByteSize::b(MIN_MEMORY.as_u64() + MEMORY_PER_EXTRA_DEVICE.as_u64() * devices.saturating_sub(1) as u64)
 }
 
 /// Validates the device list against the memory budget, without accessing the disks.
 pub(crate) fn check(devices: &[DeviceConfig], memory: ByteSize) -> Result<(), InvalidDevices> {
-    if devices.len() > DEVICES_LIMIT {
+    if devices.len() > MAX_DEVICES {
         return Err(InvalidDevices::TooMany(devices.len()));
     }
     let (mut names, mut dirs) = (BTreeSet::new(), BTreeSet::new());
     for device in devices {
-        if !is_name(&device.name) {
+        if !is_valid_name(&device.name) {
             return Err(InvalidDevices::Name(device.name.clone()));
         }
         if !names.insert(&device.name) {
-            return Err(InvalidDevices::SameName(device.name.clone()));
+            return Err(InvalidDevices::DuplicateName(device.name.clone()));
         }
         if !dirs.insert(&device.dir) {
-            return Err(InvalidDevices::SameDirectory(device.dir.clone()));
+            return Err(InvalidDevices::DuplicateDirectory(device.dir.clone()));
         }
     }
-    let least = least_memory(devices.len());
-    if devices.len() > 1 && memory < least {
-        return Err(InvalidDevices::Memory { memory, devices: devices.len(), least });
+    let minimum = min_memory(devices.len());
+    if devices.len() > 1 && memory < minimum {
+        return Err(InvalidDevices::Memory { memory, devices: devices.len(), minimum });
     }
     Ok(())
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     let allowed = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
     !name.is_empty() && name.len() <= NAME_LIMIT_BYTES && name.chars().all(allowed)
 }
@@ -106,7 +106,7 @@ impl FromStr for DeviceConfig {
     /// Parses `NAME=DIR` or `NAME=DIR:LIMIT`. The text after the last colon is treated as the limit if it is a size or
     /// resembles a size, such as `1,5TB`.
     fn from_str(text: &str) -> Result<Self, InvalidDevices> {
-        let form = || InvalidDevices::Form(text.to_owned());
+        let form = || InvalidDevices::InvalidSyntax(text.to_owned());
         let (name, rest) = text.split_once('=').ok_or_else(form)?;
         let is_limit = |end: &str| {
             values::size(end).is_ok() || (end.starts_with(|first: char| first.is_ascii_digit()) && end.ends_with('B'))
@@ -126,14 +126,14 @@ impl FromStr for DeviceConfig {
 mod tests {
     use bytesize::ByteSize;
 
-    use super::{DEVICES_LIMIT, DeviceConfig, InvalidDevices, check};
+    use super::{DeviceConfig, InvalidDevices, MAX_DEVICES, check};
 
     fn device(text: &str) -> DeviceConfig {
         text.parse().unwrap()
     }
 
     #[test]
-    fn a_device_is_written_with_its_directory_and_perhaps_a_limit() {
+    fn device_parses_with_optional_limit() {
         let parts = |text: &str| {
             let DeviceConfig { name, dir, limit } = device(text);
             (name, dir.display().to_string(), limit)
@@ -146,25 +146,25 @@ mod tests {
             assert!(matches!(wrong.parse::<DeviceConfig>(), Err(InvalidDevices::Limit(_))), "{wrong}");
         }
         for wrong in ["/mnt/a", "=/mnt/a", "fast=", "fast=:1GiB"] {
-            assert_eq!(wrong.parse::<DeviceConfig>(), Err(InvalidDevices::Form(wrong.to_owned())));
+            assert_eq!(wrong.parse::<DeviceConfig>(), Err(InvalidDevices::InvalidSyntax(wrong.to_owned())));
         }
     }
 
     #[test]
-    fn two_devices_share_neither_name_nor_directory() {
+    fn duplicate_device_name_or_directory_is_rejected() {
         let refused = |texts: &[&str]| {
             let devices: Vec<DeviceConfig> = texts.iter().map(|text| device(text)).collect();
             check(&devices, ByteSize::gib(1)).unwrap_err()
         };
-        assert_eq!(refused(&["a=/x", "a=/y"]), InvalidDevices::SameName("a".to_owned()));
-        assert_eq!(refused(&["a=/x", "b=/x"]), InvalidDevices::SameDirectory("/x".into()));
+        assert_eq!(refused(&["a=/x", "a=/y"]), InvalidDevices::DuplicateName("a".to_owned()));
+        assert_eq!(refused(&["a=/x", "b=/x"]), InvalidDevices::DuplicateDirectory("/x".into()));
         assert!(matches!(refused(&["a b=/x"]), InvalidDevices::Name(_)));
     }
 
     #[test]
-    fn each_device_needs_memory_of_its_own() {
+    fn minimum_memory_grows_with_device_count() {
         let devices: Vec<DeviceConfig> =
-            (0..=DEVICES_LIMIT).map(|number| device(&format!("{number}=/{number}"))).collect();
+            (0..=MAX_DEVICES).map(|number| device(&format!("{number}=/{number}"))).collect();
         assert_eq!(check(&devices[..2], ByteSize::mib(96)), Ok(()));
         assert!(matches!(check(&devices[..3], ByteSize::mib(96)), Err(InvalidDevices::Memory { devices: 3, .. })));
         assert!(matches!(check(&devices, ByteSize::gib(4)), Err(InvalidDevices::TooMany(_))));

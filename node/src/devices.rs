@@ -6,21 +6,23 @@
 
 mod device;
 mod device_file;
+mod directory_contents;
 mod error;
-mod examination;
-mod muster;
-mod places;
+mod options;
+mod selection;
 
 pub use device::Device;
 pub(crate) use device::lock;
+pub(crate) use directory_contents::{database_is_absent, entry_names};
 pub use error::DeviceError;
-pub(crate) use examination::{database_is_gone, names_in};
-pub(crate) use muster::{Known, Mustered, Roster, muster};
-pub use places::Places;
+pub use options::DeviceOptions;
+pub(crate) use selection::{KnownDevice, SelectedDevice, SelectionContext, select_devices};
 
+/// Format version of a device directory. Increase it whenever an older binary could misread the contents.
+const DEVICE_FORMAT: u32 = 1;
 /// Name of the implicit device of a node that has no `devices` setting.
-const SOLE_DEVICE: &str = "data";
+const IMPLICIT_DEVICE_NAME: &str = "data";
 /// Name of the lock file that the running process holds.
 const DEVICE_LOCK: &str = "device.lock";
-pub(crate) const DATABASE_FOLDER: &str = "db";
-const STAGING_FOLDER: &str = "staging";
+pub(crate) const DATABASE_DIR: &str = "db";
+const STAGING_DIR: &str = "staging";

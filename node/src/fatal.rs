@@ -21,7 +21,7 @@ impl Fatal {
 
     /// Returns a handle to the same signal that prefixes error messages with the device name.
     #[must_use]
-    pub fn of_device(&self, device: &str) -> Self {
+    pub fn for_device(&self, device: &str) -> Self {
         Self { cause: Arc::clone(&self.cause), device: Some(device.to_owned()) }
     }
 
@@ -69,7 +69,7 @@ mod tests {
             let fatal = fatal.clone();
             async move { fatal.raised().await }
         });
-        fatal.of_device("slow").raise("first");
+        fatal.for_device("slow").raise("first");
         fatal.raise("second");
         assert_eq!(waiting.await.unwrap(), "device slow: first");
         assert_eq!(fatal.raised().await, "device slow: first");

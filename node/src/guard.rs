@@ -3,20 +3,20 @@ use std::sync::Arc;
 use cairn_proto::Refusal;
 use cairn_proto::security::{Guard, Needs, Peer, Role};
 
-use crate::token_keys::HeardTokenKeys;
+use crate::token_keys::TokenVerifier;
 
 /// The node's access control. Only masters may send commands, and reading a sealed chunk requires a token issued by the
 /// masters.
 #[derive(Debug)]
 pub(crate) struct NodeGuard {
     takes_plaintext: bool,
-    token_keys: Arc<HeardTokenKeys>,
+    token_keys: Arc<TokenVerifier>,
 }
 
 impl NodeGuard {
     /// Creates the guard. If `takes_plaintext` is true, unauthenticated peers have full access, as needed while a
     /// cluster migrates to encryption.
-    pub(crate) fn new(takes_plaintext: bool, token_keys: Arc<HeardTokenKeys>) -> Self {
+    pub(crate) fn new(takes_plaintext: bool, token_keys: Arc<TokenVerifier>) -> Self {
         Self { takes_plaintext, token_keys }
     }
 }

@@ -5,7 +5,7 @@ use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
 use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
-use crate::devices::{DeviceError, Known};
+use crate::devices::{DeviceError, KnownDevice};
 
 /// Format version of the node directory. Increase it whenever an older binary could misread the contents.
 pub const FORMAT_VERSION: u32 = 2;
@@ -15,7 +15,7 @@ const FORMAT_WITHOUT_DEVICES: u32 = 1;
 
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 /// Temporary file that remains if the process crashes while writing the identity file.
-pub(crate) const IDENTITY_DRAFT: &str = "identity.toml.new";
+pub(crate) const IDENTITY_TEMP_FILE: &str = "identity.toml.new";
 
 /// The contents of `identity.toml`: the ids of the node, its incarnation and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Identity {
     /// The name that the node had when the directory was created.
     pub name: String,
     /// The node's devices. Empty if chunks are stored directly in the node directory.
-    pub(crate) devices: Vec<Known>,
+    pub(crate) devices: Vec<KnownDevice>,
 }
 
 /// An error that prevents a node from using its directory. The data in the directory is left unchanged.
@@ -50,8 +50,10 @@ pub enum IdentityError {
     #[error("{0} is not empty and is not a node directory; set dir to an empty directory or to this node's directory")]
     NotANode(PathBuf),
     /// The directory was written by a newer version of Cairn.
-    #[error("{dir} has format {found}, but this version supports only formats up to {FORMAT_VERSION}; run a newer version")]
-    Newer {
+    #[error(
+        "{dir} has format {found}, but this version supports only formats up to {FORMAT_VERSION}; run a newer version"
+    )]
+    UnsupportedFormat {
         /// The node directory.
         dir: PathBuf,
         /// The format version in the identity file.
@@ -66,9 +68,11 @@ pub enum IdentityError {
         why: String,
     },
     /// The directory belongs to a node with a different name.
-    #[error("{dir} belongs to node {theirs}, but this node is {ours}; check whether node directories were swapped or \
-     copied")]
-    OtherNode {
+    #[error(
+        "{dir} belongs to node {theirs}, but this node is {ours}; check whether node directories were swapped or \
+     copied"
+    )]
+    WrongNode {
         /// The node directory.
         dir: PathBuf,
         /// The node name in the identity file.
@@ -84,7 +88,7 @@ pub enum IdentityError {
         "this node belongs to cluster {ours} and the masters to cluster {theirs}; \
              correct the list of masters, or give the node an empty directory"
     )]
-    OtherCluster {
+    WrongCluster {
         /// The cluster id in the identity file.
         ours: ClusterId,
         /// The cluster id of the masters.
@@ -93,7 +97,7 @@ pub enum IdentityError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct IdentityText {
+struct IdentityToml {
     format: u32,
     name: String,
     /// The name and id of each device. Written before the required fields, so that a truncated file fails to parse
@@ -107,7 +111,7 @@ struct IdentityText {
 }
 
 #[derive(Deserialize)]
-struct FormatText {
+struct FormatHeader {
     format: u32,
 }
 
@@ -132,13 +136,14 @@ impl Identity {
             Err(source) => return Err(IdentityError::Io { path, source }),
         };
         let damaged = |why: String| IdentityError::Damaged { path: path.clone(), why };
-        let format = toml::from_str::<FormatText>(&text).map_err(|error| damaged(error.message().to_owned()))?.format;
+        let format = toml::from_str::<FormatHeader>(&text).map_err(|error| damaged(error.message().to_owned()))?.format;
         if format > FORMAT_VERSION {
-            return Err(IdentityError::Newer { dir: dir.into(), found: format });
+            return Err(IdentityError::UnsupportedFormat { dir: dir.into(), found: format });
         }
-        let text = toml::from_str::<IdentityText>(&text).map_err(|error| damaged(error.message().to_owned()))?;
+        let text = toml::from_str::<IdentityToml>(&text).map_err(|error| damaged(error.message().to_owned()))?;
         let id = |error: uuid::Error| damaged(error.to_string());
-        let known = |(name, device): (String, String)| Ok::<_, uuid::Error>(Known { device: device.parse()?, name });
+        let known =
+            |(name, device): (String, String)| Ok::<_, uuid::Error>(KnownDevice { device: device.parse()?, name });
         let identity = Self {
             devices: text.devices.into_iter().map(known).collect::<Result<_, _>>().map_err(id)?,
             node: text.node.parse().map_err(id)?,
@@ -147,15 +152,15 @@ impl Identity {
             name: text.name,
         };
         if identity.name != name {
-            return Err(IdentityError::OtherNode { dir: dir.into(), theirs: identity.name, ours: name.to_owned() });
+            return Err(IdentityError::WrongNode { dir: dir.into(), theirs: identity.name, ours: name.to_owned() });
         }
         Ok(identity)
     }
 
     /// Replaces the identity file atomically and returns the identity. The file and its directory are synced, so no
     /// chunk is ever acknowledged under an identity that a power failure could roll back.
-    pub(crate) fn written(self, dir: &Path) -> Result<Self, IdentityError> {
-        let text = IdentityText {
+    pub(crate) fn save(self, dir: &Path) -> Result<Self, IdentityError> {
+        let text = IdentityToml {
             format: if self.devices.is_empty() { FORMAT_WITHOUT_DEVICES } else { FORMAT_VERSION },
             name: self.name.clone(),
             devices: self.devices.iter().map(|known| (known.name.clone(), known.device.to_string())).collect(),

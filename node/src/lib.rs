@@ -10,19 +10,22 @@ mod config;
 mod connectors;
 mod device_config;
 mod devices;
+mod epoch_fence;
 mod fatal;
 #[cfg(test)]
 #[path = "../tests/node/fixtures.rs"]
 #[allow(dead_code, reason = "the integration tests use the other fixtures")]
 mod fixtures;
 mod guard;
-mod home;
 mod identity;
+mod last_seen_state;
 pub mod locality;
+mod masters;
+mod metrics;
 mod node;
-mod orders;
+mod node_directory;
 mod rebuild;
-mod recent;
+mod recent_ids;
 mod registration;
 mod relay;
 mod scrub;
@@ -31,17 +34,15 @@ mod service;
 pub mod store;
 pub mod stores;
 mod token_keys;
-mod told_state;
 mod traffic;
-mod vitals;
 
 pub use config::{Config, InvalidConfig};
 pub use device_config::{DeviceConfig, InvalidDevices};
-pub use devices::{Device, DeviceError, Places};
+pub use devices::{Device, DeviceError, DeviceOptions};
 pub use fatal::Fatal;
-pub use home::Home;
 pub use identity::{FORMAT_VERSION, Identity, IdentityError};
 pub use locality::Locality;
+pub use metrics::{NodeVitals, Vitals};
+pub use node_directory::NodeDirectory;
 pub use registration::JoinError;
 pub use server::{RunError, RunningNode, run_with};
-pub use vitals::{NodeVitals, Vitals};

@@ -8,25 +8,25 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::admission::Admission;
+use crate::epoch_fence::{CommandHeader, EpochFence};
 use crate::fatal::Fatal;
-use crate::home::Home;
 use crate::identity::IdentityError;
-use crate::orders::{Order, Orders};
+use crate::last_seen_state::LastSeenState;
+use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
 use crate::relay::Relays;
-use crate::scrub::Scrubs;
+use crate::scrub::Scrubbers;
 use crate::store::{MemoryShares, StoreError};
 use crate::stores::Stores;
-use crate::token_keys::HeardTokenKeys;
-use crate::told_state::ToldState;
-use crate::traffic::TrafficCount;
+use crate::token_keys::TokenVerifier;
+use crate::traffic::TrafficCounters;
 
 /// The state shared by a node's RPC services and its registration task.
 pub(crate) struct Node {
     pub(crate) stores: Arc<Stores>,
     pub(crate) admission: Admission,
     pub(crate) fatal: Fatal,
-    pub(crate) scrubs: Arc<Scrubs>,
+    pub(crate) scrubbers: Arc<Scrubbers>,
     /// Limits the number of concurrent read streams.
     pub(crate) reads: Arc<Semaphore>,
     /// Limits the number of background read streams, so that some streams are always left for clients.
@@ -38,21 +38,21 @@ pub(crate) struct Node {
     /// Limits the number of concurrent rebuilds. The elected master bounds the number of queued rebuilds.
     pub(crate) rebuilds: Semaphore,
     pub(crate) stats_versions: StatsVersions,
-    pub(crate) told_state: ToldState,
-    pub(crate) traffic: TrafficCount,
-    pub(crate) token_keys: Arc<HeardTokenKeys>,
+    pub(crate) last_seen_state: LastSeenState,
+    pub(crate) traffic: TrafficCounters,
+    pub(crate) token_keys: Arc<TokenVerifier>,
     id: NodeId,
     incarnation: IncarnationId,
     name: String,
     address: String,
     locality: Vec<wire::Label>,
-    home: Mutex<Home>,
-    orders: Orders,
-    polled: watch::Sender<Instant>,
+    directory: Mutex<NodeDirectory>,
+    epoch_fence: EpochFence,
+    last_heartbeat: watch::Sender<Instant>,
 }
 
 /// The name, address and locality that a node advertises to the masters.
-pub(crate) struct Presence {
+pub(crate) struct Advertisement {
     pub(crate) name: String,
     pub(crate) address: String,
     pub(crate) locality: Vec<wire::Label>,
@@ -60,37 +60,37 @@ pub(crate) struct Presence {
 
 impl Node {
     pub(crate) fn new(
-        home: Home,
+        directory: NodeDirectory,
         stores: Arc<Stores>,
-        presence: Presence,
+        advertisement: Advertisement,
         shares: MemoryShares,
         (relays, peers): (Relays, Peers),
         fatal: Fatal,
-        scrubs: Arc<Scrubs>,
+        scrubbers: Arc<Scrubbers>,
     ) -> Result<Self, StoreError> {
-        let identity = home.identity();
+        let identity = directory.identity();
         Ok(Self {
             admission: Admission::new(BootId::generate()),
             fatal,
-            background: Arc::clone(scrubs.background()),
-            scrubs,
+            background: Arc::clone(scrubbers.background()),
+            scrubbers,
             reads: Arc::new(Semaphore::new(shares.read_streams)),
             background_reads: Arc::new(Semaphore::new(shares.read_streams / 2)),
             relays: Arc::new(relays),
             peers,
             rebuilds: Semaphore::new(shares.rebuilds),
             stats_versions: StatsVersions::default(),
-            told_state: ToldState::open(Arc::clone(&stores))?,
-            traffic: TrafficCount::default(),
+            last_seen_state: LastSeenState::open(Arc::clone(&stores))?,
+            traffic: TrafficCounters::default(),
             token_keys: Arc::default(),
             id: identity.node,
             incarnation: identity.incarnation,
-            name: presence.name,
-            address: presence.address,
-            locality: presence.locality,
-            home: Mutex::new(home),
-            orders: Orders::open(Arc::clone(&stores))?,
-            polled: watch::Sender::new(Instant::now()),
+            name: advertisement.name,
+            address: advertisement.address,
+            locality: advertisement.locality,
+            directory: Mutex::new(directory),
+            epoch_fence: EpochFence::open(Arc::clone(&stores))?,
+            last_heartbeat: watch::Sender::new(Instant::now()),
             stores,
         })
     }
@@ -108,12 +108,12 @@ impl Node {
     }
 
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.home.lock().identity().cluster
+        self.directory.lock().identity().cluster
     }
 
     /// Binds the node permanently to `cluster`. The binding is durable on return.
-    pub(crate) fn adopt(&self, cluster: ClusterId) -> Result<(), IdentityError> {
-        self.home.lock().adopt(cluster)
+    pub(crate) fn bind_to_cluster(&self, cluster: ClusterId) -> Result<(), IdentityError> {
+        self.directory.lock().bind_to_cluster(cluster)
     }
 
     /// Returns the node's description for the masters.
@@ -140,8 +140,8 @@ impl Node {
             node: Some(self.info()?),
             sealed_chunks: self.stores.sealed_chunks(),
             open_segments: self.stores.open_segments() as u64,
-            scrub: Some(self.scrubs.status()),
-            damaged: self.scrubs.damaged(),
+            scrub: Some(self.scrubbers.status()),
+            damaged: self.scrubbers.damaged(),
             refusing_writes: self.fatal.cause().or_else(|| self.stores.refuses_writes()).unwrap_or_default(),
             traffic: Some(self.traffic.sum()),
             ..wire::GetStatsResponse::default()
@@ -149,17 +149,17 @@ impl Node {
     }
 
     /// Validates the cluster, incarnation and epochs of a master's command, and persists the epochs if they are new.
-    pub(crate) async fn obey(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
-        let order = checked(order)?;
+    pub(crate) async fn check_command(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
+        let order = parse_header(order)?;
         order.require_cluster(self.cluster())?;
         order.require_incarnation(self.incarnation)?;
-        self.orders.obey(&order).await
+        self.epoch_fence.admit(&order).await
     }
 
     /// Validates an inventory request. Stale epochs are allowed, because masters restored from a backup need the
     /// inventory to show what accepting the backup would delete.
-    pub(crate) async fn permit_listing(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
-        match self.obey(order).await {
+    pub(crate) async fn check_list_request(&self, order: Option<wire::Order>) -> Result<(), Refusal> {
+        match self.check_command(order).await {
             Err(Refusal::StaleOrder { .. }) => Ok(()),
             checked => checked,
         }
@@ -168,29 +168,29 @@ impl Node {
     /// Validates a heartbeat request and records its time. The incarnation is not checked, because the master may not
     /// know it yet. Stale epochs are allowed, so that masters restored from a backup can detect that their state is
     /// outdated.
-    pub(crate) async fn answer(&self, mut order: Option<wire::Order>) -> Result<(), Refusal> {
+    pub(crate) async fn check_heartbeat(&self, mut order: Option<wire::Order>) -> Result<(), Refusal> {
         let mark = order.as_mut().and_then(|order| order.state.take());
-        let order = checked(order)?;
+        let order = parse_header(order)?;
         order.require_cluster(self.cluster())?;
-        match self.orders.obey(&order).await {
+        match self.epoch_fence.admit(&order).await {
             Err(Refusal::StaleOrder { .. }) => {}
             obeyed => {
                 obeyed?;
                 if let Some(mark) = mark {
-                    self.told_state.hear(mark).await?;
+                    self.last_seen_state.update(mark).await?;
                 }
             }
         }
-        self.polled.send_replace(Instant::now());
+        self.last_heartbeat.send_replace(Instant::now());
         Ok(())
     }
 
     /// Returns a receiver for the time of the latest heartbeat.
-    pub(crate) fn polled(&self) -> watch::Receiver<Instant> {
-        self.polled.subscribe()
+    pub(crate) fn last_heartbeat(&self) -> watch::Receiver<Instant> {
+        self.last_heartbeat.subscribe()
     }
 }
 
-fn checked(order: Option<wire::Order>) -> Result<Order, Refusal> {
+fn parse_header(order: Option<wire::Order>) -> Result<CommandHeader, Refusal> {
     order.ok_or_else(|| Refusal::InvalidRequest { why: "the request has no `order` field".to_owned() })?.try_into()
 }

@@ -1,10 +1,10 @@
 //! Chunk rebuilds. A lost chunk is reconstructed from the segment's other chunks; a chunk that is being moved is copied
 //! from its current node.
 
-mod mend;
-mod pace;
+mod in_place;
 mod peers;
 mod source;
+mod throttle;
 
 use std::sync::Arc;
 
@@ -17,17 +17,17 @@ use futures_util::future::{join, join_all};
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-pub(crate) use pace::Pace;
 pub(crate) use peers::Peers;
 pub(crate) use source::Source;
+pub(crate) use throttle::Throttle;
 
-use crate::store::{StoreError, Tally, Target, rebuilder};
+use crate::store::{StoreError, Tally, Target, rebuild_transaction};
 use crate::stores::Stores;
 use source::ReadFailure;
 
 /// Number of source bytes in one batch of rows. Two batches are read while the result of the previous batch is stored.
-const PIECE_BYTES: usize = 4 << 20;
-const PIECES_AT_ONCE: usize = 2;
+const BATCH_BYTES: usize = 4 << 20;
+const BATCHES_IN_FLIGHT: usize = 2;
 
 /// A request to rebuild one chunk, with the sources to read from.
 pub(crate) struct Rebuild {
@@ -72,7 +72,7 @@ pub(crate) enum RebuildError {
 }
 
 /// A batch of rows that are read together: either several full rows or the final partial row.
-struct RowRun {
+struct RowBatch {
     rows: Vec<u64>,
     row_length: usize,
 }
@@ -91,14 +91,14 @@ impl Rebuild {
             return Ok(tally);
         }
         stores.readmit(self.segment);
-        let made = self.make(&stores, background, &target, &expected, &progress).await;
+        let made = self.write_chunk(&stores, background, &target, &expected, &progress).await;
         if made.is_err() {
             stores.drop_unsealed(&target).await?;
         }
         made
     }
 
-    async fn make(
+    async fn write_chunk(
         &self,
         stores: &Stores,
         background: &RateLimit,
@@ -107,22 +107,22 @@ impl Rebuild {
         progress: &watch::Sender<RebuildProgress>,
     ) -> Result<Tally, RebuildError> {
         let coder = Coder::new(self.layout);
-        let pace = Pace::start(self.bytes_per_second);
+        let throttle = Throttle::start(self.bytes_per_second);
         let mut done = RebuildProgress::default();
-        let pieces = stream::iter(self.pieces()).map(|piece| self.read(&coder, piece));
-        let mut pieces = std::pin::pin!(pieces.buffered(PIECES_AT_ONCE));
-        let mut next = pieces.next().await;
-        while let Some(piece) = next {
-            let (frames, read_bytes) = piece?;
-            let (cells, made_bytes) = (frames.len() as u64, bytes_of(&frames));
-            let (outcome, following) = join(stores.put(target, frames, || Ok(())), pieces.next()).await;
+        let batches = stream::iter(self.batches()).map(|batch| self.read(&coder, batch));
+        let mut batches = std::pin::pin!(batches.buffered(BATCHES_IN_FLIGHT));
+        let mut next = batches.next().await;
+        while let Some(batch) = next {
+            let (frames, read_bytes) = batch?;
+            let (cells, made_bytes) = (frames.len() as u64, total_bytes(&frames));
+            let (outcome, following) = join(stores.put(target, frames, || Ok(())), batches.next()).await;
             outcome?;
             next = following;
             done = RebuildProgress { cells: done.cells + cells, read_bytes: done.read_bytes + read_bytes };
             if progress.send(done).is_err() {
                 return Err(RebuildError::Abandoned);
             }
-            join(pace.wait(done.read_bytes), background.spend(made_bytes)).await;
+            join(throttle.wait(done.read_bytes), background.spend(made_bytes)).await;
         }
         Ok(stores.seal(target, Vec::new(), expected, self.commit.clone(), || Ok(())).await?)
     }
@@ -130,7 +130,7 @@ impl Rebuild {
     fn target(&self) -> Target {
         Target {
             segment: self.segment,
-            transaction: rebuilder(self.ordered_at),
+            transaction: rebuild_transaction(self.ordered_at),
             chunk_index: self.chunk_index,
             attempt: 0,
         }
@@ -143,44 +143,44 @@ impl Rebuild {
 
     /// Splits the rows in which the chunk has a cell into batches. A partial last row gets its own batch, because fewer
     /// chunks may have a cell in that row.
-    fn pieces(&self) -> Vec<RowRun> {
+    fn batches(&self) -> Vec<RowBatch> {
         let rows = self.layout.row_count(self.length_bytes);
         let full_rows = self.length_bytes / self.layout.row_size_bytes() as u64;
-        let rows_at_once = (PIECE_BYTES / self.layout.row_size_bytes()).max(1);
+        let rows_at_once = (BATCH_BYTES / self.layout.row_size_bytes()).max(1);
         let full: Vec<u64> = (0..full_rows).collect();
         let full = full.chunks(rows_at_once).map(|rows| (rows.to_vec(), self.layout.row_size_bytes()));
         let last = (full_rows..rows).map(|row| (vec![row], self.layout.row_length(self.length_bytes, row)));
         let has_cell = |row_length: usize| self.layout.cell_length(row_length, usize::from(self.chunk_index)) > 0;
         full.chain(last)
             .filter(|(_, row_length)| has_cell(*row_length))
-            .map(|(rows, row_length)| RowRun { rows, row_length })
+            .map(|(rows, row_length)| RowBatch { rows, row_length })
             .collect()
     }
 
     /// Copies or reconstructs the chunk's cells for a batch of rows. Also returns the number of bytes read.
-    async fn read(&self, coder: &Coder, piece: RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
-        if let Some(copied) = self.copy(&piece).await {
+    async fn read(&self, coder: &Coder, batch: RowBatch) -> Result<(Vec<Frame>, u64), RebuildError> {
+        if let Some(copied) = self.copy(&batch).await {
             return Ok(copied);
         }
         loop {
-            let chosen = self.choose(piece.row_length, &[])?;
-            let reads = join_all(chosen.iter().map(|source| source.read(self, &piece.rows, piece.row_length))).await;
+            let chosen = self.choose(batch.row_length, &[])?;
+            let reads = join_all(chosen.iter().map(|source| source.read(self, &batch.rows, batch.row_length))).await;
             let cells: Result<Vec<Vec<Bytes>>, ReadFailure> = reads.into_iter().collect();
             match cells {
-                Ok(cells) => return Ok(self.frames(coder, &piece, &chosen, &cells)),
+                Ok(cells) => return Ok(self.frames(coder, &batch, &chosen, &cells)),
                 // The failed source is excluded from the next attempt.
                 Err(ReadFailure::Source(_)) => {}
-                Err(ReadFailure::Cell(_)) => return self.read_row_by_row(coder, &piece).await,
+                Err(ReadFailure::Cell(_)) => return self.read_row_by_row(coder, &batch).await,
             }
         }
     }
 
     /// Reconstructs a batch one row at a time, so that a source with a damaged cell is replaced only for the affected
     /// row.
-    async fn read_row_by_row(&self, coder: &Coder, piece: &RowRun) -> Result<(Vec<Frame>, u64), RebuildError> {
-        let (mut frames, mut read_bytes) = (Vec::with_capacity(piece.rows.len()), 0);
-        for row in &piece.rows {
-            let (made, read) = self.read_row(coder, *row, piece.row_length).await?;
+    async fn read_row_by_row(&self, coder: &Coder, batch: &RowBatch) -> Result<(Vec<Frame>, u64), RebuildError> {
+        let (mut frames, mut read_bytes) = (Vec::with_capacity(batch.rows.len()), 0);
+        for row in &batch.rows {
+            let (made, read) = self.read_row(coder, *row, batch.row_length).await?;
             frames.extend(made);
             read_bytes += read;
         }
@@ -188,29 +188,29 @@ impl Rebuild {
     }
 
     async fn read_row(&self, coder: &Coder, row: u64, row_length: usize) -> Result<(Vec<Frame>, u64), RebuildError> {
-        let piece = RowRun { rows: vec![row], row_length };
+        let batch = RowBatch { rows: vec![row], row_length };
         let mut damaged: Vec<usize> = Vec::new();
         loop {
             let chosen = self.choose(row_length, &damaged)?;
-            let reads = join_all(chosen.iter().map(|source| source.read(self, &piece.rows, row_length))).await;
+            let reads = join_all(chosen.iter().map(|source| source.read(self, &batch.rows, row_length))).await;
             let is_damaged = |read: &Result<Vec<Bytes>, ReadFailure>| matches!(read, Err(ReadFailure::Cell(_)));
             let pairs = chosen.iter().zip(&reads);
             damaged.extend(pairs.filter(|(_, read)| is_damaged(read)).map(|(source, _)| source.chunk()));
             let cells: Result<Vec<Vec<Bytes>>, ReadFailure> = reads.into_iter().collect();
             if let Ok(cells) = cells {
-                return Ok(self.frames(coder, &piece, &chosen, &cells));
+                return Ok(self.frames(coder, &batch, &chosen, &cells));
             }
         }
     }
 
     /// Copies a batch of cells from the chunk's current node. Returns `None` if the cells must be reconstructed
     /// instead.
-    async fn copy(&self, piece: &RowRun) -> Option<(Vec<Frame>, u64)> {
+    async fn copy(&self, batch: &RowBatch) -> Option<(Vec<Frame>, u64)> {
         let original = self.original.as_ref().filter(|original| original.failure().is_none())?;
-        let cells = original.read(self, &piece.rows, piece.row_length).await.ok()?;
+        let cells = original.read(self, &batch.rows, batch.row_length).await.ok()?;
         let read_bytes = cells.iter().map(|cell| cell.len() as u64).sum();
         let frame = |(row, cell): (&u64, &Bytes)| Frame::from_payload(&self.cell_id(*row, self.chunk_index), cell);
-        Some((piece.rows.iter().zip(&cells).map(frame).collect(), read_bytes))
+        Some((batch.rows.iter().zip(&cells).map(frame).collect(), read_bytes))
     }
 
     /// Selects enough usable sources to decode a row, skipping the chunks in `without`.
@@ -219,19 +219,19 @@ impl Rebuild {
         let has_cell = |source: &&Source| self.layout.cell_length(row_length, source.chunk()) > 0;
         let usable = self.sources.iter().filter(has_cell).filter(|source| source.failure().is_none());
         let chosen: Vec<&Source> = usable.filter(|source| !without.contains(&source.chunk())).take(needed).collect();
-        if chosen.len() < needed { Err(self.too_few()) } else { Ok(chosen) }
+        if chosen.len() < needed { Err(self.too_few_sources_error()) } else { Ok(chosen) }
     }
 
-    fn frames(&self, coder: &Coder, piece: &RowRun, chosen: &[&Source], cells: &[Vec<Bytes>]) -> (Vec<Frame>, u64) {
+    fn frames(&self, coder: &Coder, batch: &RowBatch, chosen: &[&Source], cells: &[Vec<Bytes>]) -> (Vec<Frame>, u64) {
         let read_bytes = cells.iter().flatten().map(|cell| cell.len() as u64).sum();
         let frame = |(number, row): (usize, &u64)| {
             let have: Vec<(usize, &[u8])> =
                 chosen.iter().zip(cells).map(|(source, cells)| (source.chunk(), cells[number].as_ref())).collect();
             let wanted = [usize::from(self.chunk_index)];
-            let made = coder.reconstruct(piece.row_length, &have, &wanted).expect("enough sources were selected");
+            let made = coder.reconstruct(batch.row_length, &have, &wanted).expect("enough sources were selected");
             Frame::from_payload(&self.cell_id(*row, self.chunk_index), &made[0])
         };
-        (piece.rows.iter().enumerate().map(frame).collect(), read_bytes)
+        (batch.rows.iter().enumerate().map(frame).collect(), read_bytes)
     }
 
     fn cell_id(&self, row: u64, chunk: u8) -> CellId {
@@ -239,18 +239,19 @@ impl Rebuild {
         CellId { segment: *self.segment.as_bytes(), stripe: position.stripe, row: position.row, chunk }
     }
 
-    fn too_few(&self) -> RebuildError {
+    fn too_few_sources_error(&self) -> RebuildError {
         let failed = self
             .original
             .iter()
             .chain(&self.sources)
             .filter_map(|source| source.failure().map(|why| (source.chunk(), why)));
         let failures: Vec<String> = failed.map(|(chunk, why)| format!("chunk {chunk}: {why}")).collect();
-        let failures = if failures.is_empty() { "the request lists no more sources".to_owned() } else { failures.join(", ") };
+        let failures =
+            if failures.is_empty() { "the request lists no more sources".to_owned() } else { failures.join(", ") };
         RebuildError::TooFewSources { failures }
     }
 }
 
-fn bytes_of(frames: &[Frame]) -> u64 {
+fn total_bytes(frames: &[Frame]) -> u64 {
     frames.iter().map(|frame| frame.bytes().len() as u64).sum()
 }

@@ -4,12 +4,11 @@
 //! chunks are lost too. The node only detects damage; the elected master, which knows where the other chunks are,
 //! schedules the repair.
 
+mod checkpoint;
 mod findings;
-mod housekeeping;
 mod pass;
-mod place;
 mod progress;
-mod scrubs;
+mod scrubbers;
 #[cfg(test)]
 mod tests;
 
@@ -21,22 +20,27 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
 use futures_util::future::join;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use checkpoint::{CURSOR_KEY, Checkpoint, SCAN_KEY};
 use findings::Findings;
-use pass::{Interrupted, Pass};
-use place::Place;
+use pass::{Pass, PassError, move_logged, run_blocking};
 use progress::PassProgress;
-pub(crate) use scrubs::Scrubs;
+pub(crate) use scrubbers::Scrubbers;
 
 use crate::store::{Store, StoreError};
 
 /// Delay before a failed pass is retried.
-const RETRY_AFTER: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_mins(1);
+
+/// Interval between housekeeping runs.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between attempts to empty retired generations. Each attempt reads every chunk record.
+const MIGRATION_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The scrubber of one store.
-struct Scrub {
+struct Scrubber {
     store: Arc<Store>,
     period: Duration,
     background: Arc<RateLimit>,
@@ -49,23 +53,23 @@ struct ScrubState {
     progress: PassProgress,
     running: bool,
     /// The rate limit of a requested pass that has not finished yet.
-    order: Option<u64>,
+    requested_rate: Option<u64>,
     /// Cancels the current pass, or the wait for the next pass. Each scrub request cancels and replaces this token.
-    turn: CancellationToken,
+    cancel: CancellationToken,
     full_passes: u64,
     last_full_pass: Option<Instant>,
     damaged_records: Option<String>,
 }
 
-impl Scrub {
+impl Scrubber {
     fn new(store: Arc<Store>, period: Duration, background: Arc<RateLimit>, stop: CancellationToken) -> Self {
         let state = ScrubState {
             findings: Findings::default(),
             progress: PassProgress::start(Instant::now()),
             running: false,
             // After a lossy recovery, scrub immediately to find the damage before a client needs the data.
-            order: store.has_gaps().then_some(0),
-            turn: stop.child_token(),
+            requested_rate: store.has_gaps().then_some(0),
+            cancel: stop.child_token(),
             full_passes: 0,
             last_full_pass: None,
             damaged_records: None,
@@ -75,19 +79,19 @@ impl Scrub {
 
     /// Requests an immediate full pass that reads at most `bytes_per_second`. With 0, only the node's background
     /// bandwidth limits the pass.
-    fn order(&self, bytes_per_second: u64) {
+    fn request_pass(&self, bytes_per_second: u64) {
         let mut state = self.state.lock();
-        state.order = Some(bytes_per_second);
-        std::mem::replace(&mut state.turn, self.stop.child_token()).cancel();
+        state.requested_rate = Some(bytes_per_second);
+        std::mem::replace(&mut state.cancel, self.stop.child_token()).cancel();
     }
 
     /// Returns true if this store has a chunk of the segment, or if the lookup fails.
-    fn keeps(&self, segment: SegmentId) -> bool {
+    fn has_chunk(&self, segment: SegmentId) -> bool {
         !matches!(self.store.chunk_index(segment), Ok(None))
     }
 
     /// Records a damaged chunk that the scrubber or a reader found.
-    fn note(&self, segment: SegmentId, chunk_index: u8, why: &str) {
+    fn record_damage(&self, segment: SegmentId, chunk_index: u8, why: &str) {
         if self.state.lock().findings.add(segment, chunk_index) {
             tracing::error!(%segment, chunk = chunk_index, why, "found a damaged chunk");
         }
@@ -109,7 +113,7 @@ impl Scrub {
         let (found_chunks, repaired_chunks, unrepaired_chunks) = state.findings.counts();
         wire::ScrubStatus {
             running: state.running,
-            ordered: state.order.is_some(),
+            ordered: state.requested_rate.is_some(),
             verified_chunks: state.progress.chunks,
             verified_bytes: state.progress.bytes,
             rate_bytes_per_s: if state.running { state.progress.bytes_per_second(now) } else { 0 },
@@ -124,25 +128,25 @@ impl Scrub {
 
     /// Runs scrub passes and housekeeping until the node stops.
     async fn run(self: Arc<Self>) {
-        join(self.verify(), self.keep_house()).await;
+        join(self.verify(), self.run_housekeeping()).await;
     }
 
     /// Runs scheduled and requested passes until the node stops.
     async fn verify(&self) {
         let mut due = Instant::now();
         while !self.stop.is_cancelled() {
-            let (order, turn) = self.next_pass();
-            if order.is_none() && Instant::now() < due {
-                turn.run_until_cancelled(sleep_until(due)).await;
+            let (requested_rate, cancel) = self.next_pass();
+            if requested_rate.is_none() && Instant::now() < due {
+                cancel.run_until_cancelled(sleep_until(due)).await;
                 continue;
             }
             let started = Instant::now();
-            match self.pass(order, &turn).await {
+            match self.pass(requested_rate, &cancel).await {
                 Ok(()) => due = started + self.period,
-                Err(Interrupted::Stopped) => {}
-                Err(Interrupted::Failed(error)) => {
+                Err(PassError::Stopped) => {}
+                Err(PassError::Failed(error)) => {
                     tracing::error!(%error, "scrub pass failed; retrying later");
-                    due = started + RETRY_AFTER;
+                    due = started + RETRY_DELAY;
                 }
             }
         }
@@ -151,23 +155,23 @@ impl Scrub {
     /// Returns the rate limit of the requested pass, if any, and the token that cancels the next pass.
     fn next_pass(&self) -> (Option<u64>, CancellationToken) {
         let state = self.state.lock();
-        (state.order, state.turn.clone())
+        (state.requested_rate, state.cancel.clone())
     }
 
     /// Runs one pass. A scheduled pass resumes at the saved checkpoint. A requested pass resets the checkpoint and
     /// starts from the beginning.
-    async fn pass(&self, order: Option<u64>, turn: &CancellationToken) -> Result<(), Interrupted> {
+    async fn pass(&self, requested_rate: Option<u64>, cancel: &CancellationToken) -> Result<(), PassError> {
         {
             let mut state = self.state.lock();
             (state.running, state.progress) = (true, PassProgress::start(Instant::now()));
         }
-        let place = if order.is_none() { self.kept_place() } else { Place::default() };
-        if order.is_some() {
-            self.keep_place(&place).await;
+        let checkpoint = if requested_rate.is_none() { self.load_checkpoint() } else { Checkpoint::default() };
+        if requested_rate.is_some() {
+            self.save_checkpoint(&checkpoint).await;
         }
-        let passed = Pass::new(self, turn, place).run(order).await;
+        let passed = Pass::new(self, cancel, checkpoint).run(requested_rate).await;
         if passed.is_ok() {
-            self.keep_place(&Place::default()).await;
+            self.save_checkpoint(&Checkpoint::default()).await;
         }
         let mut state = self.state.lock();
         state.running = false;
@@ -176,22 +180,22 @@ impl Scrub {
             state.last_full_pass = Some(Instant::now());
         }
         // A cancelled token means that a new request arrived, possibly while the checkpoint was being saved.
-        if !turn.is_cancelled() {
-            state.order = None;
+        if !cancel.is_cancelled() {
+            state.requested_rate = None;
         }
         passed
     }
 
-    fn leave(&self, generation: u32, why: &str) -> Result<(), StoreError> {
+    fn retire_generation(&self, generation: u32, why: &str) -> Result<(), StoreError> {
         let newest = self.store.generations().last().copied();
         if newest == Some(generation) {
             tracing::error!(generation, why, "found a damaged table; moving logged cells to a new generation");
-            self.store.leave_generation(generation)?;
+            self.store.retire_generation(generation)?;
         }
         Ok(())
     }
 
-    fn note_records(&self, why: Option<String>) {
+    fn set_records_damage(&self, why: Option<String>) {
         let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and restart \
          it to have its chunks rebuilt";
         self.state.lock().damaged_records = why.map(|why| {
@@ -204,5 +208,76 @@ impl Scrub {
         let mut state = self.state.lock();
         state.progress.add(bytes, now);
         state.progress.chunks += chunks;
+    }
+
+    /// Loads the checkpoint of an interrupted pass. Returns the start position if there is no checkpoint.
+    fn load_checkpoint(&self) -> Checkpoint {
+        let kept = |name| self.store.system_record(name).ok().flatten().unwrap_or_default();
+        Checkpoint::from_records(&kept(SCAN_KEY), &kept(CURSOR_KEY))
+    }
+
+    /// Saves a checkpoint without syncing. If a crash loses the checkpoint, some data is verified twice.
+    async fn save_checkpoint(&self, checkpoint: &Checkpoint) {
+        for (name, value) in checkpoint.records() {
+            if let Err(error) = self.store.put_system_record(name, value).await {
+                tracing::warn!(%error, "cannot save the scrub checkpoint");
+            }
+        }
+    }
+
+    /// Periodically removes deleted chunks from the findings and empties retired generations, until the node stops.
+    /// This runs independently of scrub passes, which can take weeks.
+    async fn run_housekeeping(&self) {
+        let mut next_migration = Instant::now();
+        while self.stop.run_until_cancelled(sleep(HOUSEKEEPING_INTERVAL)).await.is_some() {
+            self.forget_deleted();
+            if Instant::now() < next_migration {
+                continue;
+            }
+            if let Err(PassError::Failed(error)) = self.migrate_retired_generations().await {
+                tracing::warn!(%error, "cannot move cells out of a generation with a damaged table; retrying later");
+            }
+            next_migration = Instant::now() + MIGRATION_INTERVAL;
+        }
+    }
+
+    fn forget_deleted(&self) {
+        let again = {
+            let mut state = self.state.lock();
+            state.findings.retain(|segment| self.has_chunk(segment));
+            state.findings.wants_another_pass()
+        };
+        if again {
+            self.request_pass(0);
+        }
+    }
+
+    /// Moves readable cells out of retired generations, then drops the generations that are no longer used.
+    async fn migrate_retired_generations(&self) -> Result<(), PassError> {
+        if self.store.generations().len() < 2 {
+            return Ok(());
+        }
+        let mut cursor = None;
+        loop {
+            let page = run_blocking(&self.store, move |store| store.list(None, cursor, 1024)).await??;
+            for chunk in &page.chunks {
+                if self.stop.is_cancelled() {
+                    return Err(PassError::Stopped);
+                }
+                match move_logged(&self.store, chunk.segment).await {
+                    Ok(_) => {}
+                    Err(error @ (StoreError::WriteFailed { .. } | StoreError::NoSpace { .. })) => {
+                        return Err(error.into());
+                    }
+                    Err(error) => self.record_damage(chunk.segment, chunk.chunk_index, &error.to_string()),
+                }
+            }
+            cursor = page.chunks.last().map(|chunk| chunk.segment);
+            if !page.more {
+                break;
+            }
+        }
+        self.store.drop_retired_generations().await?;
+        Ok(())
     }
 }

@@ -14,26 +14,26 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, InvalidConfig};
 use crate::connectors::Connectors;
-use crate::devices::{Device, Places};
+use crate::devices::{Device, DeviceOptions};
 use crate::fatal::Fatal;
 use crate::guard::NodeGuard;
-use crate::home::Home;
 use crate::identity::IdentityError;
-use crate::node::{Node, Presence};
+use crate::metrics::NodeVitals;
+use crate::node::{Advertisement, Node};
+use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
 use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
-use crate::scrub::Scrubs;
+use crate::scrub::Scrubbers;
 use crate::service::{ChunkService, ControlService};
 use crate::store::{BULK_FROM_BYTES, Compression, LogSyncing, MemoryShares, Store, StoreError, StoreOptions};
 use crate::stores::{DeviceStore, Stores};
-use crate::vitals::NodeVitals;
 
 /// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
 const STREAMS_PER_CONNECTION: u32 = 4_096;
 /// Maximum time that a shutdown waits for in-flight requests. An unresponsive peer would otherwise block it
 /// indefinitely.
-const STOP_LIMIT: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason a node failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ pub struct RunningNode {
     registration: Registration,
     stop: CancellationToken,
     server: JoinHandle<()>,
-    scrubbing: JoinHandle<()>,
+    scrub_task: JoinHandle<()>,
 }
 
 impl RunningNode {
@@ -105,11 +105,11 @@ impl RunningNode {
             let (config, fatal) = (config.clone(), fatal.clone());
             tokio::task::spawn_blocking(move || open(&config, shares, syncing, &fatal)).await
         };
-        let (home, stores) = opened.map_err(|error| RunError::Server(error.to_string()))??;
+        let (node_dir, stores) = opened.map_err(|error| RunError::Server(error.to_string()))??;
         let listening = |source| RunError::Listen { address: config.listen, source };
         let listener = TcpListener::bind(config.listen).await.map_err(listening)?;
         let address = listener.local_addr().map_err(listening)?;
-        let presence = Presence {
+        let advertisement = Advertisement {
             name: config.name.clone(),
             address: config.advertise.clone().unwrap_or_else(|| address.to_string()),
             locality: config.labels(),
@@ -120,8 +120,9 @@ impl RunningNode {
         let peers = Peers::new(Arc::clone(&connectors.nodes));
         let stop = CancellationToken::new();
         let background = Arc::new(RateLimit::new(config.background_bandwidth.as_u64()));
-        let scrubs = Arc::new(Scrubs::new(&stores, config.scrub_period, background, &stop));
-        let node = Node::new(home, stores, presence, shares, (relays, peers), fatal.clone(), Arc::clone(&scrubs))?;
+        let scrubbers = Arc::new(Scrubbers::new(&stores, config.scrub_period, background, &stop));
+        let node =
+            Node::new(node_dir, stores, advertisement, shares, (relays, peers), fatal.clone(), Arc::clone(&scrubbers))?;
         let node = Arc::new(node);
         let (id, incarnation) = (node.id(), node.incarnation());
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
@@ -132,7 +133,7 @@ impl RunningNode {
         let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
         let vitals = NodeVitals::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop);
-        Ok(Self { address, fatal, vitals, registration, stop, server, scrubbing: tokio::spawn(scrubs.run()) })
+        Ok(Self { address, fatal, vitals, registration, stop, server, scrub_task: tokio::spawn(scrubbers.run()) })
     }
 
     /// Returns the address that the node listens on.
@@ -149,20 +150,20 @@ impl RunningNode {
     pub async fn run_until(mut self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
         let ended = tokio::select! {
             cause = self.fatal.raised() => Err(RunError::Disk(cause)),
-            error = self.registration.keep() => Err(error.into()),
-            outcome = &mut self.server => return Err(RunError::Server(ended_early(outcome))),
+            error = self.registration.run() => Err(error.into()),
+            outcome = &mut self.server => return Err(RunError::Server(describe_early_exit(outcome))),
             () = shutdown => Ok(()),
         };
         if ended.is_ok() {
             self.registration.leave().await;
         }
         self.stop.cancel();
-        if let Err(error) = self.scrubbing.await {
+        if let Err(error) = self.scrub_task.await {
             tracing::error!(%error, "the scrubber task failed");
         }
         match self.server.await {
             Ok(()) => ended,
-            outcome => ended.and(Err(RunError::Server(ended_early(outcome)))),
+            outcome => ended.and(Err(RunError::Server(describe_early_exit(outcome)))),
         }
     }
 }
@@ -172,21 +173,21 @@ fn open(
     shares: MemoryShares,
     syncing: LogSyncing,
     fatal: &Fatal,
-) -> Result<(Home, Arc<Stores>), RunError> {
-    let places = Places {
+) -> Result<(NodeDirectory, Arc<Stores>), RunError> {
+    let places = DeviceOptions {
         devices: &config.devices,
         without: &config.without_devices,
         limit_bytes: config.limit.map(|limit| limit.as_u64()),
     };
-    let home = Home::open(&config.dir, &config.name, &places)?;
-    let shares = shares.divided_by(home.devices().len());
-    let open = |device| open_device(&home, device, shares, (config.compression, syncing), fatal);
-    let stores = home.devices().iter().map(open).collect::<Result<_, _>>()?;
-    Ok((home, Arc::new(Stores::new(stores))))
+    let node_dir = NodeDirectory::open(&config.dir, &config.name, &places)?;
+    let shares = shares.divided_by(node_dir.devices().len());
+    let open = |device| open_device(&node_dir, device, shares, (config.compression, syncing), fatal);
+    let stores = node_dir.devices().iter().map(open).collect::<Result<_, _>>()?;
+    Ok((node_dir, Arc::new(Stores::new(stores))))
 }
 
 fn open_device(
-    home: &Home,
+    node_dir: &NodeDirectory,
     device: &Device,
     shares: MemoryShares,
     (compression, syncing): (Compression, LogSyncing),
@@ -195,14 +196,14 @@ fn open_device(
     let options = StoreOptions {
         database: device.database(),
         staging: device.staging(),
-        owner: format!("{} {}", home.identity().node, home.identity().incarnation),
+        owner: format!("{} {}", node_dir.identity().node, node_dir.identity().incarnation),
         limit_bytes: device.limit_bytes(),
         shares,
         bulk_from_bytes: BULK_FROM_BYTES,
         compression,
         syncing,
     };
-    let fatal = if home.devices().len() > 1 { fatal.of_device(device.name()) } else { fatal.clone() };
+    let fatal = if node_dir.devices().len() > 1 { fatal.for_device(device.name()) } else { fatal.clone() };
     let store = Arc::new(Store::open(&options, fatal)?);
     Ok(DeviceStore { device: device.name().to_owned(), store })
 }
@@ -212,10 +213,11 @@ async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop:
     let control = NodeControlServer::new(ControlService::new(node));
     let services =
         Services::default().with(chunks).with(control).behind(door).with_liveness(transport::Liveness::NODE_CLIENTS);
-    transport::serve_tcp(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, STOP_LIMIT).await;
+    transport::serve_tcp(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, SHUTDOWN_TIMEOUT)
+        .await;
 }
 
-fn ended_early(outcome: Result<(), tokio::task::JoinError>) -> String {
+fn describe_early_exit(outcome: Result<(), tokio::task::JoinError>) -> String {
     match outcome {
         Ok(()) => "the server task exited unexpectedly".to_owned(),
         Err(error) => error.to_string(),

@@ -15,7 +15,7 @@ use tonic::Status;
 
 /// Runs `work` to completion even if the client cancels the request. A store operation that is dropped midway would
 /// leave its segment unusable.
-async fn detached<T: Send + 'static>(
+async fn run_detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
     let outcome = tokio::spawn(work).await;

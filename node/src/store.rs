@@ -7,9 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use cairn_codec::Frame;
-use cairn_proto::ids::{SegmentId, TransactionId};
+use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
+use fail::fail_point;
 use parking_lot::Mutex;
+use rocksdb::{Direction, IteratorMode, ReadOptions};
 
 mod cells;
 mod change;
@@ -17,61 +20,59 @@ mod chunk_record;
 mod database;
 mod deletion;
 mod error;
+mod families;
 mod generations;
 mod ingestions;
-mod inspection;
 mod inventory;
 mod key;
-mod mending;
-mod moving;
 mod open_segment;
 mod open_segments;
-mod opening;
 mod placement;
-mod rebuilder;
+mod rebuild_transaction;
 mod reclaim;
-mod record_copies;
 mod recovery;
+mod repair;
 mod reservation;
-mod sealing;
 mod settings;
 mod space;
 mod staging;
-mod system;
-mod table_check;
 mod tally;
 mod verification;
 mod writer;
 
 pub use cells::Cells;
 pub use error::StoreError;
-pub use inspection::{Inspected, Inspector};
+pub use families::RecordFamily;
 pub use inventory::{InventoryPage, ListedChunk};
 pub use key::Position;
-pub use mending::Mending;
 pub use placement::BULK_FROM_BYTES;
-pub use record_copies::RecordCopy;
+pub use repair::{CellStatus, ChunkRepair, Inspector};
 pub use settings::{Compression, MemoryShares};
 pub use space::Usage;
-pub use table_check::TableReport;
 pub(crate) use tally::CellMark;
 pub use tally::Tally;
-pub use verification::{ScanStep, Verdict};
+pub use verification::{ScanStep, TableReport, VerifyResult};
 pub use writer::LogSyncing;
 
 use crate::fatal::Fatal;
-use change::{Change, LoggedFamily};
+use change::Change;
 use chunk_record::ChunkRecord;
-use database::Database;
+use database::{Database, read_failure};
+use families::LoggedFamily;
 use key::chunks;
 use open_segment::{OpenSegment, SegmentProgress, StoreContext};
 use open_segments::OpenSegments;
-pub(crate) use rebuilder::rebuilder;
+use rebuild_transaction::is_same_writer;
+pub(crate) use rebuild_transaction::rebuild_transaction;
 use reclaim::Reclaimer;
-use space::Space;
+use space::SpaceTracker;
 use staging::StagingArea;
-use table_check::Suspects;
+use verification::DamagedTables;
 use writer::{Durability, Writer};
+
+/// The former name of [`ChunkRepair`].
+#[deprecated(note = "renamed to `ChunkRepair`")]
+pub type Mending = ChunkRepair;
 
 /// The paths, limits and settings of a store.
 #[derive(Debug, Clone)]
@@ -117,18 +118,18 @@ pub struct Store {
     reclaimer: Reclaimer,
     context: Arc<StoreContext>,
     segments: OpenSegments,
-    space: Space,
+    space: SpaceTracker,
     sealed_chunks: AtomicU64,
-    failing: Mutex<Option<String>>,
+    last_write_error: Mutex<Option<String>>,
     /// Held while the record of a sealed chunk is changed or deleted.
-    sealed_changes: tokio::sync::Mutex<()>,
-    suspects: Mutex<Suspects>,
+    record_lock: tokio::sync::Mutex<()>,
+    damaged_tables: Mutex<DamagedTables>,
 }
 
 impl Store {
     /// Opens the store and discards the unsealed data of the previous process. Blocks on disk I/O.
     pub fn open(options: &StoreOptions, fatal: Fatal) -> Result<Self, StoreError> {
-        let unreadable = |error| recovery::refused_if_unreadable(&options.database, error);
+        let unreadable = |error| recovery::to_open_error(&options.database, error);
         let database =
             Arc::new(Database::open(&options.database, options.shares, options.compression).map_err(unreadable)?);
         recovery::check_owner(&database, &options.owner).map_err(unreadable)?;
@@ -138,7 +139,7 @@ impl Store {
         for &(segment, bytes) in &recovered.dropped {
             reclaimer.dropped(segment, bytes);
         }
-        reclaimer.left_over(recovered.left_over);
+        reclaimer.unreclaimed(recovered.unreclaimed);
         if !recovered.dropped.is_empty() {
             tracing::info!(segments = recovered.dropped.len(), "discarded unsealed segments from the previous run");
         }
@@ -146,7 +147,7 @@ impl Store {
             writer: start_writer(options, &database, &fatal)?,
             reclaimer,
             segments: OpenSegments::default(),
-            space: Space::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?,
+            space: SpaceTracker::open(Arc::clone(&database), options.limit_bytes, options.shares.headroom_bytes())?,
             context: Arc::new(StoreContext {
                 database,
                 staging,
@@ -155,9 +156,9 @@ impl Store {
                 fatal,
             }),
             sealed_chunks: AtomicU64::new(recovered.sealed_chunks),
-            failing: Mutex::new(None),
-            sealed_changes: tokio::sync::Mutex::default(),
-            suspects: Mutex::default(),
+            last_write_error: Mutex::new(None),
+            record_lock: tokio::sync::Mutex::default(),
+            damaged_tables: Mutex::default(),
         })
     }
 
@@ -170,13 +171,55 @@ impl Store {
         frames: Vec<Frame>,
         may_open: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.let_in(&frames)?;
+        self.admit_write(&frames)?;
         let segment = self.open_segment(target, may_open)?;
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
         segment.accept_attempt(&mut progress, target.attempt)?;
-        let changes = self.absorb(&segment, &mut progress, frames).await?;
+        let changes = self.append(&segment, &mut progress, frames).await?;
         self.write_buffered(&segment, &mut progress, changes).await
+    }
+
+    /// Stores the final cells and seals the chunk, so that it accepts no more cells. The cells and the chunk record,
+    /// which includes `commit`, are durable on return. Repeating the call returns the same result.
+    pub async fn seal(
+        &self,
+        target: &Target,
+        frames: Vec<Frame>,
+        expected: &Tally,
+        commit: Bytes,
+        may_open: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<Tally, StoreError> {
+        let opened = if frames.is_empty() {
+            self.segments.find(target.segment, target.transaction, target.chunk_index)
+        } else {
+            self.admit_write(&frames)?;
+            self.open_segment(target, may_open).map(Some)
+        };
+        // Check the record after the open segments, so that a concurrent seal is not missed.
+        if let Some(tally) = self.sealed(target, expected)? {
+            return Ok(tally);
+        }
+        let segment = opened?.ok_or_else(|| mismatch(&Tally::EMPTY, expected))?;
+        let mut progress = segment.progress().await;
+        if let Some(record) = progress.sealed() {
+            return check_repeated_seal(target, record, expected);
+        }
+        segment.require_writing(&progress)?;
+        segment.accept_attempt(&mut progress, target.attempt)?;
+        let changes = self.append(&segment, &mut progress, frames).await?;
+        if progress.tally() != *expected {
+            let error = mismatch(&progress.tally(), expected);
+            self.write_buffered(&segment, &mut progress, changes).await?;
+            return Err(error);
+        }
+        self.write_sealed(&segment, &mut progress, changes, commit).await
+    }
+
+    /// Returns the result for a repeated seal, or `None` if the segment is not sealed in this store. The result does
+    /// not depend on the current boot or session.
+    pub fn sealed(&self, target: &Target, expected: &Tally) -> Result<Option<Tally>, StoreError> {
+        self.record(target.segment)?.map(|record| check_repeated_seal(target, &record, expected)).transpose()
     }
 
     /// Returns a reader for a sealed chunk. Fails with `Stale` if the chunk's digest differs from `digest`.
@@ -205,7 +248,7 @@ impl Store {
         let mut progress = segment.progress().await;
         segment.require_writing(&progress)?;
         if let Err(error) = progress.close_tables_through(last_stripe, &self.context).await {
-            progress.break_off(&error);
+            progress.mark_broken(&error);
             return Err(error);
         }
         Ok(segment.cells(&progress, &self.context))
@@ -222,8 +265,8 @@ impl Store {
     }
 
     /// Returns the space reserved for further writes to open segments.
-    pub fn expected_bytes(&self) -> u64 {
-        self.segments.expected_bytes()
+    pub fn reserved_bytes(&self) -> u64 {
+        self.segments.reserved_bytes()
     }
 
     /// Opens a segment for writing without storing any cells. `may_open` is called as in [`Self::put`].
@@ -238,10 +281,10 @@ impl Store {
 
     /// Returns the reason the store currently refuses writes, if it does.
     pub fn refuses_writes(&self) -> Option<String> {
-        if let Some(why) = self.failing.lock().clone() {
+        if let Some(why) = self.last_write_error.lock().clone() {
             return Some(why);
         }
-        self.require_room().err().map(|error| error.to_string())
+        self.require_free_space().err().map(|error| error.to_string())
     }
 
     /// Returns true if the database was opened with lossy recovery, so that chunks may be missing cells.
@@ -255,8 +298,8 @@ impl Store {
     }
 
     /// Fails if there is not enough free space for a small write.
-    pub fn require_room(&self) -> Result<(), StoreError> {
-        self.space.require_room(self.context.staging.staged_bytes())
+    pub fn require_free_space(&self) -> Result<(), StoreError> {
+        self.space.require_free_space(self.context.staging.staged_bytes())
     }
 
     /// Returns the number of segments that are open for writing.
@@ -264,9 +307,47 @@ impl Store {
         self.segments.count()
     }
 
-    fn let_in(&self, frames: &[Frame]) -> Result<(), StoreError> {
+    /// Lists up to `limit` sealed chunks after `start_after`, optionally filtered by session. Blocks on disk I/O.
+    pub fn list(
+        &self,
+        session: Option<SessionId>,
+        start_after: Option<SegmentId>,
+        limit: usize,
+    ) -> Result<InventoryPage, StoreError> {
+        let mut segments = self.listed_segments(session, start_after, limit + 1)?;
+        let more = segments.len() > limit;
+        segments.truncate(limit);
+        let mut chunks = Vec::with_capacity(segments.len());
+        for segment in segments {
+            // Skip a chunk that was deleted after its key was read.
+            if let Some(record) = self.record(segment)? {
+                let ChunkRecord { transaction, chunk_index, tally, commit, .. } = record;
+                chunks.push(ListedChunk { segment, transaction, chunk_index, tally, commit });
+            }
+        }
+        Ok(InventoryPage { chunks, more })
+    }
+
+    /// Reads the system record called `name`, if it exists.
+    pub fn system_record(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
+        self.context.database.record(LoggedFamily::System, name.as_bytes())
+    }
+
+    /// Writes a system record without syncing, so a crash may lose the update.
+    pub async fn put_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        let change = Change::Put { family: LoggedFamily::System, key: name.as_bytes().to_vec(), value };
+        self.write(vec![change], Durability::Buffered).await
+    }
+
+    /// Writes a system record and syncs it to disk.
+    pub async fn put_system_record_synced(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        let change = Change::Put { family: LoggedFamily::System, key: name.as_bytes().to_vec(), value };
+        self.write(vec![change], Durability::Synced).await
+    }
+
+    fn admit_write(&self, frames: &[Frame]) -> Result<(), StoreError> {
         let bytes = frames.iter().map(|frame| frame.bytes().len() as u64).sum();
-        self.space.let_in(bytes, self.context.staging.staged_bytes())
+        self.space.admit_write(bytes, self.context.staging.staged_bytes())
     }
 
     fn open_segment(
@@ -284,14 +365,14 @@ impl Store {
         })
     }
 
-    async fn absorb(
+    async fn append(
         &self,
         segment: &OpenSegment,
         progress: &mut SegmentProgress,
         frames: Vec<Frame>,
     ) -> Result<Vec<Change>, StoreError> {
-        let absorbed = segment.absorb(progress, frames, &self.context).await;
-        absorbed.inspect_err(|error| progress.break_off(error))
+        let appended = segment.append(progress, frames, &self.context).await;
+        appended.inspect_err(|error| progress.mark_broken(error))
     }
 
     async fn write_buffered(
@@ -301,24 +382,86 @@ impl Store {
         mut changes: Vec<Change>,
     ) -> Result<(), StoreError> {
         if !changes.is_empty() {
-            changes.extend(segment.note(progress));
+            changes.extend(segment.open_marker(progress));
             let written = self.write(changes, Durability::Buffered).await;
-            written.inspect_err(|error| progress.break_off(error))?;
-            progress.noted();
+            written.inspect_err(|error| progress.mark_broken(error))?;
+            progress.set_marker_written();
         }
-        progress.settle();
+        progress.finish_write();
         Ok(())
     }
 
     async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
         let written = self.writer.write(changes, durability).await;
-        *self.failing.lock() = written.as_ref().err().map(ToString::to_string);
+        *self.last_write_error.lock() = written.as_ref().err().map(ToString::to_string);
         written
     }
 
     fn record(&self, segment: SegmentId) -> Result<Option<ChunkRecord>, StoreError> {
         let bytes = self.context.database.record(LoggedFamily::Chunks, &chunks::record(segment))?;
         bytes.map(|bytes| ChunkRecord::decode(&bytes)).transpose()
+    }
+
+    async fn write_sealed(
+        &self,
+        segment: &OpenSegment,
+        progress: &mut SegmentProgress,
+        mut changes: Vec<Change>,
+        commit: Bytes,
+    ) -> Result<Tally, StoreError> {
+        let closed = progress.close_tables(&self.context).await;
+        closed.inspect_err(|error| progress.mark_broken(error))?;
+        let record = segment.record(progress, commit);
+        changes.extend(segment.seal_changes(progress, &record));
+        let written = self.write(changes, Durability::Synced).await;
+        written.inspect_err(|error| progress.mark_broken(error))?;
+        let tally = record.tally;
+        progress.seal(record);
+        self.segments.forget(segment.id);
+        self.sealed_chunks.fetch_add(1, Ordering::Relaxed);
+        fail_point!("chunk-sealed", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        Ok(tally)
+    }
+
+    /// Calls `visit` with the record of every sealed chunk. Blocks on disk I/O.
+    fn for_each_record(&self, mut visit: impl FnMut(&ChunkRecord)) -> Result<(), StoreError> {
+        let database = &self.context.database;
+        let family = database.logged(LoggedFamily::Chunks);
+        let mut records = database.rocks().raw_iterator_cf_opt(&family, settings::scan());
+        let prefix = chunks::record_prefix();
+        records.seek(&prefix);
+        while let Some((_, value)) = records.item().filter(|(key, _)| key.starts_with(&prefix)) {
+            visit(&ChunkRecord::decode(value)?);
+            records.next();
+        }
+        records.status().map_err(|error| read_failure(&error))
+    }
+
+    fn listed_segments(
+        &self,
+        session: Option<SessionId>,
+        start_after: Option<SegmentId>,
+        limit: usize,
+    ) -> Result<Vec<SegmentId>, StoreError> {
+        let prefix = session.map_or_else(chunks::record_prefix, chunks::session_prefix);
+        let mut from = prefix.clone();
+        if let Some(segment) = start_after {
+            from.extend_from_slice(segment.as_bytes());
+            from.push(0);
+        }
+        let database = &self.context.database;
+        let family = database.logged(LoggedFamily::Chunks);
+        let mut segments = Vec::new();
+        let mode = IteratorMode::From(&from, Direction::Forward);
+        for entry in database.rocks().iterator_cf_opt(&family, ReadOptions::default(), mode) {
+            let (key, _) = entry.map_err(|error| read_failure(&error))?;
+            if !key.starts_with(&prefix) || segments.len() >= limit {
+                break;
+            }
+            let why = || StoreError::DamagedRecord { why: format!("invalid chunk key of length {}", key.len()) };
+            segments.push(chunks::segment(&key).ok_or_else(why)?);
+        }
+        Ok(segments)
     }
 }
 
@@ -330,4 +473,24 @@ impl Drop for Store {
     fn drop(&mut self) {
         self.context.ingestions.wait();
     }
+}
+
+/// Returns the chunk's tally if a repeated seal matches the existing record, and an error otherwise.
+fn check_repeated_seal(target: &Target, record: &ChunkRecord, expected: &Tally) -> Result<Tally, StoreError> {
+    if !is_same_writer(record.transaction, target.transaction) || record.chunk_index != target.chunk_index {
+        return Err(StoreError::AlreadySealed { segment: target.segment });
+    }
+    if record.tally == *expected { Ok(record.tally) } else { Err(mismatch(&record.tally, expected)) }
+}
+
+fn mismatch(held: &Tally, expected: &Tally) -> StoreError {
+    let why = format!(
+        "the stored chunk (cells: {}, bytes: {}) does not match the writer's totals (cells: {}, bytes: {}){}",
+        held.cells,
+        held.length_bytes,
+        expected.cells,
+        expected.length_bytes,
+        if held.digest == expected.digest { "" } else { "; the digests differ" },
+    );
+    StoreError::SealMismatch { why }
 }

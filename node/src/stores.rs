@@ -4,8 +4,8 @@
 //! chosen only for a new segment. Deletions and session revocations go to every device, so a delayed write cannot
 //! bypass them.
 
-mod choice;
-mod listing;
+mod device_choice;
+mod inventory;
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use crate::store::{Cells, InventoryPage, Store, StoreError, Tally, Target};
-use choice::{Room, choose};
+use device_choice::{DeviceSpace, choose};
 
 /// A store and the name of its device.
 #[derive(Clone)]
@@ -32,14 +32,14 @@ pub struct DeviceStore {
 pub struct Stores {
     devices: Vec<DeviceStore>,
     /// Held while a device is chosen, so that a segment is never opened on two devices.
-    opening: Mutex<()>,
+    placement_lock: Mutex<()>,
 }
 
 impl Stores {
     /// Combines the given stores. Panics if `devices` is empty.
     pub fn new(devices: Vec<DeviceStore>) -> Self {
         assert!(!devices.is_empty(), "a node needs at least one device");
-        Self { devices, opening: Mutex::default() }
+        Self { devices, placement_lock: Mutex::default() }
     }
 
     /// Returns the store of each device.
@@ -55,7 +55,7 @@ impl Stores {
         frames: Vec<Frame>,
         may_open: impl Fn() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.opened(target, &may_open)?.put(target, frames, may_open).await
+        self.open_store(target, &may_open)?.put(target, frames, may_open).await
     }
 
     /// Calls [`Store::seal`] on the segment's device. A new segment goes to the device with the largest fraction of
@@ -69,34 +69,34 @@ impl Stores {
         may_open: impl Fn() -> Result<(), StoreError>,
     ) -> Result<Tally, StoreError> {
         let store = if frames.is_empty() {
-            self.holder(target.segment)?.unwrap_or_else(|| self.first())
+            self.find_store(target.segment)?.unwrap_or_else(|| self.first())
         } else {
-            self.opened(target, &may_open)?
+            self.open_store(target, &may_open)?
         };
         store.seal(target, frames, expected, commit, may_open).await
     }
 
     /// Calls [`Store::sealed`] on the segment's device.
     pub fn sealed(&self, target: &Target, expected: &Tally) -> Result<Option<Tally>, StoreError> {
-        self.holder(target.segment)?.map_or(Ok(None), |store| store.sealed(target, expected))
+        self.find_store(target.segment)?.map_or(Ok(None), |store| store.sealed(target, expected))
     }
 
     /// Calls [`Store::sealed_cells`] on the segment's device.
     pub fn sealed_cells(&self, segment: SegmentId, chunk_index: u8, digest: &[u8; 32]) -> Result<Cells, StoreError> {
-        let store = self.holder(segment)?.ok_or(StoreError::NotFound { segment })?;
+        let store = self.find_store(segment)?.ok_or(StoreError::NotFound { segment })?;
         store.sealed_cells(segment, chunk_index, digest)
     }
 
     /// Calls [`Store::unsealed_cells_through`] on the segment's device.
     pub async fn unsealed_cells_through(&self, target: &Target, last_stripe: u32) -> Result<Cells, StoreError> {
         let segment = target.segment;
-        let store = self.holder(segment)?.ok_or(StoreError::NotFound { segment })?;
+        let store = self.find_store(segment)?.ok_or(StoreError::NotFound { segment })?;
         store.unsealed_cells_through(target, last_stripe).await
     }
 
     /// Returns the store in which the segment is open or sealed, if any. On a node with a single device, always returns
     /// that device's store.
-    pub fn holder(&self, segment: SegmentId) -> Result<Option<&Arc<Store>>, StoreError> {
+    pub fn find_store(&self, segment: SegmentId) -> Result<Option<&Arc<Store>>, StoreError> {
         if let [only] = self.devices.as_slice() {
             return Ok(Some(&only.store));
         }
@@ -143,8 +143,9 @@ impl Stores {
         start_after: Option<SegmentId>,
         limit: usize,
     ) -> Result<InventoryPage, StoreError> {
-        let pages = self.stores().map(|store| listing::begun(|| store.list(session, start_after, limit)));
-        Ok(listing::merge(pages.collect::<Result<_, _>>()?, limit))
+        let pages =
+            self.stores().map(|store| inventory::first_nonempty_page(|| store.list(session, start_after, limit)));
+        Ok(inventory::merge(pages.collect::<Result<_, _>>()?, limit))
     }
 
     /// Returns the number of sealed chunks on all devices.
@@ -176,7 +177,7 @@ impl Stores {
                 name: device.clone(),
                 limit_bytes: usage.limit_bytes,
                 used_bytes: usage.used_bytes,
-                reserved_bytes: store.expected_bytes(),
+                reserved_bytes: store.reserved_bytes(),
             })
         };
         self.devices.iter().map(usage).collect()
@@ -188,13 +189,13 @@ impl Stores {
     }
 
     /// Writes a system record to every device and syncs it to disk.
-    pub async fn keep_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
-        all(join_all(self.stores().map(|store| store.keep_system_record(name, value.clone()))).await)
+    pub async fn put_system_record_synced(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        all(join_all(self.stores().map(|store| store.put_system_record_synced(name, value.clone()))).await)
     }
 
     /// Writes a system record to every device without syncing, so a crash may lose the update.
-    pub async fn note_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
-        all(join_all(self.stores().map(|store| store.note_system_record(name, value.clone()))).await)
+    pub async fn put_system_record(&self, name: &str, value: Bytes) -> Result<(), StoreError> {
+        all(join_all(self.stores().map(|store| store.put_system_record(name, value.clone()))).await)
     }
 
     fn stores(&self) -> impl Iterator<Item = &Arc<Store>> {
@@ -206,38 +207,38 @@ impl Stores {
     }
 
     /// Returns the store that holds the target's segment. Opens a new segment on the best device if necessary.
-    fn opened(
+    fn open_store(
         &self,
         target: &Target,
         may_open: impl Fn() -> Result<(), StoreError>,
     ) -> Result<&Arc<Store>, StoreError> {
-        if let Some(store) = self.holder(target.segment)? {
+        if let Some(store) = self.find_store(target.segment)? {
             return Ok(store);
         }
-        let _opening = self.opening.lock();
-        if let Some(store) = self.holder(target.segment)? {
+        let _opening = self.placement_lock.lock();
+        if let Some(store) = self.find_store(target.segment)? {
             return Ok(store);
         }
-        let store = &self.devices[choose(&self.rooms()?)].store;
+        let store = &self.devices[choose(&self.spaces()?)].store;
         // Fail before opening the segment if the device is full.
-        store.require_room()?;
+        store.require_free_space()?;
         store.begin(target, may_open)?;
         Ok(store)
     }
 
-    fn rooms(&self) -> Result<Vec<Room<'_>>, StoreError> {
-        self.devices.iter().map(Room::of).collect()
+    fn spaces(&self) -> Result<Vec<DeviceSpace<'_>>, StoreError> {
+        self.devices.iter().map(DeviceSpace::of).collect()
     }
 }
 
-impl<'a> Room<'a> {
+impl<'a> DeviceSpace<'a> {
     fn of(DeviceStore { device, store }: &'a DeviceStore) -> Result<Self, StoreError> {
         let usage = store.usage()?;
         Ok(Self {
             device,
             limit_bytes: usage.limit_bytes,
-            taken_bytes: usage.used_bytes.saturating_add(store.expected_bytes()),
-            takes_writes: store.refuses_writes().is_none(),
+            taken_bytes: usage.used_bytes.saturating_add(store.reserved_bytes()),
+            accepts_writes: store.refuses_writes().is_none(),
         })
     }
 }

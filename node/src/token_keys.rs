@@ -7,11 +7,11 @@ use parking_lot::RwLock;
 /// The keys for verifying read tokens, as received from the elected master. All tokens are refused until the first
 /// heartbeat arrives.
 #[derive(Debug, Default)]
-pub(crate) struct HeardTokenKeys(RwLock<Option<TokenKeys>>);
+pub(crate) struct TokenVerifier(RwLock<Option<TokenKeys>>);
 
-impl HeardTokenKeys {
+impl TokenVerifier {
     /// Stores the keys from a heartbeat. Format 1 masters issue no tokens and send `None`, which disables the check.
-    pub(crate) fn hear(&self, keys: Option<TokenKeys>) {
+    pub(crate) fn update(&self, keys: Option<TokenKeys>) {
         let keys = keys.unwrap_or_default();
         if self.0.read().as_ref() != Some(&keys) {
             *self.0.write() = Some(keys);
@@ -38,17 +38,17 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::TokenKeys;
 
-    use super::HeardTokenKeys;
+    use super::TokenVerifier;
 
     #[test]
-    fn read_token_check_fails_until_a_master_has_been_heard() {
-        let (heard, segment) = (HeardTokenKeys::default(), SegmentId::generate());
-        let check = |token: &[u8]| heard.check(segment.as_bytes(), token).is_ok();
+    fn token_check_fails_before_first_heartbeat() {
+        let (verifier, segment) = (TokenVerifier::default(), SegmentId::generate());
+        let check = |token: &[u8]| verifier.check(segment.as_bytes(), token).is_ok();
         assert!(!check(&[]));
-        heard.hear(None);
+        verifier.update(None);
         assert!(check(&[]), "format 1 masters issue no tokens");
         let keys = TokenKeys::default().renewed([1; 32]);
-        heard.hear(Some(keys.clone()));
-        assert!(!check(&[]) && check(&keys.sign(segment).unwrap()) && check(&heard.sign(segment)));
+        verifier.update(Some(keys.clone()));
+        assert!(!check(&[]) && check(&keys.sign(segment).unwrap()) && check(&verifier.sign(segment)));
     }
 }

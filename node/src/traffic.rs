@@ -4,12 +4,12 @@ use cairn_proto::wire::Traffic;
 
 /// Counters of the cell bytes that clients have read and written since the process started.
 #[derive(Debug, Default)]
-pub(crate) struct TrafficCount {
+pub(crate) struct TrafficCounters {
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
 }
 
-impl TrafficCount {
+impl TrafficCounters {
     pub(crate) fn read(&self, bytes: u64) {
         self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
     }

@@ -2,16 +2,14 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_proto::ids::DeviceId;
+use cairn_proto::ids::{DeviceId, NodeId};
 use cairn_proto::storage::{create_data_dir, sync_dir};
 use fail::fail_point;
 
 use super::device_file::DeviceFile;
-use super::error::DeviceError;
-use super::examination::io_error;
-use super::{DATABASE_FOLDER, DEVICE_LOCK, SOLE_DEVICE, STAGING_FOLDER};
+use super::error::{DeviceError, io_error};
+use super::{DATABASE_DIR, DEVICE_LOCK, IMPLICIT_DEVICE_NAME, STAGING_DIR};
 use crate::device_config::DeviceConfig;
-use crate::identity::Identity;
 
 /// A device directory that is locked by this process.
 #[derive(Debug)]
@@ -25,8 +23,8 @@ pub struct Device {
 
 impl Device {
     /// Returns the implicit device of a node that stores its chunks in the node directory.
-    pub(crate) fn sole(dir: &Path, limit_bytes: Option<u64>) -> Self {
-        Self { name: SOLE_DEVICE.to_owned(), dir: dir.to_owned(), limit_bytes, _lock: None }
+    pub(crate) fn implicit(dir: &Path, limit_bytes: Option<u64>) -> Self {
+        Self { name: IMPLICIT_DEVICE_NAME.to_owned(), dir: dir.to_owned(), limit_bytes, _lock: None }
     }
 
     pub(crate) fn open(config: &DeviceConfig) -> Result<Self, DeviceError> {
@@ -36,15 +34,18 @@ impl Device {
     }
 
     /// Initializes a directory as a new device of the given node. The device file is durable on return.
-    pub(crate) fn form(config: &DeviceConfig, identity: &Identity) -> Result<(DeviceId, Self), DeviceError> {
+    pub(crate) fn initialize(
+        config: &DeviceConfig,
+        node: NodeId,
+        node_name: &str,
+    ) -> Result<(DeviceId, Self), DeviceError> {
         create_data_dir(&config.dir).map_err(io_error(&config.dir))?;
         if let Some(parent) = config.dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent).map_err(io_error(parent))?;
         }
         let formed = Self::open(config)?;
         let device = DeviceId::generate();
-        let (node, node_name) = (identity.node, identity.name.clone());
-        DeviceFile { device, name: config.name.clone(), node, node_name }.write(&config.dir)?;
+        DeviceFile { device, name: config.name.clone(), node, node_name: node_name.to_owned() }.write(&config.dir)?;
         tracing::info!(device = config.name, id = %device, dir = %config.dir.display(), "initialized a new device");
         fail_point!("device-formed", |_| Err(io_error(&config.dir)(io::ErrorKind::Interrupted.into())));
         Ok((device, formed))
@@ -62,13 +63,13 @@ impl Device {
 
     /// Returns the path of the database directory.
     pub fn database(&self) -> PathBuf {
-        self.dir.join(DATABASE_FOLDER)
+        self.dir.join(DATABASE_DIR)
     }
 
     /// Returns the directory in which tables are written before ingestion. It is on the same file system as the
     /// database, so ingestion does not copy the tables.
     pub fn staging(&self) -> PathBuf {
-        self.dir.join(STAGING_FOLDER)
+        self.dir.join(STAGING_DIR)
     }
 }
 

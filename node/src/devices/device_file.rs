@@ -5,15 +5,12 @@ use cairn_proto::ids::{DeviceId, NodeId};
 use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
-use super::error::DeviceError;
-use super::examination::io_error;
-
-/// Format version of a device directory. Increase it whenever an older binary could misread the contents.
-pub(super) const DEVICE_FORMAT: u32 = 1;
+use super::DEVICE_FORMAT;
+use super::error::{DeviceError, io_error};
 
 pub(super) const DEVICE_FILE: &str = "device.toml";
 /// Temporary file that remains if the process crashes while writing the device file.
-pub(super) const DEVICE_DRAFT: &str = "device.toml.new";
+pub(super) const DEVICE_TEMP_FILE: &str = "device.toml.new";
 
 /// The contents of `device.toml`, which identify a device and its node. The cluster id is in the node's identity file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +23,7 @@ pub(crate) struct DeviceFile {
 }
 
 #[derive(Serialize, Deserialize)]
-struct DeviceText {
+struct DeviceToml {
     format: u32,
     name: String,
     device: String,
@@ -35,7 +32,7 @@ struct DeviceText {
 }
 
 #[derive(Deserialize)]
-struct FormatText {
+struct FormatHeader {
     format: u32,
 }
 
@@ -45,11 +42,11 @@ impl DeviceFile {
         let path = dir.join(DEVICE_FILE);
         let text = fs::read_to_string(&path).map_err(io_error(&path))?;
         let damaged = |why: String| DeviceError::Damaged { path: path.clone(), why };
-        let format = toml::from_str::<FormatText>(&text).map_err(|error| damaged(error.message().to_owned()))?.format;
+        let format = toml::from_str::<FormatHeader>(&text).map_err(|error| damaged(error.message().to_owned()))?.format;
         if format > DEVICE_FORMAT {
-            return Err(DeviceError::Newer { dir: dir.into(), found: format });
+            return Err(DeviceError::UnsupportedFormat { dir: dir.into(), found: format });
         }
-        let text = toml::from_str::<DeviceText>(&text).map_err(|error| damaged(error.message().to_owned()))?;
+        let text = toml::from_str::<DeviceToml>(&text).map_err(|error| damaged(error.message().to_owned()))?;
         let id = |error: uuid::Error| damaged(error.to_string());
         Ok(Self {
             device: text.device.parse().map_err(id)?,
@@ -61,7 +58,7 @@ impl DeviceFile {
 
     /// Writes the device file atomically, and syncs both the file and its directory.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), DeviceError> {
-        let text = DeviceText {
+        let text = DeviceToml {
             format: DEVICE_FORMAT,
             name: self.name.clone(),
             device: self.device.to_string(),
@@ -84,7 +81,7 @@ mod tests {
     use crate::devices::DeviceError;
 
     #[test]
-    fn a_device_file_is_read_as_it_was_written_or_refused_at_every_length() {
+    fn device_file_round_trips_and_rejects_truncation() {
         let dir = tempfile::tempdir().unwrap();
         let (device, node) = (DeviceId::generate(), NodeId::generate());
         let file = DeviceFile { device, name: "fast".to_owned(), node, node_name: "node-1".to_owned() };
@@ -97,6 +94,6 @@ mod tests {
             assert!(matches!(DeviceFile::read(dir.path()), Err(DeviceError::Damaged { .. })), "{length}");
         }
         fs::write(&path, "format = 2\nshape = 7\n").unwrap();
-        assert!(matches!(DeviceFile::read(dir.path()), Err(DeviceError::Newer { found: 2, .. })));
+        assert!(matches!(DeviceFile::read(dir.path()), Err(DeviceError::UnsupportedFormat { found: 2, .. })));
     }
 }

@@ -1,7 +1,7 @@
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::device_file::DEVICE_FORMAT;
+use super::DEVICE_FORMAT;
 
 /// An error that prevents a node from using its devices. The data on the devices is left unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum DeviceError {
         dir: PathBuf,
     },
     /// The device file cannot be parsed.
-    #[error("{path} is damaged ({why}); restore the file, or {}", giving_up("NAME"))]
+    #[error("{path} is damaged ({why}); restore the file, or {}", removal_hint("NAME"))]
     Damaged {
         /// The path of the device file.
         path: PathBuf,
@@ -31,8 +31,10 @@ pub enum DeviceError {
         why: String,
     },
     /// The device was written by a newer version of Cairn.
-    #[error("{dir} has format {found}, but this version supports only formats up to {DEVICE_FORMAT}; run a newer version")]
-    Newer {
+    #[error(
+        "{dir} has format {found}, but this version supports only formats up to {DEVICE_FORMAT}; run a newer version"
+    )]
+    UnsupportedFormat {
         /// The device directory.
         dir: PathBuf,
         /// The format version in the device file.
@@ -51,7 +53,10 @@ pub enum DeviceError {
         missing: &'static str,
     },
     /// The directory of a known device is empty or does not exist.
-    #[error("device {name} is missing: {dir} is empty or does not exist. Mount its disk there; if the disk is lost, {}", giving_up(name))]
+    #[error(
+        "device {name} is missing: {dir} is empty or does not exist. Mount its disk there; if the disk is lost, {}",
+        removal_hint(name)
+    )]
     Missing {
         /// The device name.
         name: String,
@@ -59,14 +64,16 @@ pub enum DeviceError {
         dir: PathBuf,
     },
     /// A known device is missing from the configuration.
-    #[error("device {name} is no longer in the configuration; add it back, or {}", giving_up(name))]
+    #[error("device {name} is no longer in the configuration; add it back, or {}", removal_hint(name))]
     NotConfigured {
         /// The device name.
         name: String,
     },
     /// The node directory holds chunks but is not listed in `devices`.
-    #[error("{dir} holds chunks of this node but is not listed in devices; add {{ name = \"{name}\", dir = \"{dir}\" }}")]
-    Undivided {
+    #[error(
+        "{dir} holds chunks of this node but is not listed in devices; add {{ name = \"{name}\", dir = \"{dir}\" }}"
+    )]
+    NodeDirNotListed {
         /// The node directory.
         dir: PathBuf,
         /// The suggested device name.
@@ -74,7 +81,7 @@ pub enum DeviceError {
     },
     /// The device directory contains unrelated files.
     #[error("{dir} is not a device and is not empty (it contains {what}); use an empty directory for device {name}")]
-    Occupied {
+    NotEmpty {
         /// The device name.
         name: String,
         /// The device directory.
@@ -84,7 +91,7 @@ pub enum DeviceError {
     },
     /// The device belongs to another node.
     #[error("{dir} is a device of {theirs}, not of this node; check whether the disks of two nodes were swapped")]
-    OtherNode {
+    WrongNode {
         /// The device directory.
         dir: PathBuf,
         /// The node that owns the device.
@@ -92,7 +99,7 @@ pub enum DeviceError {
     },
     /// The device was initialized under a different name.
     #[error("{dir} holds device {found}, but is configured as device {name}; check whether two disks were swapped")]
-    OtherDevice {
+    WrongDevice {
         /// The device directory.
         dir: PathBuf,
         /// The name in the device file.
@@ -101,9 +108,11 @@ pub enum DeviceError {
         name: String,
     },
     /// The device was removed with `--without-device`, and its chunks are rebuilt elsewhere.
-    #[error("device {name} was permanently removed from this node and its chunks are obsolete; empty {dir} to reuse \
-     the disk")]
-    GivenUp {
+    #[error(
+        "device {name} was permanently removed from this node and its chunks are obsolete; empty {dir} to reuse \
+     the disk"
+    )]
+    Removed {
         /// The device name.
         name: String,
         /// The device directory.
@@ -111,7 +120,7 @@ pub enum DeviceError {
     },
     /// The paths of two devices resolve to the same directory.
     #[error("devices {one} and {other} both resolve to the directory {dir}; give each device its own directory")]
-    SameDirectory {
+    DuplicateDirectory {
         /// The name of the first device.
         one: String,
         /// The name of the second device.
@@ -121,12 +130,17 @@ pub enum DeviceError {
     },
     /// All devices were removed, so the node cannot store chunks.
     #[error("the node has no devices left; configure a new device with an empty directory")]
-    NoneLeft,
+    NoDevices,
 }
 
-fn giving_up(name: &str) -> String {
+fn removal_hint(name: &str) -> String {
     format!(
         "start the node with --without-device {name} to remove the device permanently and rebuild its chunks \
          elsewhere"
     )
+}
+
+pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> DeviceError {
+    let path = path.to_owned();
+    move |source| DeviceError::Io { path, source }
 }

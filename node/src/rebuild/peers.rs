@@ -6,7 +6,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 /// Maximum number of cached connections.
-const KEPT_PEERS: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is not zero");
+const MAX_CACHED_PEERS: NonZeroUsize = NonZeroUsize::new(256).expect("the constant is not zero");
 
 /// A cache of connections to rebuild sources, keyed by address. Connecting takes longer than reading a small chunk.
 pub(crate) struct Peers {
@@ -17,7 +17,7 @@ pub(crate) struct Peers {
 impl Peers {
     /// Creates an empty cache. Connections are established on first use.
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
-        Self { connector, known: Mutex::new(LruCache::new(KEPT_PEERS)) }
+        Self { connector, known: Mutex::new(LruCache::new(MAX_CACHED_PEERS)) }
     }
 
     /// Returns the channel to `address`, which must come from the elected master.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Rebuild;
 
 /// Time without data after which a source is considered failed.
-const STALL: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason a read from a source failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Source {
             background: true,
             token: rebuild.token.clone(),
         };
-        let stalled = || format!("the node sent no data for {} s", STALL.as_secs());
+        let stalled = || format!("the node sent no data for {} s", STALL_TIMEOUT.as_secs());
         let refused = |status| match WireRefusal::from(status) {
             refusal @ WireRefusal::Refused(Refusal::CellCorrupt { .. }) => ReadFailure::Cell(refusal.to_string()),
             other => ReadFailure::Source(other.to_string()),
@@ -86,17 +86,21 @@ impl Source {
         let mut client = ChunksClient::new(self.channel.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
         let answer = self
             .channel
-            .unless_stalled(STALL, client.get_chunk(request))
+            .unless_stalled(STALL_TIMEOUT, client.get_chunk(request))
             .await
             .ok_or_else(stalled)?
             .map_err(refused)?;
         let (mut messages, mut cells) = (answer.into_inner(), Vec::with_capacity(rows.len()));
-        while let Some(message) =
-            self.channel.unless_stalled(STALL, messages.message()).await.ok_or_else(stalled)?.map_err(refused)?
+        while let Some(message) = self
+            .channel
+            .unless_stalled(STALL_TIMEOUT, messages.message())
+            .await
+            .ok_or_else(stalled)?
+            .map_err(refused)?
         {
             for cell in message.cells {
                 let row = *rows.get(cells.len()).ok_or_else(|| "the node sent more cells than requested".to_owned())?;
-                cells.push(self.checked(rebuild, row, row_length, cell).map_err(ReadFailure::Cell)?);
+                cells.push(self.validate_cell(rebuild, row, row_length, cell).map_err(ReadFailure::Cell)?);
             }
         }
         if cells.len() == rows.len() {
@@ -106,7 +110,7 @@ impl Source {
         }
     }
 
-    fn checked(&self, rebuild: &Rebuild, row: u64, row_length: usize, cell: Bytes) -> Result<Bytes, String> {
+    fn validate_cell(&self, rebuild: &Rebuild, row: u64, row_length: usize, cell: Bytes) -> Result<Bytes, String> {
         let frame = Frame::parse(cell).map_err(|error| error.to_string())?;
         frame.check_id(&rebuild.cell_id(row, self.chunk)).map_err(|error| error.to_string())?;
         let length = rebuild.layout.cell_length(row_length, self.chunk());

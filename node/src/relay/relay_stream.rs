@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::directory::{LocateError, Way};
+use super::node_locator::{LocateError, NodeConnection};
 use super::{RelayTarget, Relays};
 
 /// The reason a relay stream failed.
@@ -23,17 +23,17 @@ enum RelayError {
     #[error("the node responded before the end of the stream")]
     EndedEarly,
     #[error("the relay task failed: {0}")]
-    BrokenOff(#[from] tokio::task::JoinError),
+    TaskFailed(#[from] tokio::task::JoinError),
 }
 
 /// A stream that forwards the cells of one chunk to a copy on another node.
 pub(super) struct RelayStream {
     target: RelayTarget,
     /// `None` after the stream has ended or failed.
-    open: Option<Open>,
+    open: Option<ActiveStream>,
 }
 
-struct Open {
+struct ActiveStream {
     frames: mpsc::Sender<Arc<[Frame]>>,
     sending: AbortOnDropHandle<Result<(), RelayError>>,
 }
@@ -42,11 +42,11 @@ impl RelayStream {
     pub(super) fn start(relays: &Arc<Relays>, target: RelayTarget) -> Self {
         let (frames, received) = mpsc::channel(1);
         let sending = tokio::spawn(send(Arc::clone(relays), target.clone(), received));
-        Self { target, open: Some(Open { frames, sending: AbortOnDropHandle::new(sending) }) }
+        Self { target, open: Some(ActiveStream { frames, sending: AbortOnDropHandle::new(sending) }) }
     }
 
     /// Queues cells for sending, and waits while the queue is full.
-    pub(super) async fn pass(&mut self, frames: Arc<[Frame]>) {
+    pub(super) async fn forward(&mut self, frames: Arc<[Frame]>) {
         let Some(open) = &self.open else { return };
         // The channel is closed when the sending task has ended.
         if open.frames.send(frames).await.is_err() {
@@ -59,7 +59,7 @@ impl RelayStream {
     }
 
     async fn end(&mut self) {
-        let Some(Open { frames, sending }) = self.open.take() else { return };
+        let Some(ActiveStream { frames, sending }) = self.open.take() else { return };
         drop(frames);
         if let Err(failure) = sending.await.map_err(RelayError::from).flatten() {
             let RelayTarget { node, chunk_index, .. } = &self.target;
@@ -75,19 +75,19 @@ async fn send(
     received: mpsc::Receiver<Arc<[Frame]>>,
 ) -> Result<(), RelayError> {
     let _slot = relays.streams.acquire().await.expect("the semaphore is never closed");
-    let way = relays.directory.find(target.node, target.incarnation).await?;
-    let sent = send_by(&relays, &way, &target, received).await;
+    let connection = relays.locator.find(target.node, target.incarnation).await?;
+    let sent = send_over(&relays, &connection, &target, received).await;
     // The node's address may have changed.
-    sent.inspect_err(|_| relays.directory.forget(target.node))
+    sent.inspect_err(|_| relays.locator.forget(target.node))
 }
 
-async fn send_by(
+async fn send_over(
     relays: &Relays,
-    way: &Way,
+    connection: &NodeConnection,
     target: &RelayTarget,
     mut received: mpsc::Receiver<Arc<[Frame]>>,
 ) -> Result<(), RelayError> {
-    let (node, directory, mut client) = (target.node, &relays.directory, way.client.clone());
+    let (node, locator, mut client) = (target.node, &relays.locator, connection.client.clone());
     let (messages, outgoing) = mpsc::channel(1);
     let first = wire::PutChunkRequest { target: Some(target.chunk.clone()), ..wire::PutChunkRequest::default() };
     let outgoing = stream::iter([first]).chain(ReceiverStream::new(outgoing));
@@ -97,13 +97,13 @@ async fn send_by(
         let copies = frames.iter().map(|frame| copy(frame, target.chunk_index).into_bytes());
         let message = wire::PutChunkRequest { cells: copies.collect(), ..wire::PutChunkRequest::default() };
         // A closed channel means that the node has already responded.
-        is_complete = directory.unless_gone(node, way, messages.send(message)).await?.is_ok();
+        is_complete = locator.unless_gone(node, connection, messages.send(message)).await?.is_ok();
         if !is_complete {
             break;
         }
     }
     drop(messages);
-    let stored = directory.unless_gone(node, way, storing).await??;
+    let stored = locator.unless_gone(node, connection, storing).await??;
     stored.map_err(|status| RelayError::Refused(status.into()))?;
     if is_complete { Ok(()) } else { Err(RelayError::EndedEarly) }
 }

@@ -4,9 +4,9 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::wire;
 
 /// Maximum number of damaged chunks to track. On overflow, another pass runs after the tracked chunks are repaired.
-const FINDINGS_LIMIT: usize = 65_536;
+const MAX_FINDINGS: usize = 65_536;
 /// Maximum number of damaged chunks in one heartbeat response.
-pub(super) const REPORTED_LIMIT: usize = 256;
+pub(super) const MAX_REPORTED_CHUNKS: usize = 256;
 
 /// The chunks that are known to have missing or corrupt cells.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl Findings {
         if self.chunks.contains_key(&segment) {
             return false;
         }
-        if self.chunks.len() >= FINDINGS_LIMIT {
+        if self.chunks.len() >= MAX_FINDINGS {
             self.overflowed = true;
             return false;
         }
@@ -54,13 +54,13 @@ impl Findings {
         (self.found, self.repaired, self.chunks.len() as u64)
     }
 
-    /// Returns up to `REPORTED_LIMIT` damaged chunks to report to the master.
+    /// Returns up to `MAX_REPORTED_CHUNKS` damaged chunks to report to the master.
     pub(super) fn report(&self) -> Vec<wire::DamagedChunk> {
         let chunk = |(segment, chunk_index): (&SegmentId, &u8)| wire::DamagedChunk {
             segment: segment.to_wire(),
             chunk_index: u32::from(*chunk_index),
         };
-        self.chunks.iter().take(REPORTED_LIMIT).map(chunk).collect()
+        self.chunks.iter().take(MAX_REPORTED_CHUNKS).map(chunk).collect()
     }
 }
 
@@ -68,10 +68,10 @@ impl Findings {
 mod tests {
     use cairn_proto::ids::SegmentId;
 
-    use super::{FINDINGS_LIMIT, Findings, REPORTED_LIMIT};
+    use super::{Findings, MAX_FINDINGS, MAX_REPORTED_CHUNKS};
 
     #[test]
-    fn a_chunk_counts_once_until_it_is_repaired() {
+    fn damaged_chunk_is_counted_once_until_repaired() {
         let mut findings = Findings::default();
         let [one, other] = [1, 2].map(|byte| SegmentId::from_bytes([byte; 16]));
         assert!(findings.add(one, 3) && !findings.add(one, 3) && findings.add(other, 0));
@@ -87,11 +87,11 @@ mod tests {
     #[test]
     fn findings_overflow_requests_another_pass_once_they_are_cleared() {
         let mut findings = Findings::default();
-        for _ in 0..=FINDINGS_LIMIT {
+        for _ in 0..=MAX_FINDINGS {
             findings.add(SegmentId::generate(), 0);
         }
-        assert_eq!(findings.counts().2, FINDINGS_LIMIT as u64);
-        assert_eq!(findings.report().len(), REPORTED_LIMIT);
+        assert_eq!(findings.counts().2, MAX_FINDINGS as u64);
+        assert_eq!(findings.report().len(), MAX_REPORTED_CHUNKS);
         assert!(!findings.wants_another_pass());
         findings.retain(|_| false);
         assert!(findings.wants_another_pass() && !findings.wants_another_pass());

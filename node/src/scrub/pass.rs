@@ -10,29 +10,29 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::Scrub;
-use super::place::Place;
-use crate::rebuild::Pace;
-use crate::store::{RecordCopy, ScanStep, Store, StoreError, Verdict};
+use super::Scrubber;
+use super::checkpoint::Checkpoint;
+use crate::rebuild::Throttle;
+use crate::store::{RecordFamily, ScanStep, Store, StoreError, VerifyResult};
 
 /// Number of chunks listed per page.
 const PAGE_CHUNKS: usize = 256;
 /// Number of bytes read between two checkpoints.
-pub(super) const KEPT_AFTER_BYTES: u64 = 64 << 20;
+pub(super) const CHECKPOINT_INTERVAL_BYTES: u64 = 64 << 20;
 /// Minimum and maximum read rate of a scheduled pass.
-const SLOWEST_BYTES_PER_SECOND: u64 = 64 << 10;
-const FASTEST_BYTES_PER_SECOND: u64 = 64 << 20;
+const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
+const MAX_BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// The reason a pass did not finish.
 #[derive(Debug)]
-pub(super) enum Interrupted {
+pub(super) enum PassError {
     /// A new pass was requested, or the node is stopping.
     Stopped,
     /// A store operation failed.
     Failed(StoreError),
 }
 
-impl From<StoreError> for Interrupted {
+impl From<StoreError> for PassError {
     fn from(error: StoreError) -> Self {
         Self::Failed(error)
     }
@@ -40,46 +40,46 @@ impl From<StoreError> for Interrupted {
 
 /// A running scrub pass.
 pub(super) struct Pass<'a> {
-    scrub: &'a Scrub,
+    scrub: &'a Scrubber,
     /// Cancelled when a new pass is requested or the node stops.
-    turn: &'a CancellationToken,
-    pace: Pace,
-    place: Place,
+    cancel: &'a CancellationToken,
+    throttle: Throttle,
+    checkpoint: Checkpoint,
     read_bytes: u64,
     /// Bytes read since the last checkpoint was saved.
-    unkept_bytes: u64,
+    bytes_since_checkpoint: u64,
 }
 
 impl<'a> Pass<'a> {
     /// Creates a pass that starts at the given checkpoint. The rate limit is set in `run`.
-    pub(super) fn new(scrub: &'a Scrub, turn: &'a CancellationToken, place: Place) -> Self {
-        Self { scrub, turn, pace: Pace::start(0), place, read_bytes: 0, unkept_bytes: 0 }
+    pub(super) fn new(scrub: &'a Scrubber, cancel: &'a CancellationToken, checkpoint: Checkpoint) -> Self {
+        Self { scrub, cancel, throttle: Throttle::start(0), checkpoint, read_bytes: 0, bytes_since_checkpoint: 0 }
     }
 
     /// Checks all tables and records, then verifies logged cells and chunks from the checkpoint onward. A requested
-    /// pass runs at `ordered_rate`; a scheduled pass is spread over the scrub period.
-    pub(super) async fn run(mut self, ordered_rate: Option<u64>) -> Result<(), Interrupted> {
-        self.blocking(Store::forget_blocks).await?;
+    /// pass runs at `requested_rate`; a scheduled pass is spread over the scrub period.
+    pub(super) async fn run(mut self, requested_rate: Option<u64>) -> Result<(), PassError> {
+        self.blocking(Store::clear_block_caches).await?;
         let damaged = self.check_tables().await?;
         self.check_records(damaged).await?;
-        let rate = match ordered_rate {
+        let rate = match requested_rate {
             Some(rate) => rate,
             None => scheduled_rate(self.blocking(Store::bytes_to_verify).await??, self.scrub.period),
         };
-        self.pace = Pace::start(rate);
+        self.throttle = Throttle::start(rate);
         self.scan_logged().await?;
         self.verify_chunks().await
     }
 
     /// Checks that all tables can be opened and records the damage. Returns the record families with damaged tables.
-    async fn check_tables(&mut self) -> Result<BTreeMap<RecordCopy, String>, Interrupted> {
+    async fn check_tables(&mut self) -> Result<BTreeMap<RecordFamily, String>, PassError> {
         let report = self.blocking(Store::check_tables).await??;
         for (generation, why) in report.generations {
-            self.scrub.leave(generation, &why)?;
+            self.scrub.retire_generation(generation, &why)?;
         }
         for (segment, why) in report.segments {
             if let Some(chunk_index) = self.blocking(move |store| store.chunk_index(segment)).await?? {
-                self.scrub.note(segment, chunk_index, &why);
+                self.scrub.record_damage(segment, chunk_index, &why);
             }
         }
         Ok(report.records)
@@ -87,51 +87,51 @@ impl<'a> Pass<'a> {
 
     /// Restores each damaged record family from its mirror. A family in `unopenable` can still serve as a source,
     /// because the store already has its tables open.
-    async fn check_records(&mut self, unopenable: BTreeMap<RecordCopy, String>) -> Result<(), Interrupted> {
-        let mut unreadable: BTreeMap<RecordCopy, String> =
+    async fn check_records(&mut self, unopenable: BTreeMap<RecordFamily, String>) -> Result<(), PassError> {
+        let mut unreadable: BTreeMap<RecordFamily, String> =
             self.blocking(Store::scan_records).await?.into_iter().collect();
         let mut lost = None;
         for (copy, why) in unreadable.clone().into_iter().chain(unopenable) {
-            if let Some(other) = unreadable.get(&copy.other()) {
+            if let Some(other) = unreadable.get(&copy.mirror()) {
                 lost = Some(other.clone());
                 continue;
             }
             tracing::error!(family = copy.name(), why, "a record family is damaged; restoring it from its mirror");
-            self.scrub.store.renew_records(copy).await?;
+            self.scrub.store.restore_records(copy).await?;
             unreadable.remove(&copy);
         }
-        self.scrub.note_records(lost);
+        self.scrub.set_records_damage(lost);
         Ok(())
     }
 
     /// Scans all logged cells, including cells that no chunk record references.
-    async fn scan_logged(&mut self) -> Result<(), Interrupted> {
+    async fn scan_logged(&mut self) -> Result<(), PassError> {
         for generation in self.scrub.store.generations() {
-            while let Some(from) = self.place.scan_from(generation) {
+            while let Some(from) = self.checkpoint.scan_from(generation) {
                 let step = self.blocking(move |store| store.scan_generation(generation, &from)).await?;
                 let (next, bytes) = match step {
                     ScanStep::Next(next, bytes) => (Some(next), bytes),
                     ScanStep::End(bytes) => (None, bytes),
                     ScanStep::Damaged(why) => {
-                        self.scrub.leave(generation, &why)?;
+                        self.scrub.retire_generation(generation, &why)?;
                         (None, 0)
                     }
                 };
-                self.place.scan = next.map_or((generation + 1, Vec::new()), |next| (generation, next));
-                self.turn.run_until_cancelled(self.scrub.background.spend(bytes)).await;
+                self.checkpoint.scan = next.map_or((generation + 1, Vec::new()), |next| (generation, next));
+                self.cancel.run_until_cancelled(self.scrub.background.spend(bytes)).await;
                 self.advance(bytes, 0).await?;
             }
         }
         Ok(())
     }
 
-    async fn verify_chunks(&mut self) -> Result<(), Interrupted> {
+    async fn verify_chunks(&mut self) -> Result<(), PassError> {
         loop {
-            let last = self.place.segment;
+            let last = self.checkpoint.segment;
             let page = self.blocking(move |store| store.list(None, last, PAGE_CHUNKS)).await??;
             for chunk in &page.chunks {
                 let bytes = self.verify(chunk.segment).await?;
-                self.place.segment = Some(chunk.segment);
+                self.checkpoint.segment = Some(chunk.segment);
                 self.advance(bytes, 1).await?;
             }
             if !page.more {
@@ -140,18 +140,19 @@ impl<'a> Pass<'a> {
         }
     }
 
-    async fn verify(&self, segment: SegmentId) -> Result<u64, Interrupted> {
-        let (background, turn, runtime) = (Arc::clone(&self.scrub.background), self.turn.clone(), Handle::current());
-        let pause = move |bytes| runtime.block_on(turn.run_until_cancelled(background.spend(bytes))).is_some();
+    async fn verify(&self, segment: SegmentId) -> Result<u64, PassError> {
+        let (background, cancel, runtime) =
+            (Arc::clone(&self.scrub.background), self.cancel.clone(), Handle::current());
+        let pause = move |bytes| runtime.block_on(cancel.run_until_cancelled(background.spend(bytes))).is_some();
         match self.blocking(move |store| store.verify(segment, &pause)).await?? {
-            Verdict::Sound(bytes) => Ok(bytes),
-            Verdict::Gone => Ok(0),
-            Verdict::BrokenOff => Err(Interrupted::Stopped),
-            Verdict::Damaged { chunk_index, why, generation } => {
+            VerifyResult::Intact(bytes) => Ok(bytes),
+            VerifyResult::Gone => Ok(0),
+            VerifyResult::Interrupted => Err(PassError::Stopped),
+            VerifyResult::Damaged { chunk_index, why, generation } => {
                 if let Some(generation) = generation {
-                    self.scrub.leave(generation, &why)?;
+                    self.scrub.retire_generation(generation, &why)?;
                 }
-                self.scrub.note(segment, chunk_index, &why);
+                self.scrub.record_damage(segment, chunk_index, &why);
                 Ok(0)
             }
         }
@@ -159,39 +160,39 @@ impl<'a> Pass<'a> {
 
     /// Records progress, saves a checkpoint if one is due, and then waits for the throttle. The checkpoint comes first
     /// because the node may stop during a long wait.
-    pub(super) async fn advance(&mut self, bytes: u64, chunks: u64) -> Result<(), Interrupted> {
+    pub(super) async fn advance(&mut self, bytes: u64, chunks: u64) -> Result<(), PassError> {
         self.read_bytes += bytes;
-        self.unkept_bytes += bytes;
-        if self.unkept_bytes >= KEPT_AFTER_BYTES {
-            self.unkept_bytes = 0;
-            self.scrub.keep_place(&self.place).await;
+        self.bytes_since_checkpoint += bytes;
+        if self.bytes_since_checkpoint >= CHECKPOINT_INTERVAL_BYTES {
+            self.bytes_since_checkpoint = 0;
+            self.scrub.save_checkpoint(&self.checkpoint).await;
         }
         self.scrub.advance(bytes, chunks, Instant::now());
-        let paced = self.turn.run_until_cancelled(self.pace.wait(self.read_bytes)).await;
-        paced.ok_or(Interrupted::Stopped)
+        let paced = self.cancel.run_until_cancelled(self.throttle.wait(self.read_bytes)).await;
+        paced.ok_or(PassError::Stopped)
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> T + Send + 'static,
-    ) -> Result<T, Interrupted> {
-        on_thread(&self.scrub.store, work).await
+    ) -> Result<T, PassError> {
+        run_blocking(&self.scrub.store, work).await
     }
 }
 
 /// Returns the rate needed to read `bytes` within `period`, clamped to the limits for scheduled passes.
 fn scheduled_rate(bytes: u64, period: Duration) -> u64 {
-    (bytes / period.as_secs().max(1)).clamp(SLOWEST_BYTES_PER_SECOND, FASTEST_BYTES_PER_SECOND)
+    (bytes / period.as_secs().max(1)).clamp(MIN_BYTES_PER_SECOND, MAX_BYTES_PER_SECOND)
 }
 
 /// Runs a blocking store operation on the blocking thread pool.
-pub(super) async fn on_thread<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     store: &Arc<Store>,
     work: impl FnOnce(&Store) -> T + Send + 'static,
-) -> Result<T, Interrupted> {
+) -> Result<T, PassError> {
     let store = Arc::clone(store);
     let done = spawn_blocking(move || work(&store)).await;
-    done.map_err(|error| Interrupted::Failed(StoreError::ReadFailed { why: error.to_string() }))
+    done.map_err(|error| PassError::Failed(StoreError::ReadFailed { why: error.to_string() }))
 }
 
 /// Moves a chunk's logged cells to the newest generation, on the blocking thread pool.

@@ -54,7 +54,7 @@ mod tests {
     use super::PassProgress;
 
     #[test]
-    fn the_rate_is_of_the_last_full_window() {
+    fn rate_uses_last_full_window() {
         let start = Instant::now();
         let mut progress = PassProgress::start(start);
         progress.add(1000, start + Duration::from_secs(1));

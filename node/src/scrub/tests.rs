@@ -9,51 +9,51 @@ use cairn_proto::ids::SegmentId;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::Scrub;
-use super::pass::{Interrupted, KEPT_AFTER_BYTES, Pass};
-use super::place::Place;
+use super::Scrubber;
+use super::checkpoint::Checkpoint;
+use super::pass::{CHECKPOINT_INTERVAL_BYTES, Pass, PassError};
 use crate::fixtures::{Chunk, open};
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 const CHUNK_BYTES: u64 = 4 << 20;
 
 /// Returns a scrubber for a store with one chunk that consists only of logged cells.
-async fn scrub(dir: &Path, period: Duration) -> Arc<Scrub> {
+async fn scrub(dir: &Path, period: Duration) -> Arc<Scrubber> {
     let store = Arc::new(open(dir));
     let mut chunk = Chunk::new(1);
     chunk.put_rows(&store, 0, 0, 64, 64 << 10).await;
     chunk.seal(&store).await.unwrap();
     // These tests do not cover the background rate limit.
     let background = Arc::new(RateLimit::new(1 << 40));
-    Arc::new(Scrub::new(store, period, background, CancellationToken::new()))
+    Arc::new(Scrubber::new(store, period, background, CancellationToken::new()))
 }
 
 #[tokio::test]
-async fn a_pass_is_carried_out_at_whatever_moment_of_another_it_was_ordered() {
+async fn request_during_running_pass_is_not_lost() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
     for moment in 0.. {
-        scrub.order(0);
-        let (order, turn) = scrub.next_pass();
-        let mut pass = pin!(scrub.pass(order, &turn));
+        scrub.request_pass(0);
+        let (requested_rate, cancel) = scrub.next_pass();
+        let mut pass = pin!(scrub.pass(requested_rate, &cancel));
         let mut waits = 0;
         let passed = poll_fn(|context| {
             let polled = pass.as_mut().poll(context);
             if polled.is_pending() {
                 if waits == moment {
-                    scrub.order(7);
+                    scrub.request_pass(7);
                 }
                 waits += 1;
             }
             polled
         });
         let passed = passed.await;
-        let (order, _) = scrub.next_pass();
+        let (requested_rate, _) = scrub.next_pass();
         if waits <= moment {
-            assert!(passed.is_ok() && order.is_none(), "{passed:?}");
+            assert!(passed.is_ok() && requested_rate.is_none(), "{passed:?}");
             return;
         }
-        assert_eq!(order, Some(7), "the request that arrived at suspension point {moment} was lost");
+        assert_eq!(requested_rate, Some(7), "the request that arrived at suspension point {moment} was lost");
     }
 }
 
@@ -61,8 +61,8 @@ async fn a_pass_is_carried_out_at_whatever_moment_of_another_it_was_ordered() {
 async fn scrub_drops_stale_findings_and_retires_a_generation_mid_pass() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
-    scrub.store.leave_generation(0).unwrap();
-    scrub.note(SegmentId::generate(), 0, "test finding for a deleted chunk");
+    scrub.store.retire_generation(0).unwrap();
+    scrub.record_damage(SegmentId::generate(), 0, "test finding for a deleted chunk");
     let running = tokio::spawn(Arc::clone(&scrub).run());
     while scrub.store.generations() != [1] || !scrub.damaged().is_empty() {
         sleep(Duration::from_millis(100)).await;
@@ -73,17 +73,17 @@ async fn scrub_drops_stale_findings_and_retires_a_generation_mid_pass() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pass_goes_on_where_the_last_was_broken_off_and_an_ordered_one_begins_anew() {
+async fn scheduled_pass_resumes_and_requested_pass_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
-    let (_, turn) = scrub.next_pass();
-    scrub.keep_place(&Place { scan: (1, Vec::new()), segment: None }).await;
-    scrub.pass(None, &turn).await.unwrap();
+    let (_, cancel) = scrub.next_pass();
+    scrub.save_checkpoint(&Checkpoint { scan: (1, Vec::new()), segment: None }).await;
+    scrub.pass(None, &cancel).await.unwrap();
     assert_eq!(scrub.status().verified_bytes, CHUNK_BYTES, "the scan of logged cells must be skipped");
-    assert_eq!(scrub.kept_place(), Place::default());
+    assert_eq!(scrub.load_checkpoint(), Checkpoint::default());
     let last = SegmentId::from_bytes([0xff; 16]);
-    scrub.keep_place(&Place { scan: (1, Vec::new()), segment: Some(last) }).await;
-    scrub.pass(Some(0), &turn).await.unwrap();
+    scrub.save_checkpoint(&Checkpoint { scan: (1, Vec::new()), segment: Some(last) }).await;
+    scrub.pass(Some(0), &cancel).await.unwrap();
     assert!(scrub.status().verified_bytes > 2 * CHUNK_BYTES, "{:?}", scrub.status());
 }
 
@@ -91,22 +91,22 @@ async fn a_pass_goes_on_where_the_last_was_broken_off_and_an_ordered_one_begins_
 async fn scrub_position_is_saved_before_a_throttled_pass_stops() {
     let dir = tempfile::tempdir().unwrap();
     let scrub = scrub(dir.path(), MONTH).await;
-    let (_, turn) = scrub.next_pass();
-    let place = Place { scan: (1, Vec::new()), segment: Some(SegmentId::generate()) };
-    let mut pass = Pass::new(&scrub, &turn, place.clone());
+    let (_, cancel) = scrub.next_pass();
+    let checkpoint = Checkpoint { scan: (1, Vec::new()), segment: Some(SegmentId::generate()) };
+    let mut pass = Pass::new(&scrub, &cancel, checkpoint.clone());
     scrub.stop.cancel();
-    let advanced = pass.advance(KEPT_AFTER_BYTES, 1).await;
-    assert!(matches!(advanced, Err(Interrupted::Stopped)), "{advanced:?}");
-    assert_eq!(scrub.kept_place(), place);
+    let advanced = pass.advance(CHECKPOINT_INTERVAL_BYTES, 1).await;
+    assert!(matches!(advanced, Err(PassError::Stopped)), "{advanced:?}");
+    assert_eq!(scrub.load_checkpoint(), checkpoint);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scheduled_pass_takes_the_period_though_it_reads_logged_cells_twice() {
+async fn scheduled_pass_lasts_one_scrub_period() {
     let dir = tempfile::tempdir().unwrap();
     let period = Duration::from_secs(20);
     let scrub = scrub(dir.path(), period).await;
-    let (_, turn) = scrub.next_pass();
+    let (_, cancel) = scrub.next_pass();
     let start = Instant::now();
-    scrub.pass(None, &turn).await.unwrap();
+    scrub.pass(None, &cancel).await.unwrap();
     assert!((period * 9 / 10..=period).contains(&start.elapsed()), "{:?}", start.elapsed());
 }

@@ -11,10 +11,10 @@ use tonic::{Request, Response, Status};
 use wire::chunks_server::Chunks;
 use wire::get_chunk_request::Version;
 
-use super::detached;
-use super::read_stream::{CellMessages, ReadChunk, ReadPermits, ReadPurpose, ReadStream};
+use super::read_stream::{CellMessages, ChunkRead, ReadPermits, ReadPurpose, ReadStream};
 use super::relay_request::relay_targets;
 use super::request::{WriteTarget, check_commit, chunk_index, expected_tally, frames, invalid, row_ranges};
+use super::run_detached;
 use crate::admission::not_admitted;
 use crate::node::Node;
 use crate::store::{Cells, StoreError, Tally, Target};
@@ -37,7 +37,7 @@ impl Chunks for ChunkService {
         request: Request<MessageStream<wire::PutChunkRequest>>,
     ) -> Result<Response<wire::PutChunkResponse>, Status> {
         let node = Arc::clone(&self.node);
-        Ok(Response::new(detached(take_in(node, request.into_inner())).await?))
+        Ok(Response::new(run_detached(receive_cells(node, request.into_inner())).await?))
     }
 
     async fn seal_blob(
@@ -45,7 +45,7 @@ impl Chunks for ChunkService {
         request: Request<wire::SealBlobRequest>,
     ) -> Result<Response<wire::SealBlobResponse>, Status> {
         let node = Arc::clone(&self.node);
-        let answer = detached(async move { Ok(seal(&node, request.into_inner()).await?) }).await?;
+        let answer = run_detached(async move { Ok(seal(&node, request.into_inner()).await?) }).await?;
         Ok(Response::new(answer))
     }
 
@@ -64,14 +64,14 @@ impl Chunks for ChunkService {
         };
         let purpose = if request.background { ReadPurpose::Background } else { ReadPurpose::Client };
         let permits = read_permits(&self.node, purpose).await;
-        let cells = readable(&self.node, segment, request).await?;
-        let chunk = ReadChunk { segment, sealed_chunk, cells, ranges };
+        let cells = readable_cells(&self.node, segment, request).await?;
+        let chunk = ChunkRead { segment, sealed_chunk, cells, ranges };
         Ok(Response::new(ReadStream::start(&self.node, chunk, purpose, permits).await))
     }
 }
 
 /// Receives and stores a stream of cells until the stream or its session ends.
-async fn take_in(
+async fn receive_cells(
     node: Arc<Node>,
     mut stream: MessageStream<wire::PutChunkRequest>,
 ) -> Result<wire::PutChunkResponse, Status> {
@@ -88,7 +88,7 @@ async fn take_in(
         let count = frames.len() as u64;
         let passed = relaying.share(&frames);
         let put = node.stores.put(&target, frames, || require_open(&session, &target));
-        let (put, ()) = join(put, relaying.pass(passed)).await;
+        let (put, ()) = join(put, relaying.forward(passed)).await;
         put.map_err(|error| write_refusal(&node, error, &session, &target))?;
         fail_point!("cells-stored");
         node.traffic.wrote(bytes);
@@ -127,7 +127,7 @@ async fn seal(node: &Node, request: wire::SealBlobRequest) -> Result<wire::SealB
     let mut relaying = node.relays.start(if frames.is_empty() { Vec::new() } else { relays });
     let passed = relaying.share(&frames);
     let pass_on = async {
-        relaying.pass(passed).await;
+        relaying.forward(passed).await;
         relaying.finish().await;
     };
     let sealed = node.stores.seal(&target, frames, &expected, request.commit, || require_open(&session, &target));
@@ -187,12 +187,14 @@ async fn read_permits(node: &Node, purpose: ReadPurpose) -> ReadPermits {
 
 /// Returns the cells that the request may read: a sealed chunk with the requested digest, or the unsealed cells of the
 /// caller's own transaction.
-async fn readable(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkRequest) -> Result<Cells, Status> {
+async fn readable_cells(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkRequest) -> Result<Cells, Status> {
     let index = chunk_index(request.chunk_index)?;
     match request.version {
         Some(Version::Digest(digest)) => {
-            let digest: [u8; 32] =
-                digest.as_ref().try_into().map_err(|_| invalid(format!("the digest has length {}, expected 32", digest.len())))?;
+            let digest: [u8; 32] = digest
+                .as_ref()
+                .try_into()
+                .map_err(|_| invalid(format!("the digest has length {}, expected 32", digest.len())))?;
             Ok(node.stores.sealed_cells(segment, index, &digest).map_err(Refusal::from)?)
         }
         Some(Version::Unsealed(target)) => {
@@ -204,7 +206,7 @@ async fn readable(node: &Arc<Node>, segment: SegmentId, request: wire::GetChunkR
             let node = Arc::clone(node);
             let last_stripe = request.ranges.iter().map(|range| range.stripe).max().unwrap_or(0);
             let cells = async move { node.stores.unsealed_cells_through(&target.target, last_stripe).await };
-            detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
+            run_detached(async move { Ok(cells.await.map_err(Refusal::from)?) }).await
         }
         None => Err(invalid("the request has no `version` field").into()),
     }

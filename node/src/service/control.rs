@@ -11,8 +11,8 @@ use tonic::{Request, Response, Status};
 use wire::node_control_server::NodeControl;
 
 use super::chunks::sealed_chunk;
-use super::detached;
 use super::request::{invalid, segments};
+use super::run_detached;
 use crate::node::Node;
 use crate::rebuild::{Rebuild, RebuildError, RebuildProgress};
 use crate::store::{ListedChunk, Tally};
@@ -41,10 +41,10 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::GetStatsResponse>, Status> {
         let node = &self.node;
         let request = request.into_inner();
-        node.answer(request.order).await?;
-        node.token_keys.hear(request.token_keys);
+        node.check_heartbeat(request.order).await?;
+        node.token_keys.update(request.token_keys);
         let full = node.stats().map_err(Refusal::from)?;
-        let told = if request.known_version == 0 { node.told_state.latest().await } else { None };
+        let told = if request.known_version == 0 { node.last_seen_state.latest().await } else { None };
         let answer = node.stats_versions.answer(request.known_version, full);
         Ok(Response::new(wire::GetStatsResponse { told, ..answer }))
     }
@@ -55,7 +55,7 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::CreateBlobResponse>, Status> {
         let request = request.into_inner();
         let session = session(request.session)?;
-        self.node.obey(request.order).await?;
+        self.node.check_command(request.order).await?;
         self.node.admission.admit(session)?;
         Ok(Response::new(wire::CreateBlobResponse { boot: self.node.admission.boot().to_wire() }))
     }
@@ -66,10 +66,10 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::RevokeSessionResponse>, Status> {
         let request = request.into_inner();
         let session = session(request.session)?;
-        self.node.obey(request.order).await?;
+        self.node.check_command(request.order).await?;
         self.node.admission.end(session);
         let node = Arc::clone(&self.node);
-        detached(async move { Ok(node.stores.drop_session(session).await.map_err(Refusal::from)?) }).await?;
+        run_detached(async move { Ok(node.stores.drop_session(session).await.map_err(Refusal::from)?) }).await?;
         Ok(Response::new(wire::RevokeSessionResponse {}))
     }
 
@@ -80,9 +80,10 @@ impl NodeControl for ControlService {
         let request = request.into_inner();
         let segments = segments(&request.segments)?;
         let deleted_at = request.order.as_ref().map_or(0, |order| order.record_version);
-        self.node.obey(request.order).await?;
+        self.node.check_command(request.order).await?;
         let node = Arc::clone(&self.node);
-        detached(async move { Ok(node.stores.delete(&segments, deleted_at).await.map_err(Refusal::from)?) }).await?;
+        run_detached(async move { Ok(node.stores.delete(&segments, deleted_at).await.map_err(Refusal::from)?) })
+            .await?;
         Ok(Response::new(wire::DeleteBlobResponse {}))
     }
 
@@ -93,11 +94,11 @@ impl NodeControl for ControlService {
         request: Request<wire::RebuildChunkRequest>,
     ) -> Result<Response<Self::RebuildChunkStream>, Status> {
         let request = request.into_inner();
-        self.node.obey(request.order.clone()).await?;
+        self.node.check_command(request.order.clone()).await?;
         let in_place = request.in_place;
-        let rebuild = Rebuild::ordered(request, &self.node.peers)?;
-        let (answers, stream) = mpsc::channel(1);
-        tokio::spawn(report(Arc::clone(&self.node), rebuild, in_place, answers));
+        let rebuild = Rebuild::from_request(request, &self.node.peers)?;
+        let (responses, stream) = mpsc::channel(1);
+        tokio::spawn(stream_rebuild(Arc::clone(&self.node), rebuild, in_place, responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -106,8 +107,8 @@ impl NodeControl for ControlService {
         request: Request<wire::StartScrubRequest>,
     ) -> Result<Response<wire::StartScrubResponse>, Status> {
         let request = request.into_inner();
-        self.node.obey(request.order).await?;
-        self.node.scrubs.order(request.bytes_per_second);
+        self.node.check_command(request.order).await?;
+        self.node.scrubbers.request_pass(request.bytes_per_second);
         Ok(Response::new(wire::StartScrubResponse {}))
     }
 
@@ -117,14 +118,14 @@ impl NodeControl for ControlService {
     ) -> Result<Response<wire::ListBlobsResponse>, Status> {
         let request = request.into_inner();
         let start_after = SegmentId::from_wire_opt(&request.start_after).map_err(Refusal::from)?;
-        self.node.permit_listing(request.order).await?;
+        self.node.check_list_request(request.order).await?;
         let session = (request.session != 0).then_some(SessionId(request.session));
         let limit = if request.limit == 0 { PAGE_CHUNKS } else { request.limit.min(PAGE_CHUNKS) };
         let stores = Arc::clone(&self.node.stores);
         let page = tokio::task::spawn_blocking(move || stores.list(session, start_after, limit as usize)).await;
         let page = page.map_err(|error| Status::internal(error.to_string()))?.map_err(Refusal::from)?;
         let with_commits = request.with_commits;
-        let chunks = page.chunks.into_iter().map(|chunk| listed(chunk, with_commits)).collect();
+        let chunks = page.chunks.into_iter().map(|chunk| to_listed_chunk(chunk, with_commits)).collect();
         Ok(Response::new(wire::ListBlobsResponse { chunks, more: page.more }))
     }
 }
@@ -133,7 +134,7 @@ fn session(session: u64) -> Result<SessionId, Refusal> {
     if session == 0 { Err(invalid("the session id must not be 0")) } else { Ok(SessionId(session)) }
 }
 
-fn listed(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
+fn to_listed_chunk(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
     wire::ListedChunk {
         segment: chunk.segment.to_wire(),
         transaction: Some(chunk.transaction.into()),
@@ -147,14 +148,14 @@ fn listed(chunk: ListedChunk, with_commit: bool) -> wire::ListedChunk {
 
 /// Runs a rebuild and streams its progress until it ends or the master disconnects. The rebuild task is never aborted:
 /// it notices the disconnect and stops by itself.
-async fn report(
+async fn stream_rebuild(
     node: Arc<Node>,
     rebuild: Rebuild,
     in_place: bool,
-    answers: mpsc::Sender<Result<wire::RebuildChunkResponse, Status>>,
+    responses: mpsc::Sender<Result<wire::RebuildChunkResponse, Status>>,
 ) {
     let (sender, receiver) = watch::channel(RebuildProgress::default());
-    let mut work = tokio::spawn(carry_out(Arc::clone(&node), rebuild, in_place, sender));
+    let mut work = tokio::spawn(run_rebuild(Arc::clone(&node), rebuild, in_place, sender));
     let message = |chunk| {
         let RebuildProgress { cells, read_bytes } = *receiver.borrow();
         wire::RebuildChunkResponse { cells, read_bytes, chunk }
@@ -163,7 +164,7 @@ async fn report(
         tokio::select! {
             outcome = &mut work => break outcome,
             () = sleep(REPORT_INTERVAL) => {
-                if answers.send(Ok(message(None))).await.is_err() {
+                if responses.send(Ok(message(None))).await.is_err() {
                     return;
                 }
             }
@@ -175,10 +176,10 @@ async fn report(
         Err(error) => Err(Status::internal(format!("the rebuild task failed: {error}"))),
     };
     // If the master has disconnected, its retry finds the finished chunk.
-    let _ = answers.send(answer).await;
+    let _ = responses.send(answer).await;
 }
 
-async fn carry_out(
+async fn run_rebuild(
     node: Arc<Node>,
     rebuild: Rebuild,
     in_place: bool,
@@ -190,9 +191,9 @@ async fn carry_out(
         return rebuild.run(Arc::clone(&node.stores), &node.background, progress).await;
     }
     let segment = rebuild.segment;
-    let mended = rebuild.mend(Arc::clone(&node.stores), &node.background, progress).await;
-    if mended.is_ok() {
-        node.scrubs.repaired(segment);
+    let repaired = rebuild.repair_in_place(Arc::clone(&node.stores), &node.background, progress).await;
+    if repaired.is_ok() {
+        node.scrubbers.repaired(segment);
     }
-    mended
+    repaired
 }

@@ -22,13 +22,13 @@ const MESSAGE_BYTES: usize = 512 << 10;
 const MESSAGES_AHEAD: usize = 1;
 
 /// Time after which a stream is closed if the client accepts no data. This frees the stream's memory.
-const STALL_LIMIT: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The response stream of `GetChunk`.
 pub(super) type CellMessages = BoxStream<'static, Result<GetChunkResponse, Status>>;
 
 /// The cells of one response message.
-struct Portion {
+struct CellBatch {
     cells: Vec<Bytes>,
     /// The final status of the stream, or `None` if another batch follows.
     end: Option<Result<(), Status>>,
@@ -50,7 +50,7 @@ pub(super) struct ReadPermits {
 }
 
 /// The chunk and row ranges of a read request.
-pub(super) struct ReadChunk {
+pub(super) struct ChunkRead {
     pub(super) segment: SegmentId,
     /// The chunk index if the chunk is sealed, in which case a missing cell indicates damage.
     pub(super) sealed_chunk: Option<u8>,
@@ -61,27 +61,27 @@ pub(super) struct ReadChunk {
 /// A task that reads the cells of one request from disk and sends them in messages.
 pub(super) struct ReadStream {
     node: Arc<Node>,
-    chunk: ReadChunk,
+    chunk: ChunkRead,
     purpose: ReadPurpose,
-    portions: mpsc::Sender<Portion>,
+    batches: mpsc::Sender<CellBatch>,
     _permits: ReadPermits,
 }
 
 /// The error returned when the client has disconnected or stalled.
-struct Unheard;
+struct ClientGone;
 
 impl ReadStream {
     /// Starts reading on a blocking thread and waits for the first message, so that the headers, data and trailers of a
     /// short response are written to the socket together.
     pub(super) async fn start(
         node: &Arc<Node>,
-        chunk: ReadChunk,
+        chunk: ChunkRead,
         purpose: ReadPurpose,
         permits: ReadPermits,
     ) -> CellMessages {
-        let (portions, received) = mpsc::channel(MESSAGES_AHEAD);
+        let (batches, received) = mpsc::channel(MESSAGES_AHEAD);
         let node = Arc::clone(node);
-        let stream = Self { node, chunk, purpose, portions, _permits: permits };
+        let stream = Self { node, chunk, purpose, batches, _permits: permits };
         let runtime = Handle::current();
         tokio::task::spawn_blocking(move || {
             // An error only means that the client is gone.
@@ -90,7 +90,7 @@ impl ReadStream {
         messages(received).await
     }
 
-    fn send_all(&self, runtime: &Handle) -> Result<(), Unheard> {
+    fn send_all(&self, runtime: &Handle) -> Result<(), ClientGone> {
         let mut message = Vec::new();
         let mut bytes = 0;
         for position in self.chunk.ranges.iter().flat_map(|range| range.positions()) {
@@ -99,7 +99,7 @@ impl ReadStream {
                 self.send(runtime, std::mem::take(&mut message), None)?;
                 bytes = 0;
             }
-            let frame = match self.chunk.cells.lend(position) {
+            let frame = match self.chunk.cells.read_raw(position) {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return self.refuse(runtime, message, StoreError::NotFound { segment: self.chunk.segment }),
                 Err(error) => return self.refuse(runtime, message, error),
@@ -110,50 +110,50 @@ impl ReadStream {
         self.send(runtime, message, Some(Ok(())))
     }
 
-    fn refuse(&self, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), Unheard> {
+    fn refuse(&self, runtime: &Handle, read: Vec<Bytes>, error: StoreError) -> Result<(), ClientGone> {
         if let StoreError::CellCorrupt { segment, position, chunk, why } = &error {
             let (stripe, row) = (position.stripe, position.row);
             tracing::error!(node = self.node.name(), %segment, stripe, row, chunk, why, "found a corrupt cell");
         }
         if let Some(chunk_index) = self.chunk.sealed_chunk {
-            self.node.scrubs.note(self.chunk.segment, chunk_index, &error.to_string());
+            self.node.scrubbers.record_damage(self.chunk.segment, chunk_index, &error.to_string());
         }
         self.send(runtime, read, Some(Err(Refusal::from(error).into())))
     }
 
     /// Sends a batch of cells. The last batch includes the final status in `end`, so that both are written together.
-    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), Unheard> {
+    fn send(&self, runtime: &Handle, cells: Vec<Bytes>, end: Option<Result<(), Status>>) -> Result<(), ClientGone> {
         let bytes = cells.iter().map(|cell| cell.len() as u64).sum();
         match self.purpose {
             ReadPurpose::Client => self.node.traffic.read(bytes),
             ReadPurpose::Background if bytes > 0 => runtime.block_on(self.node.background.spend(bytes)),
             ReadPurpose::Background => {}
         }
-        match self.portions.try_send(Portion { cells, end }) {
+        match self.batches.try_send(CellBatch { cells, end }) {
             Ok(()) => Ok(()),
-            Err(TrySendError::Closed(_)) => Err(Unheard),
-            Err(TrySendError::Full(portion)) => self.wait_to_send(runtime, portion),
+            Err(TrySendError::Closed(_)) => Err(ClientGone),
+            Err(TrySendError::Full(batch)) => self.wait_to_send(runtime, batch),
         }
     }
 
-    fn wait_to_send(&self, runtime: &Handle, portion: Portion) -> Result<(), Unheard> {
-        let sent = runtime.block_on(async { tokio::time::timeout(STALL_LIMIT, self.portions.send(portion)).await });
-        sent.map_err(|_| Unheard)?.map_err(|_| Unheard)
+    fn wait_to_send(&self, runtime: &Handle, batch: CellBatch) -> Result<(), ClientGone> {
+        let sent = runtime.block_on(async { tokio::time::timeout(STALL_TIMEOUT, self.batches.send(batch)).await });
+        sent.map_err(|_| ClientGone)?.map_err(|_| ClientGone)
     }
 }
 
-async fn messages(mut portions: mpsc::Receiver<Portion>) -> CellMessages {
-    let first = portions.recv().await;
-    let messages = stream::try_unfold((first, portions), async |(mut portion, mut portions)| {
+async fn messages(mut batches: mpsc::Receiver<CellBatch>) -> CellMessages {
+    let first = batches.recv().await;
+    let messages = stream::try_unfold((first, batches), async |(mut batch, mut batches)| {
         loop {
-            let Portion { cells, end } = portion.ok_or_else(|| Status::unavailable("the read was interrupted"))?;
+            let CellBatch { cells, end } = batch.ok_or_else(|| Status::unavailable("the read was interrupted"))?;
             if !cells.is_empty() {
-                let rest = Some(Portion { cells: Vec::new(), end });
-                return Ok(Some((GetChunkResponse { cells }, (rest, portions))));
+                let rest = Some(CellBatch { cells: Vec::new(), end });
+                return Ok(Some((GetChunkResponse { cells }, (rest, batches))));
             }
             match end {
                 Some(end) => return end.map(|()| None),
-                None => portion = portions.recv().await,
+                None => batch = batches.recv().await,
             }
         }
     });
@@ -167,34 +167,34 @@ mod tests {
     use tokio::sync::mpsc;
     use tonic::{Code, Status};
 
-    use super::{Portion, messages};
+    use super::{CellBatch, messages};
 
-    fn portion(end: Option<Result<(), Status>>) -> Portion {
-        Portion { cells: vec![Bytes::from_static(b"cell")], end }
+    fn batch(end: Option<Result<(), Status>>) -> CellBatch {
+        CellBatch { cells: vec![Bytes::from_static(b"cell")], end }
     }
 
     /// Returns `Code::Ok` for each message, followed by the error code if the stream fails.
-    fn codes(portions: mpsc::Receiver<Portion>) -> Vec<Code> {
-        let codes = messages(portions).flatten_stream().map(|next| next.err().map_or(Code::Ok, |status| status.code()));
+    fn codes(batches: mpsc::Receiver<CellBatch>) -> Vec<Code> {
+        let codes = messages(batches).flatten_stream().map(|next| next.err().map_or(Code::Ok, |status| status.code()));
         codes.collect().now_or_never().expect("the stream is ready without waiting")
     }
 
     #[test]
-    fn an_answer_ends_at_once_as_its_last_portion_says() {
+    fn response_ends_with_status_of_last_batch() {
         let refused = (Err(Status::not_found("a chunk")), vec![Code::Ok, Code::Ok, Code::NotFound]);
         for (end, expected) in [(Ok(()), vec![Code::Ok, Code::Ok]), refused] {
-            let (sender, portions) = mpsc::channel(2);
-            sender.try_send(portion(None)).unwrap();
-            sender.try_send(portion(Some(end))).unwrap();
-            assert_eq!(codes(portions), expected);
+            let (sender, batches) = mpsc::channel(2);
+            sender.try_send(batch(None)).unwrap();
+            sender.try_send(batch(Some(end))).unwrap();
+            assert_eq!(codes(batches), expected);
         }
     }
 
     #[test]
-    fn an_answer_that_nobody_ended_is_not_a_good_one() {
-        let (sender, portions) = mpsc::channel(1);
-        sender.try_send(portion(None)).unwrap();
+    fn response_without_final_status_fails() {
+        let (sender, batches) = mpsc::channel(1);
+        sender.try_send(batch(None)).unwrap();
         drop(sender);
-        assert_eq!(codes(portions), [Code::Ok, Code::Unavailable]);
+        assert_eq!(codes(batches), [Code::Ok, Code::Unavailable]);
     }
 }

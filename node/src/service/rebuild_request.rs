@@ -6,11 +6,14 @@ use crate::rebuild::{Peers, Rebuild, Source};
 
 impl Rebuild {
     /// Validates a rebuild request and gets the channels to its sources from `peers`.
-    pub(super) fn ordered(request: wire::RebuildChunkRequest, peers: &Peers) -> Result<Self, Refusal> {
+    pub(super) fn from_request(request: wire::RebuildChunkRequest, peers: &Peers) -> Result<Self, Refusal> {
         let segment = Segment::try_from(request.segment.ok_or_else(|| invalid("the request has no `segment` field"))?)?;
         let layout = checked_layout(&segment.layout)?;
         let rebuilt = chunk_index(request.chunk_index)?;
-        let chunk = segment.chunks.get(usize::from(rebuilt)).ok_or_else(|| invalid("the chunk index is out of range for the segment's layout"))?;
+        let chunk = segment
+            .chunks
+            .get(usize::from(rebuilt))
+            .ok_or_else(|| invalid("the chunk index is out of range for the segment's layout"))?;
         if chunk.cells == 0 || segment.length_bytes > layout.largest_length_bytes() {
             return Err(invalid("the chunk has no cells, or the segment is too long for its layout"));
         }

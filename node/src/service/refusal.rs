@@ -11,11 +11,11 @@ impl From<StoreError> for Refusal {
                 Self::ChunkNotFound { segment: segment.to_string() }
             }
             StoreError::AlreadySealed { segment } => Self::AlreadySealed { segment: segment.to_string() },
-            StoreError::AnotherChunk { .. } | StoreError::OldAttempt { .. } => Self::InvalidRequest { why },
+            StoreError::ChunkConflict { .. } | StoreError::StaleAttempt { .. } => Self::InvalidRequest { why },
             StoreError::SealMismatch { .. } => Self::SealMismatch { why },
             StoreError::Stale { segment } => Self::ChunkStale { segment: segment.to_string() },
             StoreError::CellCorrupt { .. } => Self::CellCorrupt { cell: why },
-            StoreError::NoRoom { .. } | StoreError::WriteFailed { .. } | StoreError::Broken { .. } => {
+            StoreError::NoSpace { .. } | StoreError::WriteFailed { .. } | StoreError::Broken { .. } => {
                 Self::NodeRefusesWrites { why }
             }
             StoreError::Open { .. }

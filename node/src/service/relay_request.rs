@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_at_other_nodes_are_passed_on_to() {
+    fn relay_targets_on_other_nodes_are_accepted() {
         let target = target();
         let relays = vec![relay(&target, 1), relay(&target, 2)];
         let checked = relay_targets(NodeId::generate(), &target, relays.clone()).unwrap();

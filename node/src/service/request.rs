@@ -7,20 +7,20 @@ use crate::node::Node;
 use crate::store::{Position, Tally, Target};
 
 /// Maximum number of cells per message: the number of minimum-size cells that fit in the largest message.
-const CELLS_PER_MESSAGE: usize = 4_096;
+const MAX_CELLS_PER_MESSAGE: usize = 4_096;
 
 /// Maximum number of ranges in one read, and maximum total number of rows.
-const RANGES_PER_READ: usize = 4_096;
-const ROWS_PER_READ: u64 = 65_536;
+const MAX_RANGES_PER_READ: usize = 4_096;
+const MAX_ROWS_PER_READ: u64 = 65_536;
 
 /// Maximum number of chunks in a segment, counting data and code chunks.
-const CHUNKS: u32 = 255;
+const MAX_CHUNKS: u32 = 255;
 
 /// Maximum size of the commit in a seal request. It fits the longest key and the maximum numbers of extents and chunks.
 const COMMIT_LIMIT_BYTES: usize = 32 << 10;
 
 /// Maximum number of segments in one delete request.
-const SEGMENTS_PER_DELETION: usize = 16_384;
+const MAX_SEGMENTS_PER_DELETION: usize = 16_384;
 
 pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::InvalidRequest { why: why.into() }
@@ -71,15 +71,18 @@ impl WriteTarget {
 
 pub(super) fn chunk_index(index: u32) -> Result<u8, Refusal> {
     match u8::try_from(index) {
-        Ok(checked) if index < CHUNKS => Ok(checked),
-        _ => Err(invalid(format!("chunk index {index} exceeds the maximum of {}", CHUNKS - 1))),
+        Ok(checked) if index < MAX_CHUNKS => Ok(checked),
+        _ => Err(invalid(format!("chunk index {index} exceeds the maximum of {}", MAX_CHUNKS - 1))),
     }
 }
 
 /// Parses the cells of a message, and checks their checksums and that they belong to the target chunk.
 pub(super) fn frames(target: &Target, cells: Vec<Bytes>) -> Result<Vec<Frame>, Refusal> {
-    if cells.len() > CELLS_PER_MESSAGE {
-        return Err(invalid(format!("the message has {} cells, but the maximum is {CELLS_PER_MESSAGE}", cells.len())));
+    if cells.len() > MAX_CELLS_PER_MESSAGE {
+        return Err(invalid(format!(
+            "the message has {} cells, but the maximum is {MAX_CELLS_PER_MESSAGE}",
+            cells.len()
+        )));
     }
     cells.into_iter().map(|cell| frame(target, cell)).collect()
 }
@@ -88,7 +91,8 @@ fn frame(target: &Target, cell: Bytes) -> Result<Frame, Refusal> {
     let frame = Frame::parse(cell).map_err(|error| Refusal::DamagedCell { why: error.to_string() })?;
     let id = frame.id();
     if id.segment != *target.segment.as_bytes() || id.chunk != target.chunk_index {
-        let why = format!("the cell (chunk {}) does not belong to the target chunk of segment {}", id.chunk, target.segment);
+        let why =
+            format!("the cell (chunk {}) does not belong to the target chunk of segment {}", id.chunk, target.segment);
         return Err(Refusal::DamagedCell { why });
     }
     Ok(frame)
@@ -126,12 +130,15 @@ impl RowRange {
 }
 
 pub(super) fn row_ranges(ranges: &[wire::CellRange]) -> Result<Vec<RowRange>, Refusal> {
-    if ranges.is_empty() || ranges.len() > RANGES_PER_READ {
-        return Err(invalid(format!("the request has {} ranges, but must have 1 to {RANGES_PER_READ}", ranges.len())));
+    if ranges.is_empty() || ranges.len() > MAX_RANGES_PER_READ {
+        return Err(invalid(format!(
+            "the request has {} ranges, but must have 1 to {MAX_RANGES_PER_READ}",
+            ranges.len()
+        )));
     }
     let rows: u64 = ranges.iter().map(|range| u64::from(range.rows)).sum();
-    if rows > ROWS_PER_READ {
-        return Err(invalid(format!("the request covers {rows} rows, but the maximum is {ROWS_PER_READ}")));
+    if rows > MAX_ROWS_PER_READ {
+        return Err(invalid(format!("the request covers {rows} rows, but the maximum is {MAX_ROWS_PER_READ}")));
     }
     ranges.iter().map(row_range).collect()
 }
@@ -145,8 +152,11 @@ fn row_range(range: &wire::CellRange) -> Result<RowRange, Refusal> {
 }
 
 pub(super) fn segments(segments: &[Bytes]) -> Result<Vec<SegmentId>, Refusal> {
-    if segments.len() > SEGMENTS_PER_DELETION {
-        return Err(invalid(format!("the request lists {} segments, but the maximum is {SEGMENTS_PER_DELETION}", segments.len())));
+    if segments.len() > MAX_SEGMENTS_PER_DELETION {
+        return Err(invalid(format!(
+            "the request lists {} segments, but the maximum is {MAX_SEGMENTS_PER_DELETION}",
+            segments.len()
+        )));
     }
     Ok(segments.iter().map(|segment| SegmentId::from_wire(segment)).collect::<Result<_, _>>()?)
 }
@@ -158,7 +168,7 @@ mod tests {
     use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
     use cairn_proto::{Refusal, wire};
 
-    use super::{ROWS_PER_READ, chunk_index, expected_tally, frames, row_ranges, segments};
+    use super::{MAX_ROWS_PER_READ, chunk_index, expected_tally, frames, row_ranges, segments};
     use crate::store::{Position, Target};
 
     fn range(first_row: u32, rows: u32) -> wire::CellRange {
@@ -166,15 +176,15 @@ mod tests {
     }
 
     #[test]
-    fn a_range_names_its_rows_in_order() {
+    fn range_yields_rows_in_order() {
         let ranges = row_ranges(&[range(5, 2)]).unwrap();
         let rows: Vec<_> = ranges[0].positions().collect();
         assert_eq!(rows, [Position { stripe: 3, row: 5 }, Position { stripe: 3, row: 6 }]);
     }
 
     #[test]
-    fn hostile_ranges_are_refused() {
-        let too_many = u32::try_from(ROWS_PER_READ).unwrap();
+    fn invalid_ranges_are_rejected() {
+        let too_many = u32::try_from(MAX_ROWS_PER_READ).unwrap();
         for ranges in [vec![], vec![range(0, 0)], vec![range(u32::MAX, 1)], vec![range(0, too_many), range(0, 1)]] {
             assert!(matches!(row_ranges(&ranges), Err(Refusal::InvalidRequest { .. })), "{ranges:?}");
         }
@@ -182,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_of_another_chunk_or_segment_is_refused() {
+    fn cell_of_wrong_chunk_or_segment_is_rejected() {
         let segment = SegmentId::generate();
         let transaction = TransactionId { session: SessionId(1), sequence: 1 };
         let target = Target { segment, transaction, chunk_index: 2, attempt: 0 };

@@ -34,12 +34,12 @@ impl Cells {
         let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
             return Ok(None);
         };
-        self.parsed(position, bytes).map(Some)
+        self.parse_frame(position, bytes).map(Some)
     }
 
     /// Returns the encoded frame at `position` without copying it. Only the frame's id is checked: RocksDB has already
     /// verified the block checksum, and the receiver verifies the frame's own checksum.
-    pub fn lend(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
+    pub fn read_raw(&self, position: Position) -> Result<Option<Bytes>, StoreError> {
         let Some(bytes) = self.stored(position).map_err(|error| self.corrupt(position, &error))? else {
             return Ok(None);
         };
@@ -49,7 +49,7 @@ impl Cells {
     }
 
     /// Parses `bytes` and checks that they are the frame for `position`.
-    pub(super) fn parsed(&self, position: Position, bytes: Bytes) -> Result<Frame, StoreError> {
+    pub(super) fn parse_frame(&self, position: Position, bytes: Bytes) -> Result<Frame, StoreError> {
         let frame = Frame::parse(bytes).map_err(|error| self.corrupt(position, &error))?;
         frame.check_id(&self.cell_id(position)).map_err(|error| self.corrupt(position, &error))?;
         Ok(frame)

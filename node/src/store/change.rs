@@ -2,15 +2,7 @@ use bytes::Bytes;
 use rocksdb::WriteBatch;
 
 use super::database::Database;
-
-/// A column family that is written through the write-ahead log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoggedFamily {
-    /// A generation of logged cells.
-    Cells(u32),
-    Chunks,
-    System,
-}
+use super::families::LoggedFamily;
 
 /// One operation in a write batch.
 #[derive(Debug, Clone)]
@@ -45,7 +37,7 @@ impl Change {
     /// Adds the change to `batch`. A change to a dropped generation is skipped, because its segment was already
     /// deleted.
     pub(crate) fn add_to(&self, batch: &mut WriteBatch, database: &Database) {
-        for family in database.written(self.family()) {
+        for family in database.families_to_write(self.family()) {
             match self {
                 Self::Put { key, value, .. } => batch.put_cf(&family, key, value),
                 Self::Delete { key, .. } => batch.delete_cf(&family, key),

@@ -5,7 +5,7 @@ use prost::Message;
 
 use super::error::StoreError;
 use super::key::Position;
-use super::placement::{BulkPlace, Placement};
+use super::placement::{BulkLocation, Placement};
 use super::tally::Tally;
 
 /// The format byte that precedes the protobuf message. Records with any other value are rejected.
@@ -25,7 +25,7 @@ pub(crate) struct ChunkRecord {
 
 /// The protobuf encoding of a `ChunkRecord`.
 #[derive(Clone, PartialEq, Message)]
-struct ChunkText {
+struct ChunkRecordProto {
     #[prost(uint64, tag = "1")]
     session: u64,
     #[prost(uint64, tag = "2")]
@@ -45,7 +45,7 @@ struct ChunkText {
     #[prost(bool, tag = "9")]
     shadowed: bool,
     #[prost(message, optional, tag = "10")]
-    bulk: Option<BulkText>,
+    bulk: Option<BulkLocationProto>,
     #[prost(uint32, tag = "11")]
     generation: u32,
     #[prost(bytes = "bytes", tag = "12")]
@@ -53,7 +53,7 @@ struct ChunkText {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct BulkText {
+struct BulkLocationProto {
     #[prost(uint32, tag = "1")]
     family: u32,
     #[prost(uint32, tag = "2")]
@@ -64,7 +64,7 @@ struct BulkText {
 
 impl ChunkRecord {
     pub(crate) fn encode(&self) -> Bytes {
-        let text = ChunkText {
+        let text = ChunkRecordProto {
             session: self.transaction.session.0,
             sequence: self.transaction.sequence,
             chunk_index: u32::from(self.chunk_index),
@@ -76,7 +76,7 @@ impl ChunkRecord {
             shadowed: self.placement.shadowed,
             generation: self.placement.generation,
             commit: self.commit.clone(),
-            bulk: self.placement.bulk.map(|bulk| BulkText {
+            bulk: self.placement.bulk.map(|bulk| BulkLocationProto {
                 family: bulk.family,
                 first_stripe: bulk.first.stripe,
                 first_row: bulk.first.row,
@@ -89,10 +89,13 @@ impl ChunkRecord {
         let damaged = |why: &str| StoreError::DamagedRecord { why: why.to_owned() };
         let (&format, message) = bytes.split_first().ok_or_else(|| damaged("the chunk record is empty"))?;
         if format != FORMAT {
-            return Err(damaged(&format!("the chunk record has format {format}, but this version supports only format {FORMAT}")));
+            return Err(damaged(&format!(
+                "the chunk record has format {format}, but this version supports only format {FORMAT}"
+            )));
         }
-        let text = ChunkText::decode(message).map_err(|error| damaged(&error.to_string()))?;
-        let digest: [u8; 32] = text.digest.as_ref().try_into().map_err(|_| damaged("the chunk digest is not 32 bytes long"))?;
+        let text = ChunkRecordProto::decode(message).map_err(|error| damaged(&error.to_string()))?;
+        let digest: [u8; 32] =
+            text.digest.as_ref().try_into().map_err(|_| damaged("the chunk digest is not 32 bytes long"))?;
         Ok(Self {
             transaction: TransactionId { session: SessionId(text.session), sequence: text.sequence },
             chunk_index: u8::try_from(text.chunk_index).map_err(|_| damaged("the chunk index exceeds 255"))?,
@@ -102,7 +105,7 @@ impl ChunkRecord {
                 logged_bytes: text.logged_bytes,
                 generation: text.generation,
                 shadowed: text.shadowed,
-                bulk: text.bulk.map(|bulk| BulkPlace {
+                bulk: text.bulk.map(|bulk| BulkLocation {
                     family: bulk.family,
                     first: Position { stripe: bulk.first_stripe, row: bulk.first_row },
                 }),
@@ -120,7 +123,7 @@ mod tests {
 
     use super::ChunkRecord;
     use crate::store::key::Position;
-    use crate::store::placement::{BulkPlace, Placement};
+    use crate::store::placement::{BulkLocation, Placement};
     use crate::store::tally::Tally;
 
     fn record() -> ChunkRecord {
@@ -133,19 +136,19 @@ mod tests {
                 logged_bytes: 700,
                 generation: 2,
                 shadowed: true,
-                bulk: Some(BulkPlace { family: 3, first: Position { stripe: 0, row: 2 } }),
+                bulk: Some(BulkLocation { family: 3, first: Position { stripe: 0, row: 2 } }),
             },
             commit: Bytes::from_static(b"commit"),
         }
     }
 
     #[test]
-    fn a_record_survives_storing() {
+    fn chunk_record_round_trips() {
         assert_eq!(ChunkRecord::decode(&record().encode()).unwrap(), record());
     }
 
     #[test]
-    fn another_format_or_a_cut_record_is_refused() {
+    fn unknown_format_or_truncated_record_is_rejected() {
         let bytes = record().encode();
         let mut newer = bytes.to_vec();
         newer[0] = 2;

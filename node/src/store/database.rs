@@ -1,25 +1,28 @@
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_proto::storage::{ManifestWatch, check_manifest, drop_torn_record, forget_manifest};
+use fail::fail_point;
 use parking_lot::Mutex;
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
-use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, MultiThreaded, Options};
+use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, Error, ErrorKind, IteratorMode, Options, WriteBatch};
 
-use super::change::LoggedFamily;
 use super::error::StoreError;
+use super::families::{LoggedFamily, RecordFamily};
 use super::generations::{self, Generations};
-use super::opening::{self, OpenedDatabase};
-use super::record_copies::RecordCopy;
-use super::settings::{Compression, MemoryShares, Settings};
+use super::settings::{self, Compression, MemoryShares, RecoveryMode, Rocks, Settings};
 
 /// Number of tables at which a bulk family stops accepting new chunks. Ingestion gets slower as a family grows.
-const FAMILY_TABLES: usize = 2_000;
+const MAX_TABLES_PER_FAMILY: usize = 2_000;
 
 const BULK_PREFIX: &str = "files-";
 
-pub(crate) type Rocks = DBWithThreadMode<MultiThreaded>;
+/// Marker file in the database directory that holds the name of the record family being restored.
+const RESTORE_MARKER: &str = "records.renewed";
+/// Number of record bytes copied in one batch during a restore.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A store's RocksDB instance and its column families.
 pub(crate) struct Database {
@@ -32,7 +35,7 @@ pub(crate) struct Database {
     bulk_families: Mutex<u32>,
     generations: Generations,
     /// The record families that are being restored. Reads use their mirrors instead.
-    unread: Mutex<BTreeSet<RecordCopy>>,
+    restoring: Mutex<BTreeSet<RecordFamily>>,
     has_gaps: bool,
 }
 
@@ -47,20 +50,20 @@ impl Database {
         } else {
             forget_manifest(dir)
         }
-        .map_err(|error| refused(dir, &error))?;
+        .map_err(|error| open_error(dir, &error))?;
         let settings = Settings::new(shares, compression);
         let damaged = generations::is_marked_damaged(dir);
-        let opened = opening::open(dir, &settings, !exists, damaged).map_err(|error| refused(dir, &error))?;
+        let opened = open_with_recovery(dir, &settings, !exists, damaged).map_err(|error| open_error(dir, &error))?;
         let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
-        let watch = ManifestWatch::start(dir).map_err(|error| refused(dir, &error))?;
+        let watch = ManifestWatch::start(dir).map_err(|error| open_error(dir, &error))?;
         let bulk_families = Mutex::new(bulk_families);
-        let (dir, unread) = (dir.to_owned(), Mutex::default());
-        let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, unread, has_gaps };
-        database.settle_records()?;
+        let (dir, restoring) = (dir.to_owned(), Mutex::default());
+        let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, restoring, has_gaps };
+        database.restore_damaged_records()?;
         if damaged {
-            database.compact_records()?;
-            database.leave_generation(database.newest_generation())?;
-            generations::forget_mark(&database.dir).map_err(|error| refused(&database.dir, &error))?;
+            database.enable_record_compaction()?;
+            database.retire_generation(database.newest_generation())?;
+            generations::remove_marker(&database.dir).map_err(|error| open_error(&database.dir, &error))?;
         }
         Ok(database)
     }
@@ -82,10 +85,10 @@ impl Database {
 
     /// Returns the column family to read for `family`. Panics if `family` is a generation that has been dropped.
     pub(crate) fn logged(&self, family: LoggedFamily) -> Arc<BoundColumnFamily<'_>> {
-        let found = match (RecordCopy::pair(family), family) {
+        let found = match (RecordFamily::pair(family), family) {
             (Some([first, other]), _) => {
-                let is_read = !self.unread.lock().contains(&first);
-                self.rocks.cf_handle(if is_read { first.name() } else { other.name() })
+                let is_readable = !self.restoring.lock().contains(&first);
+                self.rocks.cf_handle(if is_readable { first.name() } else { other.name() })
             }
             (None, LoggedFamily::Cells(generation)) => self.generation(generation),
             (None, _) => None,
@@ -95,8 +98,8 @@ impl Database {
 
     /// Returns the column families that a change must be written to: both mirrors for records, and none for a dropped
     /// generation.
-    pub(crate) fn written(&self, family: LoggedFamily) -> Vec<Arc<BoundColumnFamily<'_>>> {
-        match (RecordCopy::pair(family), family) {
+    pub(crate) fn families_to_write(&self, family: LoggedFamily) -> Vec<Arc<BoundColumnFamily<'_>>> {
+        match (RecordFamily::pair(family), family) {
             (Some(pair), _) => pair.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())).collect(),
             (None, LoggedFamily::Cells(generation)) => self.generation(generation).into_iter().collect(),
             (None, _) => Vec::new(),
@@ -104,23 +107,23 @@ impl Database {
     }
 
     /// Enables or disables reads from a record family. While they are disabled, reads use its mirror.
-    pub(crate) fn set_read(&self, copy: RecordCopy, is_read: bool) {
-        let mut unread = self.unread.lock();
-        if is_read {
-            unread.remove(&copy)
+    fn set_readable(&self, copy: RecordFamily, is_readable: bool) {
+        let mut restoring = self.restoring.lock();
+        if is_readable {
+            restoring.remove(&copy)
         } else {
-            unread.insert(copy)
+            restoring.insert(copy)
         };
     }
 
     /// Returns the options for a record family.
-    pub(crate) fn record_options(&self) -> Options {
+    fn record_options(&self) -> Options {
         self.settings.records(true)
     }
 
     /// Enables automatic compaction of the record families.
-    fn compact_records(&self) -> Result<(), StoreError> {
-        for family in RecordCopy::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())) {
+    fn enable_record_compaction(&self) -> Result<(), StoreError> {
+        for family in RecordFamily::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name())) {
             let compacted = self.rocks.set_options_cf(&family, &[("disable_auto_compactions", "false")]);
             compacted.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
         }
@@ -130,7 +133,7 @@ impl Database {
     /// Returns all column families that are written through the write-ahead log.
     pub(crate) fn logged_families(&self) -> Vec<Arc<BoundColumnFamily<'_>>> {
         let cells = self.generations().into_iter().filter_map(|generation| self.generation(generation));
-        let records = RecordCopy::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name()));
+        let records = RecordFamily::ALL.into_iter().filter_map(|copy| self.rocks.cf_handle(copy.name()));
         cells.chain(records).collect()
     }
 
@@ -150,8 +153,8 @@ impl Database {
     }
 
     /// Retires a generation that has a damaged table, so that new cells go to a newer generation.
-    pub(crate) fn leave_generation(&self, left: u32) -> Result<(), StoreError> {
-        self.generations.leave(left, &self.rocks, &self.settings.logged(true))
+    pub(crate) fn retire_generation(&self, retired: u32) -> Result<(), StoreError> {
+        self.generations.retire(retired, &self.rocks, &self.settings.logged(true))
     }
 
     /// Creates a marker file that makes the next start retire the newest generation.
@@ -160,27 +163,27 @@ impl Database {
     }
 
     /// Drops a retired generation that is no longer referenced.
-    pub(crate) fn drop_generation(&self, left: u32) -> Result<(), StoreError> {
-        self.generations.drop_left(left, &self.rocks)
+    pub(crate) fn drop_generation(&self, retired: u32) -> Result<(), StoreError> {
+        self.generations.drop_retired(retired, &self.rocks)
     }
 
     /// Clears all block caches, so that subsequent reads go to disk.
-    pub(crate) fn forget_blocks(&self) {
-        self.settings.forget_blocks();
+    pub(crate) fn clear_block_caches(&self) {
+        self.settings.clear_block_caches();
     }
 
     /// Clears the block cache for cells.
-    pub(crate) fn forget_cells(&self) {
-        self.settings.forget_cells();
+    pub(crate) fn clear_cell_cache(&self) {
+        self.settings.clear_cell_cache();
     }
 
     /// Opens a second, read-only instance of the database. The primary instance cannot detect a damaged table index,
     /// because it keeps the indexes of open tables in memory.
-    pub(crate) fn second_look(&self, scratch: &Path) -> Result<Rocks, StoreError> {
-        let options = Settings::second_look(scratch);
+    pub(crate) fn open_read_only(&self, scratch: &Path) -> Result<Rocks, StoreError> {
+        let options = Settings::read_only(scratch);
         let families = Rocks::list_cf(&options, &self.dir).map_err(|error| read_failure(&error))?;
         let descriptors =
-            families.into_iter().map(|name| ColumnFamilyDescriptor::new(name, Settings::second_look_family()));
+            families.into_iter().map(|name| ColumnFamilyDescriptor::new(name, Settings::read_only_family()));
         Rocks::open_cf_descriptors_read_only(&options, &self.dir, descriptors, false)
             .map_err(|error| read_failure(&error))
     }
@@ -195,13 +198,14 @@ impl Database {
     }
 
     /// Returns the bulk family for a new chunk's tables. Creates a family if all existing families are full.
-    pub(crate) fn roomy_bulk(&self) -> Result<u32, StoreError> {
+    pub(crate) fn bulk_family_for_new_chunk(&self) -> Result<u32, StoreError> {
         let mut families = self.bulk_families.lock();
-        let roomy = (0..*families).rev().find(|&number| {
-            self.bulk(number)
-                .is_some_and(|family| self.rocks.get_column_family_metadata_cf(&family).file_count < FAMILY_TABLES)
+        let available = (0..*families).rev().find(|&number| {
+            self.bulk(number).is_some_and(|family| {
+                self.rocks.get_column_family_metadata_cf(&family).file_count < MAX_TABLES_PER_FAMILY
+            })
         });
-        if let Some(number) = roomy {
+        if let Some(number) = available {
             return Ok(number);
         }
         let number = *families;
@@ -226,7 +230,7 @@ impl Database {
     pub(crate) fn record(&self, family: LoggedFamily, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.rocks.get_cf(&self.logged(family), key).or_else(|error| {
             // Fall back to the mirror, which has the same records.
-            let other = RecordCopy::pair(family).and_then(|[_, other]| self.rocks.cf_handle(other.name()));
+            let other = RecordFamily::pair(family).and_then(|[_, other]| self.rocks.cf_handle(other.name()));
             other.map_or(Err(read_failure(&error)), |other| {
                 self.rocks.get_cf(&other, key).map_err(|error| read_failure(&error))
             })
@@ -246,9 +250,72 @@ impl Database {
         }
         Ok(used)
     }
+
+    /// Restores the record families that are damaged, missing or incomplete. The caller must have exclusive access to
+    /// the database.
+    fn restore_damaged_records(&self) -> Result<(), StoreError> {
+        let interrupted = fs::read_to_string(restore_marker_path(self.dir())).ok();
+        if let Some(copy) = interrupted.as_deref().and_then(RecordFamily::from_name) {
+            self.restore_records(copy)?;
+        }
+        for copy in RecordFamily::ALL {
+            if let Err(error) = self.scan_records(copy) {
+                tracing::warn!(family = copy.name(), %error, "a record family is damaged or missing; restoring it from its mirror");
+                self.scan_records(copy.mirror())?;
+                self.restore_records(copy)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all records of a family to check that they are readable.
+    pub(crate) fn scan_records(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        let missing = || StoreError::ReadFailed { why: format!("column family {} does not exist", copy.name()) };
+        let family = self.rocks().cf_handle(copy.name()).ok_or_else(missing)?;
+        let mut records = self.rocks().raw_iterator_cf_opt(&family, settings::scan());
+        records.seek_to_first();
+        while records.valid() {
+            records.next();
+        }
+        records.status().map_err(|error| read_failure(&error))
+    }
+
+    /// Recreates a record family from its mirror. The caller must block writes to both families; reads use the mirror
+    /// meanwhile.
+    pub(crate) fn restore_records(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        let failed = |error: std::io::Error| StoreError::WriteFailed { why: error.to_string() };
+        write_restore_marker(self.dir(), copy).map_err(failed)?;
+        self.set_readable(copy, false);
+        self.copy_from_mirror(copy)?;
+        self.set_readable(copy, true);
+        fs::remove_file(restore_marker_path(self.dir())).map_err(failed)
+    }
+
+    fn copy_from_mirror(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        let failed = |error: rocksdb::Error| StoreError::WriteFailed { why: error.to_string() };
+        let rocks = self.rocks();
+        if rocks.cf_handle(copy.name()).is_some() {
+            rocks.drop_cf(copy.name()).map_err(failed)?;
+        }
+        fail_point!("records-dropped", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        rocks.create_cf(copy.name(), &self.record_options()).map_err(failed)?;
+        fail_point!("records-empty", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+        let (Some(to), Some(from)) = (rocks.cf_handle(copy.name()), rocks.cf_handle(copy.mirror().name())) else {
+            return Ok(());
+        };
+        let mut batch = WriteBatch::new();
+        for record in rocks.iterator_cf_opt(&from, settings::scan(), IteratorMode::Start) {
+            let (key, value) = record.map_err(|error| read_failure(&error))?;
+            batch.put_cf(&to, key, value);
+            if batch.size_in_bytes() >= BATCH_BYTES {
+                rocks.write(std::mem::take(&mut batch)).map_err(failed)?;
+            }
+        }
+        rocks.write_opt(batch, &settings::durable()).map_err(failed)
+    }
 }
 
-fn refused(dir: &Path, why: &dyn std::fmt::Display) -> StoreError {
+fn open_error(dir: &Path, why: &dyn std::fmt::Display) -> StoreError {
     StoreError::Open { dir: dir.display().to_string(), why: why.to_string() }
 }
 
@@ -256,8 +323,107 @@ pub(crate) fn read_failure(error: &rocksdb::Error) -> StoreError {
     StoreError::ReadFailed { why: error.to_string() }
 }
 
-pub(super) fn bulk_name(number: u32) -> String {
+fn bulk_name(number: u32) -> String {
     format!("{BULK_PREFIX}{number}")
+}
+
+/// A newly opened RocksDB instance and its column family layout.
+struct OpenedDatabase {
+    rocks: Rocks,
+    /// Number of bulk families.
+    bulk_families: u32,
+    generations: Generations,
+    /// Whether synced data was skipped, so that records may reference missing cells.
+    has_gaps: bool,
+}
+
+/// Opens the database in `dir` with the strictest recovery mode that succeeds. A partial database is more useful than
+/// none, because the masters rebuild the missing chunks. If `damaged` is true, the newest generation is not compacted.
+fn open_with_recovery(dir: &Path, settings: &Settings, create: bool, damaged: bool) -> Result<OpenedDatabase, Error> {
+    let mut errors = Vec::new();
+    for mode in RecoveryMode::ALL {
+        match open_families(dir, settings, create, damaged, mode) {
+            Ok(opened) => {
+                log_recovery(dir, mode, &errors);
+                return Ok(opened);
+            }
+            // Other errors, such as I/O errors, do not imply that data is lost.
+            Err(error) if error.kind() != ErrorKind::Corruption => return Err(error),
+            Err(error) => errors.push(error),
+        }
+    }
+    Err(errors.pop().expect("every recovery mode failed with an error"))
+}
+
+fn log_recovery(dir: &Path, mode: RecoveryMode, errors: &[Error]) {
+    let dir = dir.display();
+    let why = errors.iter().map(AsRef::as_ref).collect::<Vec<&str>>().join("; ");
+    match mode {
+        RecoveryMode::Strict => {}
+        RecoveryMode::TruncateLog => tracing::warn!(
+            %dir,
+            why,
+            "the end of the log cannot be read and was discarded; after a power failure this affects only \
+             unacknowledged writes, and after disk corruption the masters rebuild the missing chunks"
+        ),
+        RecoveryMode::SkipDamage => tracing::error!(
+            %dir,
+            why,
+            "the database is damaged; skipping unreadable data and starting a full scrub, and the masters \
+             will rebuild the missing chunks"
+        ),
+    }
+}
+
+/// Opens the database with all its column families. Only the newest generation is compacted, and only if `damaged` is
+/// false.
+fn open_families(
+    dir: &Path,
+    settings: &Settings,
+    create: bool,
+    damaged: bool,
+    mode: RecoveryMode,
+) -> Result<OpenedDatabase, Error> {
+    let options = settings.database(create, mode);
+    let names = if create { Vec::new() } else { Rocks::list_cf(&options, dir)? };
+    let (bulk_families, generations) = (count_bulk(&names), Generations::from_families(&names));
+    let newest = generations.newest();
+    let cells = generations
+        .all()
+        .into_iter()
+        .map(|generation| (generations::name(generation), settings.logged(generation == newest && !damaged)));
+    // Missing record families are created after opening. A family is missing if the store predates mirroring or a
+    // restore was interrupted.
+    let is_there = |copy: &RecordFamily| create || names.iter().any(|name| name == copy.name());
+    let records = RecordFamily::ALL.into_iter().filter(is_there);
+    let records = records.map(|copy| (copy.name().to_owned(), settings.records(!damaged)));
+    let default = ("default".to_owned(), settings.bulk());
+    let bulk = (0..bulk_families).map(|number| (bulk_name(number), settings.bulk()));
+    let descriptors = cells
+        .chain(records)
+        .chain([default])
+        .chain(bulk)
+        .map(|(name, options): (String, Options)| ColumnFamilyDescriptor::new(name, options));
+    let rocks = Rocks::open_cf_descriptors(&options, dir, descriptors)?;
+    Ok(OpenedDatabase { rocks, bulk_families, generations, has_gaps: mode == RecoveryMode::SkipDamage })
+}
+
+/// Returns the number of bulk families. They are created in order and never dropped, so the highest number determines
+/// the count.
+fn count_bulk(names: &[String]) -> u32 {
+    names.iter().filter_map(|name| Database::bulk_number(name)).max().map_or(0, |highest| highest + 1)
+}
+
+fn restore_marker_path(dir: &Path) -> PathBuf {
+    dir.join(RESTORE_MARKER)
+}
+
+fn write_restore_marker(dir: &Path, copy: RecordFamily) -> std::io::Result<()> {
+    use std::io::Write;
+    let mut file = fs::File::create(restore_marker_path(dir))?;
+    file.write_all(copy.name().as_bytes())?;
+    file.sync_all()?;
+    fs::File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]
@@ -266,12 +432,12 @@ mod tests {
     use crate::store::settings::{Compression, MemoryShares};
 
     #[test]
-    fn bulk_families_are_found_again() {
+    fn bulk_families_survive_reopen() {
         let dir = tempfile::tempdir().unwrap();
         let shares = MemoryShares::of(64 << 20);
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
-        assert_eq!(database.roomy_bulk().unwrap(), 0);
-        assert_eq!(database.roomy_bulk().unwrap(), 0);
+        assert_eq!(database.bulk_family_for_new_chunk().unwrap(), 0);
+        assert_eq!(database.bulk_family_for_new_chunk().unwrap(), 0);
         drop(database);
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
         assert_eq!(database.bulk_numbers(), 0..1);

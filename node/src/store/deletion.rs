@@ -5,26 +5,27 @@ use cairn_proto::ids::{SegmentId, SessionId};
 use fail::fail_point;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 
-use super::change::{Change, LoggedFamily};
+use super::change::Change;
 use super::chunk_record::ChunkRecord;
 use super::database::Database;
 use super::error::StoreError;
+use super::families::LoggedFamily;
 use super::key::{chunks, end_of_cells, first_cell};
 use super::placement::Placement;
-use super::rebuilder::outlives;
+use super::rebuild_transaction::is_rebuilt_after;
 use super::reclaim::drop_tables;
 use super::writer::Durability;
 use super::{OpenSegment, Store, Target};
 
 /// Maximum number of logged cells that are deleted key by key. Range deletions are avoided for small segments, because
 /// many range tombstones slow down every read.
-const SINGLE_DELETIONS: u64 = 64;
+const MAX_POINT_DELETIONS: u64 = 64;
 
 /// Maximum number of segments deleted in one write batch.
-const GROUP_SEGMENTS: usize = 256;
+const DELETE_BATCH_SEGMENTS: usize = 256;
 
 /// A segment to delete, with the location of its cells.
-struct Doomed {
+struct PendingDeletion {
     segment: SegmentId,
     placement: Placement,
     /// The session that sealed the segment, or `None` if it is unsealed.
@@ -37,7 +38,7 @@ impl Store {
     /// Segments that do not exist, or that were rebuilt at a later log index, are skipped. The deletion is durable on
     /// return, even if a concurrent call started it. The space is reclaimed shortly afterwards.
     pub async fn delete(&self, segments: &[SegmentId], deleted_at: u64) -> Result<(), StoreError> {
-        for group in segments.chunks(GROUP_SEGMENTS) {
+        for group in segments.chunks(DELETE_BATCH_SEGMENTS) {
             let closed = group.iter().filter_map(|segment| self.segments.close(*segment, deleted_at));
             let closed: Vec<Arc<OpenSegment>> = closed.collect();
             self.drop_closed(&closed).await?;
@@ -48,7 +49,7 @@ impl Store {
 
     /// Discards a session's unsealed segments. The caller must end the session first.
     pub async fn drop_session(&self, session: SessionId) -> Result<(), StoreError> {
-        for group in self.segments.close_session(session).chunks(GROUP_SEGMENTS) {
+        for group in self.segments.close_session(session).chunks(DELETE_BATCH_SEGMENTS) {
             self.drop_closed(group).await?;
         }
         Ok(())
@@ -76,35 +77,36 @@ impl Store {
         if unsealed.is_empty() {
             return Ok(());
         }
-        let _changing = self.sealed_changes.lock().await;
+        let _changing = self.record_lock.lock().await;
         // A concurrent call may already have discarded a segment, and a new writer may have stored cells since.
         let left = unsealed.into_iter().filter(|(open, _)| self.segments.is_closed(open));
-        let doomed = left.map(|(open, placement)| Doomed { segment: open.id, placement, sealed_by: None }).collect();
-        self.delete_doomed(doomed).await
+        let to_delete =
+            left.map(|(open, placement)| PendingDeletion { segment: open.id, placement, sealed_by: None }).collect();
+        self.apply_deletions(to_delete).await
     }
 
     async fn delete_sealed(&self, segments: &[SegmentId], deleted_at: u64) -> Result<(), StoreError> {
-        let _changing = self.sealed_changes.lock().await;
-        let mut doomed = Vec::new();
+        let _changing = self.record_lock.lock().await;
+        let mut to_delete = Vec::new();
         for &segment in segments {
             // Read under the lock, so that only one of two concurrent deletions finds the record.
-            let record = self.record(segment)?.filter(|record| !outlives(record.transaction, deleted_at));
+            let record = self.record(segment)?.filter(|record| !is_rebuilt_after(record.transaction, deleted_at));
             if let Some(ChunkRecord { placement, transaction, .. }) = record {
-                doomed.push(Doomed { segment, placement, sealed_by: Some(transaction.session) });
+                to_delete.push(PendingDeletion { segment, placement, sealed_by: Some(transaction.session) });
             }
         }
-        self.delete_doomed(doomed).await
+        self.apply_deletions(to_delete).await
     }
 
-    /// Deletes the given segments. The caller must have held `sealed_changes` since it looked them up.
-    async fn delete_doomed(&self, doomed: Vec<Doomed>) -> Result<(), StoreError> {
-        if doomed.is_empty() {
+    /// Deletes the given segments. The caller must have held `record_lock` since it looked them up.
+    async fn apply_deletions(&self, to_delete: Vec<PendingDeletion>) -> Result<(), StoreError> {
+        if to_delete.is_empty() {
             return Ok(());
         }
-        let changes = doomed.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
+        let changes = to_delete.iter().flat_map(|segment| segment.changes(&self.context.database)).collect();
         self.write(changes, Durability::Synced).await?;
         fail_point!("chunks-deleted");
-        for Doomed { segment, placement, sealed_by } in doomed {
+        for PendingDeletion { segment, placement, sealed_by } in to_delete {
             if sealed_by.is_some() {
                 self.sealed_chunks.fetch_sub(1, Ordering::Relaxed);
             }
@@ -120,7 +122,7 @@ impl Store {
     }
 }
 
-impl Doomed {
+impl PendingDeletion {
     /// Returns the changes that delete the segment. The record and the logged cells are deleted in one batch, so a
     /// record never references missing cells. Tables are deleted afterwards; recovery removes tables that have no
     /// record.
@@ -147,7 +149,7 @@ impl Doomed {
         let family = LoggedFamily::Cells(generation);
         let whole_range =
             || Change::DeleteRange { family, from: first_cell(self.segment).to_vec(), to: end_of_cells(self.segment) };
-        if self.placement.logged_cells > SINGLE_DELETIONS {
+        if self.placement.logged_cells > MAX_POINT_DELETIONS {
             return vec![whole_range()];
         }
         let Some(cells) = database.generation(generation) else { return Vec::new() };
@@ -171,11 +173,11 @@ mod tests {
     use futures_util::FutureExt;
 
     use crate::fixtures::{Chunk, at, open, payload};
-    use crate::store::{ScanStep, Store, StoreError, Target, rebuilder};
+    use crate::store::{ScanStep, Store, StoreError, Target, rebuild_transaction};
 
     /// Returns a chunk of the same segment, as written by a rebuild requested at log index `ordered_at`.
     fn rebuilt(chunk: &Chunk, ordered_at: u64) -> Chunk {
-        let target = Target { transaction: rebuilder(ordered_at), ..chunk.target };
+        let target = Target { transaction: rebuild_transaction(ordered_at), ..chunk.target };
         Chunk { target, cells: BTreeMap::new() }
     }
 
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_repeated_deletion_waits_for_the_first_which_leaves_what_is_rebuilt_after_it() {
+    async fn repeated_delete_waits_and_keeps_later_rebuild() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let mut chunk = Chunk::new(1);
@@ -194,8 +196,8 @@ mod tests {
         let written = store.segments.find(segment, transaction, chunk_index).unwrap().unwrap();
         // Simulate a write that is blocked on the disk.
         let stalled = written.progress().await;
-        let doomed = [segment];
-        let (mut first, mut again) = (pin!(store.delete(&doomed, 5)), pin!(store.delete(&doomed, 5)));
+        let to_delete = [segment];
+        let (mut first, mut again) = (pin!(store.delete(&to_delete, 5)), pin!(store.delete(&to_delete, 5)));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(again.as_mut().now_or_never().is_none(), "the second deletion must wait until the cells are gone");
 
@@ -212,18 +214,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_deletion_that_did_not_come_to_its_end_is_carried_out_by_the_next() {
+    async fn interrupted_delete_is_completed_by_retry() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let mut chunk = Chunk::new(1);
         write(&store, &mut chunk).await.unwrap();
-        let doomed = [chunk.target.segment];
+        let to_delete = [chunk.target.segment];
         {
-            let _changing = store.sealed_changes.lock().await;
-            assert!(pin!(store.delete(&doomed, 5)).now_or_never().is_none());
+            let _changing = store.record_lock.lock().await;
+            assert!(pin!(store.delete(&to_delete, 5)).now_or_never().is_none());
         }
         assert!(matches!(store.scan_generation(0, &[]), ScanStep::End(1..)));
-        store.delete(&doomed, 5).await.unwrap();
+        store.delete(&to_delete, 5).await.unwrap();
         assert_eq!(store.scan_generation(0, &[]), ScanStep::End(0));
     }
 
@@ -235,7 +237,7 @@ mod tests {
         let mut next = rebuilt(&abandoned, 7);
         write(&store, &mut abandoned).await.unwrap();
         {
-            let _changing = store.sealed_changes.lock().await;
+            let _changing = store.record_lock.lock().await;
             assert!(pin!(store.drop_unsealed(&abandoned.target)).now_or_never().is_none());
         }
         let early = write(&store, &mut next).await;
@@ -249,15 +251,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sealed_chunk_that_is_deleted_twice_at_once_counts_once() {
+    async fn concurrent_deletes_decrement_chunk_count_once() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let mut chunk = Chunk::new(1);
         write(&store, &mut chunk).await.unwrap();
         chunk.seal(&store).await.unwrap();
-        let doomed = [chunk.target.segment];
-        let changing = store.sealed_changes.lock().await;
-        let (mut first, mut again) = (pin!(store.delete(&doomed, 5)), pin!(store.delete(&doomed, 5)));
+        let to_delete = [chunk.target.segment];
+        let changing = store.record_lock.lock().await;
+        let (mut first, mut again) = (pin!(store.delete(&to_delete, 5)), pin!(store.delete(&to_delete, 5)));
         assert!(first.as_mut().now_or_never().is_none() && again.as_mut().now_or_never().is_none());
         drop(changing);
         first.await.unwrap();

@@ -18,8 +18,10 @@ pub enum StoreError {
         why: String,
     },
     /// The database and the identity file belong to different nodes or incarnations.
-    #[error("the database belongs to {theirs}, but the identity file belongs to {ours}; restore the matching database \
-     or identity file")]
+    #[error(
+        "the database belongs to {theirs}, but the identity file belongs to {ours}; restore the matching database \
+     or identity file"
+    )]
     ForeignDatabase {
         /// The owner recorded in the database.
         theirs: String,
@@ -46,7 +48,7 @@ pub enum StoreError {
     },
     /// The store is out of disk space or has too many open segments.
     #[error("{why}")]
-    NoRoom {
+    NoSpace {
         /// A description of the exhausted resource.
         why: String,
     },
@@ -64,13 +66,13 @@ pub enum StoreError {
     },
     /// The store has the segment under a different transaction or chunk index.
     #[error("segment {segment} already exists on this node with a different chunk index or transaction")]
-    AnotherChunk {
+    ChunkConflict {
         /// The segment id.
         segment: SegmentId,
     },
     /// The cells belong to a stream that the writer has replaced.
     #[error("cannot store cells of segment {segment}: the writer has started a later attempt")]
-    OldAttempt {
+    StaleAttempt {
         /// The segment id.
         segment: SegmentId,
     },

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rocksdb::Options;
 
-use super::database::Rocks;
 use super::error::StoreError;
+use super::settings::Rocks;
 
 /// Column family name of generation 0. Later generations append their number.
 const FIRST: &str = "cells";
@@ -25,7 +25,7 @@ pub(crate) struct Generations {
 
 impl Generations {
     /// Finds the generations among a database's column families. A new database starts with generation 0.
-    pub(crate) fn among(families: &[String]) -> Self {
+    pub(crate) fn from_families(families: &[String]) -> Self {
         let mut numbers: BTreeSet<u32> = families.iter().filter_map(|name| number(name)).collect();
         if numbers.is_empty() {
             numbers.insert(0);
@@ -42,29 +42,29 @@ impl Generations {
         *self.numbers.lock().last().expect("at least one generation exists")
     }
 
-    /// Disables compaction of generation `left` and creates its successor. Does nothing if a newer generation exists.
-    pub(crate) fn leave(&self, left: u32, rocks: &Rocks, options: &Options) -> Result<(), StoreError> {
+    /// Disables compaction of generation `retired` and creates its successor. Does nothing if a newer generation exists.
+    pub(crate) fn retire(&self, retired: u32, rocks: &Rocks, options: &Options) -> Result<(), StoreError> {
         let failed = |error: rocksdb::Error| StoreError::WriteFailed { why: error.to_string() };
         let mut numbers = self.numbers.lock();
-        if numbers.last().is_some_and(|newest| *newest > left) {
+        if numbers.last().is_some_and(|newest| *newest > retired) {
             return Ok(());
         }
-        if let Some(family) = rocks.cf_handle(&name(left)) {
+        if let Some(family) = rocks.cf_handle(&name(retired)) {
             rocks.set_options_cf(&family, &[("disable_auto_compactions", "true")]).map_err(failed)?;
         }
-        rocks.create_cf(name(left + 1), options).map_err(failed)?;
-        numbers.insert(left + 1);
+        rocks.create_cf(name(retired + 1), options).map_err(failed)?;
+        numbers.insert(retired + 1);
         Ok(())
     }
 
     /// Drops a retired generation without reading its tables. No record may reference the generation.
-    pub(crate) fn drop_left(&self, left: u32, rocks: &Rocks) -> Result<(), StoreError> {
+    pub(crate) fn drop_retired(&self, retired: u32, rocks: &Rocks) -> Result<(), StoreError> {
         let mut numbers = self.numbers.lock();
-        if numbers.last().is_none_or(|newest| *newest <= left) || !numbers.contains(&left) {
+        if numbers.last().is_none_or(|newest| *newest <= retired) || !numbers.contains(&retired) {
             return Ok(());
         }
-        rocks.drop_cf(&name(left)).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
-        numbers.remove(&left);
+        rocks.drop_cf(&name(retired)).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+        numbers.remove(&retired);
         Ok(())
     }
 }
@@ -93,7 +93,7 @@ pub(crate) fn is_marked_damaged(dir: &Path) -> bool {
 }
 
 /// Removes the marker file. The generation must have been durably retired.
-pub(crate) fn forget_mark(dir: &Path) -> std::io::Result<()> {
+pub(crate) fn remove_marker(dir: &Path) -> std::io::Result<()> {
     fs::remove_file(marker(dir))
 }
 
@@ -102,14 +102,14 @@ mod tests {
     use super::{Generations, name, number};
 
     #[test]
-    fn families_tell_their_generations() {
+    fn generations_are_parsed_from_family_names() {
         for generation in [0, 1, 17] {
             assert_eq!(number(&name(generation)), Some(generation));
         }
         assert_eq!((number("chunks"), number("cells-x"), number("files-1")), (None, None, None));
         let families = ["default", "cells-2", "chunks", "cells-1", "files-0"].map(str::to_owned);
-        let generations = Generations::among(&families);
+        let generations = Generations::from_families(&families);
         assert_eq!((generations.all(), generations.newest()), (vec![1, 2], 2));
-        assert_eq!(Generations::among(&[]).all(), [0]);
+        assert_eq!(Generations::from_families(&[]).all(), [0]);
     }
 }

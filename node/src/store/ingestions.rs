@@ -42,7 +42,7 @@ mod tests {
     use super::Ingestions;
 
     #[test]
-    fn waiting_ends_with_the_last_one() {
+    fn wait_returns_after_last_ingestion() {
         let ingestions = Arc::new(Ingestions::default());
         ingestions.wait();
         let ingestion = ingestions.begin();

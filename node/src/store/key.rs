@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn every_chunk_key_names_its_segment() {
+    fn segment_id_is_extracted_from_every_key_kind() {
         let id = SegmentId::generate();
         for key in [chunks::record(id), chunks::open(id), chunks::of_session(SessionId(7), id)] {
             assert_eq!(chunks::segment(&key), Some(id));

@@ -8,20 +8,21 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 
 use super::cells::Cells;
-use super::change::{Change, LoggedFamily};
+use super::change::Change;
 use super::chunk_record::ChunkRecord;
 use super::database::Database;
 use super::error::StoreError;
+use super::families::LoggedFamily;
 use super::ingestions::Ingestions;
 use super::key::{Position, chunks};
-use super::placement::{BulkPlace, Placement};
+use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
 use super::tally::{CellMark, Tally};
 use crate::fatal::Fatal;
 
 /// Maximum number of changes that a seal adds to the batch of cells.
-const SEALING_CHANGES: usize = 3;
+const SEAL_CHANGES: usize = 3;
 
 /// The resources shared by all open segments of a store.
 pub(crate) struct StoreContext {
@@ -53,7 +54,7 @@ pub(crate) struct SegmentProgress {
     staging: Option<StagingFile>,
     /// The ingestion of the previous table. At most one ingestion per segment is in flight.
     closing: Option<JoinHandle<Result<(), StoreError>>>,
-    noted: bool,
+    marker_written: bool,
     /// The highest attempt that the writer has used.
     attempt: u32,
 }
@@ -81,7 +82,7 @@ impl OpenSegment {
             highest: None,
             staging: None,
             closing: None,
-            noted: false,
+            marker_written: false,
             attempt: 0,
         };
         Self { id, transaction, chunk_index, generation, reservation, progress: Mutex::new(progress) }
@@ -92,20 +93,20 @@ impl OpenSegment {
     }
 
     /// Appends validated frames to the chunk. Bulk rows are written to the staging table; all other rows are returned
-    /// as changes. The caller must write the changes and call `settle` before it releases `progress`.
-    pub(crate) async fn absorb(
+    /// as changes. The caller must write the changes and call `finish_write` before it releases `progress`.
+    pub(crate) async fn append(
         &self,
         progress: &mut SegmentProgress,
         frames: Vec<Frame>,
         context: &Arc<StoreContext>,
     ) -> Result<Vec<Change>, StoreError> {
         progress.phase = Phase::Broken("an earlier write was interrupted".to_owned());
-        let mut changes = Vec::with_capacity(frames.len() + SEALING_CHANGES);
+        let mut changes = Vec::with_capacity(frames.len() + SEAL_CHANGES);
         let mut in_changes = HashMap::new();
         for frame in frames {
             let position = Position { stripe: frame.id().stripe, row: frame.id().row };
             let mark = CellMark::of(&frame);
-            self.reservation.took(frame.bytes().len() as u64);
+            self.reservation.record_write(frame.bytes().len() as u64);
             let rises = progress.highest.is_none_or(|(highest, _)| position > highest);
             if !rises && let Some(old) = self.old_mark(progress, position, &in_changes, context).await? {
                 progress.tally.remove(&old);
@@ -148,7 +149,7 @@ impl OpenSegment {
         progress.close_tables(context).await?;
         let cells = self.cells(progress, context);
         let read = tokio::task::spawn_blocking(move || cells.read(position)).await;
-        Ok(read.map_err(|error| cut_off(&error))??.map(|frame| CellMark::of(&frame)))
+        Ok(read.map_err(|error| task_failure(&error))??.map(|frame| CellMark::of(&frame)))
     }
 
     /// Appends a row to the staging table. Returns false if the chunk is still too small or no staging table is
@@ -169,11 +170,11 @@ impl OpenSegment {
         if progress.staging.is_none() {
             let family = match progress.placement.bulk {
                 Some(bulk) => bulk.family,
-                None => context.database.roomy_bulk()?,
+                None => context.database.bulk_family_for_new_chunk()?,
             };
             progress.staging = context.staging.begin(family, position.stripe)?;
             if progress.staging.is_some() {
-                progress.placement.bulk.get_or_insert(BulkPlace { family, first: position });
+                progress.placement.bulk.get_or_insert(BulkLocation { family, first: position });
             }
         }
         match &mut progress.staging {
@@ -201,20 +202,20 @@ impl OpenSegment {
 
     /// Returns the change that marks the segment as open, unless the marker was already written. Recovery uses the
     /// marker to find unsealed cells, so it must be logged no later than the cells.
-    pub(crate) fn note(&self, progress: &SegmentProgress) -> Option<Change> {
+    pub(crate) fn open_marker(&self, progress: &SegmentProgress) -> Option<Change> {
         let family = LoggedFamily::Chunks;
-        (!progress.noted).then(|| Change::Put { family, key: chunks::open(self.id), value: Bytes::new() })
+        (!progress.marker_written).then(|| Change::Put { family, key: chunks::open(self.id), value: Bytes::new() })
     }
 
     /// Returns the changes that write the chunk record and remove the open-segment marker.
-    pub(crate) fn sealing(&self, progress: &SegmentProgress, record: &ChunkRecord) -> Vec<Change> {
+    pub(crate) fn seal_changes(&self, progress: &SegmentProgress, record: &ChunkRecord) -> Vec<Change> {
         let family = LoggedFamily::Chunks;
         let of_session = chunks::of_session(self.transaction.session, self.id);
         let mut changes = vec![
             Change::Put { family, key: chunks::record(self.id), value: record.encode() },
             Change::Put { family, key: of_session, value: Bytes::new() },
         ];
-        if progress.noted {
+        if progress.marker_written {
             changes.push(Change::Delete { family, key: chunks::open(self.id) });
         }
         changes
@@ -223,7 +224,7 @@ impl OpenSegment {
     /// Refuses an attempt that the writer has replaced with a higher one.
     pub(crate) fn accept_attempt(&self, progress: &mut SegmentProgress, attempt: u32) -> Result<(), StoreError> {
         if attempt < progress.attempt {
-            return Err(StoreError::OldAttempt { segment: self.id });
+            return Err(StoreError::StaleAttempt { segment: self.id });
         }
         progress.attempt = attempt;
         Ok(())
@@ -259,17 +260,17 @@ impl SegmentProgress {
     }
 
     /// Records that the open-segment marker has been written.
-    pub(crate) fn noted(&mut self) {
-        self.noted = true;
+    pub(crate) fn set_marker_written(&mut self) {
+        self.marker_written = true;
     }
 
     /// Marks the current write as complete, so that the tally matches the stored cells again.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn finish_write(&mut self) {
         self.phase = Phase::Writing;
     }
 
     /// Marks the segment as broken after a failed write. Further writes are refused.
-    pub(crate) fn break_off(&mut self, error: &StoreError) {
+    pub(crate) fn mark_broken(&mut self, error: &StoreError) {
         self.phase = Phase::Broken(error.to_string());
     }
 
@@ -331,12 +332,12 @@ impl SegmentProgress {
 
     async fn await_closing(&mut self) -> Result<(), StoreError> {
         match self.closing.take() {
-            Some(closing) => closing.await.map_err(|error| cut_off(&error))?,
+            Some(closing) => closing.await.map_err(|error| task_failure(&error))?,
             None => Ok(()),
         }
     }
 }
 
-fn cut_off(error: &tokio::task::JoinError) -> StoreError {
+fn task_failure(error: &tokio::task::JoinError) -> StoreError {
     StoreError::WriteFailed { why: format!("a store task failed: {error}") }
 }

@@ -6,15 +6,15 @@ use parking_lot::Mutex;
 
 use super::error::StoreError;
 use super::open_segment::OpenSegment;
-use super::rebuilder::outlives;
+use super::rebuild_transaction::is_rebuilt_after;
 use super::reservation::Reservations;
-use crate::recent::Recent;
+use crate::recent_ids::RecentIds;
 
 /// Maximum number of open segments per store.
-const OPEN_SEGMENTS: usize = 16_384;
+const MAX_OPEN_SEGMENTS: usize = 16_384;
 
 /// Maximum number of deleted segments to remember, so that delayed cells cannot recreate them.
-const REMEMBERED_SEGMENTS: usize = 65_536;
+const MAX_DELETED_SEGMENTS: usize = 65_536;
 
 /// The registry of a store's open segments and recently deleted segment ids.
 pub(crate) struct OpenSegments {
@@ -27,12 +27,12 @@ struct OpenSegmentTable {
     /// Segments that no longer accept cells. An entry stays until its cells are deleted or a concurrent seal completes.
     /// No segment is in both `open` and `closed`.
     closed: HashMap<SegmentId, Arc<OpenSegment>>,
-    dropped: Recent<SegmentId>,
+    dropped: RecentIds<SegmentId>,
 }
 
 impl Default for OpenSegments {
     fn default() -> Self {
-        let dropped = Recent::of(REMEMBERED_SEGMENTS);
+        let dropped = RecentIds::with_limit(MAX_DELETED_SEGMENTS);
         let table = OpenSegmentTable { open: HashMap::new(), closed: HashMap::new(), dropped };
         Self { state: Mutex::new(table), reservations: Reservations::default() }
     }
@@ -56,14 +56,16 @@ impl OpenSegments {
         if state.dropped.contains(segment) {
             return Err(StoreError::Dropped { segment });
         }
-        if state.open.len() + state.closed.len() >= OPEN_SEGMENTS {
-            return Err(StoreError::NoRoom { why: format!("too many open segments (the limit is {OPEN_SEGMENTS})") });
+        if state.open.len() + state.closed.len() >= MAX_OPEN_SEGMENTS {
+            return Err(StoreError::NoSpace {
+                why: format!("too many open segments (the limit is {MAX_OPEN_SEGMENTS})"),
+            });
         }
         may_open()?;
         if state.closed.contains_key(&segment) {
             return Err(StoreError::Broken { segment, why: "its previous cells are still being deleted".to_owned() });
         }
-        // Choose the generation under the lock, so that `use_generation` cannot miss a new segment in a retired
+        // Choose the generation under the lock, so that `uses_generation` cannot miss a new segment in a retired
         // generation.
         let reservation = self.reservations.begin();
         let open = Arc::new(OpenSegment::new(segment, transaction, chunk_index, generation(), reservation));
@@ -98,7 +100,7 @@ impl OpenSegments {
     /// Returns the segment if it still has cells to delete. A rebuild requested at a later index is not affected.
     pub(crate) fn close(&self, segment: SegmentId, deleted_at: u64) -> Option<Arc<OpenSegment>> {
         let mut state = self.state.lock();
-        if state.open.get(&segment).is_some_and(|open| outlives(open.transaction, deleted_at)) {
+        if state.open.get(&segment).is_some_and(|open| is_rebuilt_after(open.transaction, deleted_at)) {
             return None;
         }
         state.dropped.insert(segment);
@@ -106,7 +108,7 @@ impl OpenSegments {
     }
 
     /// Returns true if any unsealed segment has cells in `generation`.
-    pub(crate) fn use_generation(&self, generation: u32) -> bool {
+    pub(crate) fn uses_generation(&self, generation: u32) -> bool {
         self.state.lock().all().any(|open| open.generation == generation)
     }
 
@@ -119,8 +121,8 @@ impl OpenSegments {
     /// was already closed, regardless of its writer, because its remaining cells block the next write.
     pub(crate) fn take(&self, segment: SegmentId, transaction: TransactionId) -> Option<Arc<OpenSegment>> {
         let mut state = self.state.lock();
-        let is_anothers = state.open.get(&segment).is_some_and(|open| open.transaction != transaction);
-        if is_anothers { None } else { state.close(segment) }
+        let has_other_writer = state.open.get(&segment).is_some_and(|open| open.transaction != transaction);
+        if has_other_writer { None } else { state.close(segment) }
     }
 
     /// Closes and returns all unsealed segments of a session. The caller must end the session first.
@@ -138,7 +140,7 @@ impl OpenSegments {
     }
 
     /// Returns the space reserved for further writes to open segments.
-    pub(crate) fn expected_bytes(&self) -> u64 {
+    pub(crate) fn reserved_bytes(&self) -> u64 {
         self.reservations.bytes()
     }
 
@@ -154,7 +156,7 @@ impl OpenSegments {
         if open.transaction == transaction && open.chunk_index == chunk_index {
             Ok(Arc::clone(open))
         } else {
-            Err(StoreError::AnotherChunk { segment: open.id })
+            Err(StoreError::ChunkConflict { segment: open.id })
         }
     }
 }
@@ -180,12 +182,12 @@ mod tests {
     use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 
     use super::OpenSegments;
-    use crate::store::{StoreError, rebuilder};
+    use crate::store::{StoreError, rebuild_transaction};
 
     const TRANSACTION: TransactionId = TransactionId { session: SessionId(3), sequence: 1 };
 
     #[test]
-    fn a_deleted_segment_does_not_open_again() {
+    fn deleted_segment_cannot_be_reopened() {
         let segments = OpenSegments::default();
         let id = SegmentId::generate();
         segments.open(id, TRANSACTION, 0, || 0, || Ok(())).unwrap();
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_segment_opens_again_for_a_master_that_wants_it_back() {
+    fn readmitted_segment_can_be_reopened() {
         let segments = OpenSegments::default();
         let id = SegmentId::generate();
         assert!(segments.close(id, 0).is_none());
@@ -208,43 +210,46 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_segment_opens_again_only_when_its_cells_are_gone() {
+    fn closed_segment_reopens_only_after_cells_are_deleted() {
         let segments = OpenSegments::default();
         let id = SegmentId::generate();
         segments.open(id, TRANSACTION, 0, || 0, || Ok(())).unwrap();
         let first = segments.close(id, 0).unwrap();
         segments.readmit(id);
-        assert!(matches!(segments.open(id, rebuilder(8), 0, || 0, || Ok(())), Err(StoreError::Broken { .. })));
-        assert!(segments.contains(id) && segments.use_generation(0), "the closed segment still has cells");
+        assert!(matches!(
+            segments.open(id, rebuild_transaction(8), 0, || 0, || Ok(())),
+            Err(StoreError::Broken { .. })
+        ));
+        assert!(segments.contains(id) && segments.uses_generation(0), "the closed segment still has cells");
         let of_session = segments.close_session(SessionId(3)).pop();
-        let again = [segments.close(id, 0), segments.take(id, rebuilder(8)), of_session];
+        let again = [segments.close(id, 0), segments.take(id, rebuild_transaction(8)), of_session];
         assert_eq!(again.iter().flatten().filter(|again| Arc::ptr_eq(again, &first)).count(), 3);
         segments.forget(id);
         assert!(!segments.is_closed(&first) && segments.close(id, 0).is_none());
     }
 
     #[test]
-    fn a_deletion_that_comes_late_leaves_what_is_rebuilt_since() {
+    fn delayed_delete_keeps_later_rebuild_open() {
         let segments = OpenSegments::default();
         let id = SegmentId::generate();
-        segments.open(id, rebuilder(8), 0, || 0, || Ok(())).unwrap();
+        segments.open(id, rebuild_transaction(8), 0, || 0, || Ok(())).unwrap();
         assert!(segments.close(id, 7).is_none());
-        segments.open(id, rebuilder(8), 0, || 0, || panic!("the segment is already open")).unwrap();
+        segments.open(id, rebuild_transaction(8), 0, || 0, || panic!("the segment is already open")).unwrap();
         assert!(segments.close(id, 8).is_some());
     }
 
     #[test]
-    fn a_segment_has_one_chunk_and_one_writer_here() {
+    fn second_chunk_or_writer_is_rejected() {
         let segments = OpenSegments::default();
         let id = SegmentId::generate();
         segments.open(id, TRANSACTION, 0, || 0, || Ok(())).unwrap();
         let other = TransactionId { sequence: 2, ..TRANSACTION };
-        assert!(matches!(segments.open(id, TRANSACTION, 1, || 0, || Ok(())), Err(StoreError::AnotherChunk { .. })));
-        assert!(matches!(segments.open(id, other, 0, || 0, || Ok(())), Err(StoreError::AnotherChunk { .. })));
+        assert!(matches!(segments.open(id, TRANSACTION, 1, || 0, || Ok(())), Err(StoreError::ChunkConflict { .. })));
+        assert!(matches!(segments.open(id, other, 0, || 0, || Ok(())), Err(StoreError::ChunkConflict { .. })));
     }
 
     #[test]
-    fn closing_a_session_leaves_the_others() {
+    fn closing_session_keeps_other_sessions_open() {
         let segments = OpenSegments::default();
         segments.open(SegmentId::generate(), TRANSACTION, 0, || 0, || Ok(())).unwrap();
         let other = TransactionId { session: SessionId(4), sequence: 1 };

@@ -12,14 +12,14 @@ pub(crate) struct Placement {
     /// The generation that holds the logged cells.
     pub(crate) generation: u32,
     /// The location of the rows written after the chunk reached `BULK_FROM_BYTES`.
-    pub(crate) bulk: Option<BulkPlace>,
+    pub(crate) bulk: Option<BulkLocation>,
     /// Whether any row in the bulk range was also logged. The logged cell then takes precedence.
     pub(crate) shadowed: bool,
 }
 
 /// The location of a chunk's bulk rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BulkPlace {
+pub(crate) struct BulkLocation {
     /// The number of the bulk family. All tables of a chunk are in the same family.
     pub(crate) family: u32,
     /// The position of the first bulk row.
@@ -66,24 +66,24 @@ impl Placement {
 
 #[cfg(test)]
 mod tests {
-    use super::{BULK_FROM_BYTES, BulkPlace, Lookup, Placement};
+    use super::{BULK_FROM_BYTES, BulkLocation, Lookup, Placement};
     use crate::store::key::Position;
 
     const FIRST: Position = Position { stripe: 1, row: 4 };
     const BEFORE: Position = Position { stripe: 1, row: 3 };
 
     #[test]
-    fn a_chunk_turns_to_tables_at_the_threshold_and_stays_there() {
+    fn chunk_switches_to_tables_at_threshold() {
         let mut placement = Placement::default();
         assert!(!placement.wants_bulk(BULK_FROM_BYTES - 1, BULK_FROM_BYTES));
         assert!(placement.wants_bulk(BULK_FROM_BYTES, BULK_FROM_BYTES));
-        placement.bulk = Some(BulkPlace { family: 0, first: FIRST });
+        placement.bulk = Some(BulkLocation { family: 0, first: FIRST });
         assert!(placement.wants_bulk(0, BULK_FROM_BYTES));
     }
 
     #[test]
-    fn a_row_written_again_past_the_first_table_row_shadows_the_tables() {
-        let mut placement = Placement { bulk: Some(BulkPlace { family: 2, first: FIRST }), ..Placement::default() };
+    fn rewritten_bulk_row_shadows_tables() {
+        let mut placement = Placement { bulk: Some(BulkLocation { family: 2, first: FIRST }), ..Placement::default() };
         placement.count_logged(BEFORE, 10);
         assert_eq!((placement.lookup(BEFORE), placement.lookup(FIRST)), (Lookup::Logged, Lookup::Bulk(2)));
         placement.count_logged(FIRST, 10);

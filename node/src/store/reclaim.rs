@@ -7,9 +7,9 @@ use cairn_proto::ids::SegmentId;
 use parking_lot::Mutex;
 use rocksdb::{FlushOptions, Range};
 
-use super::change::LoggedFamily;
 use super::database::{Database, read_failure};
 use super::error::StoreError;
+use super::families::LoggedFamily;
 use super::key::{CellKey, end_of_cells, first_cell};
 use super::writer::write_failure;
 use crate::fatal::Fatal;
@@ -32,13 +32,13 @@ const SPAN_CHEAP_BYTES: u64 = 16 << 20;
 /// A background thread that promptly frees the space of deleted cells. Without it, RocksDB would keep deleted data in
 /// its log and buffers until more data is written.
 pub(crate) struct Reclaimer {
-    dead: Arc<Mutex<Dead>>,
+    dead: Arc<Mutex<DeadSpace>>,
     wake: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct Dead {
+struct DeadSpace {
     bytes: u64,
     span: Option<(SegmentId, SegmentId)>,
     large: Vec<SegmentId>,
@@ -46,7 +46,7 @@ struct Dead {
 
 /// Deleted cells whose space the previous process did not reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LeftOver {
+pub(crate) struct UnreclaimedSpace {
     /// The size of the deleted cells, estimated from table sizes.
     pub(crate) bytes: u64,
     /// The first and last segment of the key range that contains the deleted cells.
@@ -55,7 +55,7 @@ pub(crate) struct LeftOver {
 
 impl Reclaimer {
     pub(crate) fn start(database: Arc<Database>, fatal: Fatal) -> Result<Self, StoreError> {
-        let dead = Arc::new(Mutex::new(Dead::default()));
+        let dead = Arc::new(Mutex::new(DeadSpace::default()));
         let (wake, woken) = sync_channel(1);
         let thread = std::thread::Builder::new()
             .name("store-reclaimer".to_owned())
@@ -63,7 +63,9 @@ impl Reclaimer {
                 let dead = Arc::clone(&dead);
                 move || reclaim_when_woken(&database, &dead, &woken, &fatal)
             })
-            .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the space reclamation thread: {error}") })?;
+            .map_err(|error| StoreError::WriteFailed {
+                why: format!("cannot start the space reclamation thread: {error}"),
+            })?;
         Ok(Self { dead, wake: Some(wake), thread: Some(thread) })
     }
 
@@ -73,8 +75,8 @@ impl Reclaimer {
     }
 
     /// Records the unreclaimed space found during recovery.
-    pub(crate) fn left_over(&self, found: Option<LeftOver>) {
-        let Some(LeftOver { bytes, span: (first, last) }) = found else { return };
+    pub(crate) fn unreclaimed(&self, found: Option<UnreclaimedSpace>) {
+        let Some(UnreclaimedSpace { bytes, span: (first, last) }) = found else { return };
         self.count(|dead| {
             dead.add(first, 0);
             dead.add(last, 0);
@@ -82,7 +84,7 @@ impl Reclaimer {
         });
     }
 
-    fn count(&self, add: impl FnOnce(&mut Dead)) {
+    fn count(&self, add: impl FnOnce(&mut DeadSpace)) {
         let mut dead = self.dead.lock();
         add(&mut dead);
         if dead.bytes > DEAD_BYTES
@@ -105,7 +107,7 @@ impl Drop for Reclaimer {
     }
 }
 
-impl Dead {
+impl DeadSpace {
     fn add(&mut self, segment: SegmentId, logged_bytes: u64) {
         self.bytes += logged_bytes;
         let (first, last) = self.span.unwrap_or((segment, segment));
@@ -122,7 +124,7 @@ impl Dead {
     }
 }
 
-fn reclaim_when_woken(database: &Database, dead: &Mutex<Dead>, woken: &Receiver<()>, fatal: &Fatal) {
+fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Receiver<()>, fatal: &Fatal) {
     let mut before = 0;
     loop {
         let idle = match woken.recv_timeout(IDLE_AFTER) {
@@ -145,7 +147,7 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<Dead>, woken: &Receiver<
     }
 }
 
-fn reclaim(database: &Database, dead: &Dead, fatal: &Fatal) -> Result<(), StoreError> {
+fn reclaim(database: &Database, dead: &DeadSpace, fatal: &Fatal) -> Result<(), StoreError> {
     let Some((first, last)) = dead.span else { return Ok(()) };
     flush(database, fatal)?;
     let (from, to) = (first_cell(first), end_of_cells(last));
@@ -191,12 +193,12 @@ pub(crate) fn drop_table(database: &Database, family: u32, first: CellKey, last:
 mod tests {
     use cairn_proto::ids::SegmentId;
 
-    use super::{DEAD_BYTES, Dead, IDLE_DEAD_BYTES, LARGE_SEGMENT_BYTES};
+    use super::{DEAD_BYTES, DeadSpace, IDLE_DEAD_BYTES, LARGE_SEGMENT_BYTES};
 
     #[test]
     fn dead_bytes_are_summed_over_their_span() {
         let id = |byte| SegmentId::from_bytes([byte; 16]);
-        let mut dead = Dead::default();
+        let mut dead = DeadSpace::default();
         dead.add(id(5), 10);
         dead.add(id(2), LARGE_SEGMENT_BYTES);
         dead.add(id(9), 1);
@@ -206,8 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn little_waits_until_nothing_more_is_deleted() {
-        let dead = |bytes| Dead { bytes, ..Dead::default() };
+    fn small_deletions_are_compacted_only_when_idle() {
+        let dead = |bytes| DeadSpace { bytes, ..DeadSpace::default() };
         assert!(!dead(DEAD_BYTES).is_due(false) && dead(DEAD_BYTES + 1).is_due(false));
         assert!(dead(IDLE_DEAD_BYTES).is_due(true) && !dead(IDLE_DEAD_BYTES - 1).is_due(true));
     }

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
 use rocksdb::{Direction, IteratorMode, Range, WriteBatch};
 
-use super::change::{Change, LoggedFamily};
+use super::change::Change;
 use super::chunk_record::ChunkRecord;
 use super::database::{Database, read_failure};
 use super::error::StoreError;
+use super::families::LoggedFamily;
 use super::key::{chunks, end_of_cells, first_cell, segment_of};
-use super::reclaim::{LeftOver, drop_tables};
+use super::reclaim::{UnreclaimedSpace, drop_tables};
 use super::settings;
 
 /// Maximum number of segments deleted in one write batch during recovery.
@@ -19,12 +20,12 @@ const OWNER: &[u8] = b"owner";
 
 /// The result of crash recovery.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveryResult {
     pub(crate) sealed_chunks: u64,
     /// The unsealed segments that were discarded, each with the approximate size of its logged cells.
     pub(crate) dropped: Vec<(SegmentId, u64)>,
     /// Deleted cells whose space the previous process did not reclaim.
-    pub(crate) left_over: Option<LeftOver>,
+    pub(crate) unreclaimed: Option<UnreclaimedSpace>,
 }
 
 /// Durably records `owner` in a new database, or fails if the database belongs to a different owner.
@@ -43,23 +44,23 @@ pub(crate) fn check_owner(database: &Database, owner: &str) -> Result<(), StoreE
 }
 
 /// Discards all unsealed data. Writers detect the loss from the node's new boot id.
-pub(crate) fn recover(database: &Database) -> Result<Recovered, StoreError> {
+pub(crate) fn recover(database: &Database) -> Result<RecoveryResult, StoreError> {
     let dropped = drop_open_segments(database)?;
     drop_unsealed_tables(database)?;
     let (mut sealed_chunks, mut live_bytes) = (0, 0);
-    each_entry(database, &chunks::record_prefix(), |_, record| {
+    for_each_entry(database, &chunks::record_prefix(), |_, record| {
         sealed_chunks += 1;
         // An undecodable record is reported when the chunk is read; here it only affects the size estimate.
         live_bytes += ChunkRecord::decode(record).map_or(0, |record| record.placement.logged_stored_bytes());
         Ok(())
     })?;
-    let left_over = left_over(database, live_bytes)?;
-    Ok(Recovered { sealed_chunks, dropped, left_over })
+    let unreclaimed = unreclaimed(database, live_bytes)?;
+    Ok(RecoveryResult { sealed_chunks, dropped, unreclaimed })
 }
 
 /// Estimates the deleted data that still occupies space. Tombstones in a table indicate that it has not been compacted,
 /// and everything in the tables beyond `live_bytes` counts as deleted.
-fn left_over(database: &Database, live_bytes: u64) -> Result<Option<LeftOver>, StoreError> {
+fn unreclaimed(database: &Database, live_bytes: u64) -> Result<Option<UnreclaimedSpace>, StoreError> {
     let (mut table_bytes, mut span) = (0_u64, None);
     for file in database.rocks().live_files().map_err(|error| read_failure(&error))? {
         if !database.is_newest_generation(&file.column_family_name) {
@@ -74,11 +75,11 @@ fn left_over(database: &Database, live_bytes: u64) -> Result<Option<LeftOver>, S
             span = Some((first.min(lowest), last.max(highest)));
         }
     }
-    Ok(span.map(|span| LeftOver { bytes: table_bytes.saturating_sub(live_bytes), span }))
+    Ok(span.map(|span| UnreclaimedSpace { bytes: table_bytes.saturating_sub(live_bytes), span }))
 }
 
 /// Converts a failure to read records into an `Open` error, whose message tells the operator how to recover.
-pub(crate) fn refused_if_unreadable(dir: &Path, error: StoreError) -> StoreError {
+pub(crate) fn to_open_error(dir: &Path, error: StoreError) -> StoreError {
     match error {
         StoreError::ReadFailed { why } | StoreError::DamagedRecord { why } => {
             StoreError::Open { dir: dir.display().to_string(), why }
@@ -93,7 +94,7 @@ fn foreign(theirs: &str, ours: &str) -> StoreError {
 
 fn has_chunks(database: &Database) -> Result<bool, StoreError> {
     let mut any = false;
-    each_key(database, &chunks::record_prefix(), |_| {
+    for_each_key(database, &chunks::record_prefix(), |_| {
         any = true;
         Ok(())
     })?;
@@ -102,7 +103,7 @@ fn has_chunks(database: &Database) -> Result<bool, StoreError> {
 
 fn drop_open_segments(database: &Database) -> Result<Vec<(SegmentId, u64)>, StoreError> {
     let mut open = Vec::new();
-    each_key(database, &chunks::open_prefix(), |segment| {
+    for_each_key(database, &chunks::open_prefix(), |segment| {
         open.push(segment);
         Ok(())
     })?;
@@ -145,15 +146,15 @@ fn drop_unsealed_tables(database: &Database) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn each_key(
+fn for_each_key(
     database: &Database,
     prefix: &[u8],
     mut visit: impl FnMut(SegmentId) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    each_entry(database, prefix, |segment, _| visit(segment))
+    for_each_entry(database, prefix, |segment, _| visit(segment))
 }
 
-fn each_entry(
+fn for_each_entry(
     database: &Database,
     prefix: &[u8],
     mut visit: impl FnMut(SegmentId, &[u8]) -> Result<(), StoreError>,

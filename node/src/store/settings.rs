@@ -2,32 +2,30 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, IngestExternalFileOptions, LogLevel, Options,
-    ReadOptions, WriteOptions,
+    BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DBWithThreadMode, IngestExternalFileOptions, LogLevel,
+    MultiThreaded, Options, ReadOptions, WriteOptions,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use super::opening::Allowance;
 
 /// Number of write buffers for logged cells: one is active while the others are flushed.
 const WRITE_BUFFERS: usize = 3;
 /// Maximum and minimum size of a write buffer for logged cells.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
-const LEAST_WRITE_BUFFER_BYTES: usize = 2 << 20;
+const MIN_WRITE_BUFFER_BYTES: usize = 2 << 20;
 /// Default and minimum write buffer size of a record family. The default is divided among the devices.
 const RECORD_BUFFER_BYTES: usize = 1 << 20;
-const LEAST_RECORD_BUFFER_BYTES: usize = 256 << 10;
+const MIN_RECORD_BUFFER_BYTES: usize = 256 << 10;
 /// Minimum capacity of a store's write queue.
-const LEAST_WRITE_QUEUE_BYTES: usize = 2 << 20;
+const MIN_WRITE_QUEUE_BYTES: usize = 2 << 20;
 /// Size of the write-ahead log at which the oldest write buffers are flushed, so that log files can be deleted.
 const LOG_BYTES: u64 = 48 << 20;
 /// Maximum number of open tables per node, and the minimum per device. Each open table holds its index and a file
 /// descriptor.
 const OPEN_TABLES: i32 = 512;
-const LEAST_OPEN_TABLES: i32 = 64;
+const MIN_OPEN_TABLES: i32 = 64;
 /// Maximum number of open tables in the read-only instance that checks tables.
-const SECOND_LOOK_TABLES: i32 = 20;
+const READ_ONLY_OPEN_TABLES: i32 = 20;
 /// Number of written bytes after which the kernel is asked to start writeback, which keeps later syncs short.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 /// Size limits for RocksDB's info logs and manifest, which keep an idle database directory small.
@@ -88,7 +86,7 @@ impl MemoryShares {
     pub fn of(memory_bytes: u64) -> Self {
         let memory = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
         Self {
-            write_buffer_bytes: (memory / 16).clamp(LEAST_WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES),
+            write_buffer_bytes: (memory / 16).clamp(MIN_WRITE_BUFFER_BYTES, WRITE_BUFFER_BYTES),
             record_buffer_bytes: RECORD_BUFFER_BYTES,
             open_tables: OPEN_TABLES,
             block_cache_bytes: memory / 16,
@@ -109,11 +107,11 @@ impl MemoryShares {
         let stores = stores.max(1);
         let tables = OPEN_TABLES / i32::try_from(stores).unwrap_or(i32::MAX);
         Self {
-            write_buffer_bytes: (self.write_buffer_bytes / stores).max(LEAST_WRITE_BUFFER_BYTES),
-            record_buffer_bytes: (self.record_buffer_bytes / stores).max(LEAST_RECORD_BUFFER_BYTES),
-            open_tables: tables.max(LEAST_OPEN_TABLES),
+            write_buffer_bytes: (self.write_buffer_bytes / stores).max(MIN_WRITE_BUFFER_BYTES),
+            record_buffer_bytes: (self.record_buffer_bytes / stores).max(MIN_RECORD_BUFFER_BYTES),
+            open_tables: tables.max(MIN_OPEN_TABLES),
             block_cache_bytes: self.block_cache_bytes / stores,
-            write_queue_bytes: (self.write_queue_bytes / stores).max(LEAST_WRITE_QUEUE_BYTES),
+            write_queue_bytes: (self.write_queue_bytes / stores).max(MIN_WRITE_QUEUE_BYTES),
             staging_files: (self.staging_files / stores).max(1),
             ..self
         }
@@ -123,6 +121,24 @@ impl MemoryShares {
     pub fn headroom_bytes(&self) -> u64 {
         2 * self.write_buffer_bytes as u64 * WRITE_BUFFERS as u64
     }
+}
+
+pub(crate) type Rocks = DBWithThreadMode<MultiThreaded>;
+
+/// The amount of damage that is tolerated when the database is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecoveryMode {
+    /// No damage is tolerated.
+    Strict,
+    /// The write-ahead log is truncated at its first unreadable record. After a power failure this loses only unsynced
+    /// writes. Disk corruption in the log is indistinguishable from that case.
+    TruncateLog,
+    /// All unreadable log records and tables are skipped.
+    SkipDamage,
+}
+
+impl RecoveryMode {
+    pub(crate) const ALL: [Self; 3] = [Self::Strict, Self::TruncateLog, Self::SkipDamage];
 }
 
 /// The RocksDB options and block caches for the column families of one store.
@@ -140,21 +156,21 @@ impl Settings {
     }
 
     /// Clears the block caches for cells and records.
-    pub(crate) fn forget_blocks(&self) {
-        self.forget_cells();
-        empty(&self.records, self.shares.block_cache_bytes);
+    pub(crate) fn clear_block_caches(&self) {
+        self.clear_cell_cache();
+        clear_cache(&self.records, self.shares.block_cache_bytes);
     }
 
     /// Clears the block cache for cells.
-    pub(crate) fn forget_cells(&self) {
-        empty(&self.cells, CELL_CACHE_BYTES);
+    pub(crate) fn clear_cell_cache(&self) {
+        clear_cache(&self.cells, CELL_CACHE_BYTES);
     }
 
     /// Returns the database options for the read-only instance that checks tables. That instance caches nothing and
     /// writes its info log to `scratch`.
-    pub(crate) fn second_look(scratch: &Path) -> Options {
+    pub(crate) fn read_only(scratch: &Path) -> Options {
         let mut options = Options::default();
-        options.set_max_open_files(SECOND_LOOK_TABLES);
+        options.set_max_open_files(READ_ONLY_OPEN_TABLES);
         // Without this option RocksDB would have to write the manifest, which a read-only instance cannot do.
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_db_log_dir(scratch);
@@ -168,7 +184,7 @@ impl Settings {
     }
 
     /// Returns the column family options for the read-only instance that checks tables.
-    pub(crate) fn second_look_family() -> Options {
+    pub(crate) fn read_only_family() -> Options {
         let mut options = Options::default();
         options.set_block_based_table_factory(&table(None));
         options.set_write_buffer_size(64 << 10);
@@ -176,20 +192,20 @@ impl Settings {
     }
 
     /// Returns the database options for the given recovery mode.
-    pub(crate) fn database(&self, create: bool, allowance: Allowance) -> Options {
+    pub(crate) fn database(&self, create: bool, mode: RecoveryMode) -> Options {
         // The Rust bindings have no setter for this option. Preallocated log space would count as used space.
         let mut options = Options::default()
             .get_options_from_string("allow_fallocate=false")
             .expect("`allow_fallocate` is a valid RocksDB option");
         options.create_if_missing(create);
         options.create_missing_column_families(true);
-        options.set_paranoid_checks(allowance != Allowance::Anything);
-        options.set_wal_recovery_mode(match allowance {
-            Allowance::Nothing => DBRecoveryMode::AbsoluteConsistency,
-            Allowance::EndOfLog => DBRecoveryMode::PointInTime,
-            Allowance::Anything => DBRecoveryMode::SkipAnyCorruptedRecord,
+        options.set_paranoid_checks(mode != RecoveryMode::SkipDamage);
+        options.set_wal_recovery_mode(match mode {
+            RecoveryMode::Strict => DBRecoveryMode::AbsoluteConsistency,
+            RecoveryMode::TruncateLog => DBRecoveryMode::PointInTime,
+            RecoveryMode::SkipDamage => DBRecoveryMode::SkipAnyCorruptedRecord,
         });
-        options.set_track_and_verify_wals_in_manifest(allowance != Allowance::Anything);
+        options.set_track_and_verify_wals_in_manifest(mode != RecoveryMode::SkipDamage);
         // This option disables kernel read-ahead, which makes cold bulk reads almost twice as slow.
         options.set_advise_random_on_open(false);
         options.set_max_open_files(self.shares.open_tables);
@@ -236,7 +252,7 @@ impl Settings {
     }
 }
 
-fn empty(cache: &Cache, capacity_bytes: usize) {
+fn clear_cache(cache: &Cache, capacity_bytes: usize) {
     let mut cache = cache.clone();
     cache.set_capacity(0);
     cache.set_capacity(capacity_bytes);
@@ -311,29 +327,29 @@ pub(crate) fn scan() -> ReadOptions {
 #[cfg(test)]
 mod tests {
     use super::{MemoryShares, WRITE_BUFFERS};
-    use crate::device_config::{DEVICES_LIMIT, least_memory};
+    use crate::device_config::{MAX_DEVICES, min_memory};
 
     fn assert_fits(memory: u64, devices: usize) {
         let shares = MemoryShares::of(memory).divided_by(devices);
-        let of_device = shares.write_buffer_bytes * WRITE_BUFFERS
+        let for_device = shares.write_buffer_bytes * WRITE_BUFFERS
             + shares.block_cache_bytes
             + shares.write_queue_bytes * 2
             + shares.staging_files * (2 << 20);
-        let sum = of_device * devices + shares.read_streams * (3 << 19);
+        let sum = for_device * devices + shares.read_streams * (3 << 19);
         assert!(sum as u64 <= memory - memory / 8, "{devices} devices, {memory}: {sum}");
     }
 
     #[test]
-    fn the_shares_fit_the_memory_with_a_quarter_to_spare() {
+    fn shares_fit_memory_budget() {
         for memory in [64 << 20, 256 << 20, 4 << 30] {
             assert_fits(memory, 1);
         }
     }
 
     #[test]
-    fn several_devices_share_the_memory_of_one() {
-        for devices in 2..=DEVICES_LIMIT {
-            for memory in [least_memory(devices).as_u64(), 1 << 30, 4 << 30] {
+    fn shares_of_several_devices_fit_memory_budget() {
+        for devices in 2..=MAX_DEVICES {
+            for memory in [min_memory(devices).as_u64(), 1 << 30, 4 << 30] {
                 assert_fits(memory, devices);
             }
         }

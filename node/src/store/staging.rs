@@ -99,9 +99,9 @@ impl StagingFile {
     pub(crate) fn ingest(mut self, database: &Database, fatal: &Fatal) -> Result<(), StoreError> {
         self.writer.finish().map_err(|error| write_failure(&error, fatal))?;
         fail_point!("staging-finished", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
-        let family = database
-            .bulk(self.family)
-            .ok_or_else(|| StoreError::WriteFailed { why: format!("bulk column family {} does not exist", self.family) })?;
+        let family = database.bulk(self.family).ok_or_else(|| StoreError::WriteFailed {
+            why: format!("bulk column family {} does not exist", self.family),
+        })?;
         database
             .rocks()
             .ingest_external_file_cf_opts(&family, &settings::ingestion(), vec![&self.path])

@@ -1,33 +1,65 @@
 //! Integrity checks for scrubbing: verification of chunks against their records, and checks of tables and record
 //! families.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
-use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
+use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, LiveFile, ReadOptions};
 
 use super::cells::Cells;
 use super::chunk_record::ChunkRecord;
-use super::database::{Database, Rocks};
+use super::database::{Database, read_failure};
 use super::error::StoreError;
-use super::key::{Position, end_of_cells, first_cell, position_of};
-use super::placement::BulkPlace;
+use super::families::RecordFamily;
+use super::key::{Position, end_of_cells, first_cell, position_of, segment_of};
+use super::placement::BulkLocation;
+use super::reclaim::flush;
+use super::settings::Rocks;
 use super::tally::CellMark;
-use super::{Store, Tally, settings};
+use super::{Store, Tally, generations, settings};
 
 /// Number of bytes read in one scan step, and between two pauses while verifying a chunk.
 const SCAN_STEP_BYTES: u64 = 4 << 20;
 
+/// Maximum number of segments whose damaged tables are tracked for repair. The next pass finds any others.
+const MAX_DAMAGED_SEGMENTS: usize = 65_536;
+
+/// Number of attempts to open the read-only instance.
+const READ_ONLY_OPEN_ATTEMPTS: usize = 5;
+
+/// The bulk tables that cannot be opened, by segment.
+pub(crate) type DamagedTables = HashMap<SegmentId, Vec<DamagedTable>>;
+
+/// A bulk table that cannot be opened, identified by its first and last row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DamagedTable {
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+}
+
+/// The result of a table check: the tables that cannot be opened, with their error messages.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TableReport {
+    /// The number of tables checked.
+    pub tables: usize,
+    /// The segments that have a damaged bulk table.
+    pub segments: BTreeMap<SegmentId, String>,
+    /// The generations of logged cells that have a damaged table.
+    pub generations: BTreeMap<u32, String>,
+    /// The record families that have a damaged table.
+    pub records: BTreeMap<RecordFamily, String>,
+}
+
 /// The result of verifying a sealed chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum VerifyResult {
     /// The chunk matches its record. Holds the number of payload bytes read.
-    Sound(u64),
+    Intact(u64),
     /// The chunk no longer exists.
     Gone,
     /// The verification was interrupted, so the chunk's state is unknown.
-    BrokenOff,
+    Interrupted,
     /// The chunk has missing or corrupt cells.
     Damaged {
         /// The chunk's index within the segment.
@@ -51,7 +83,7 @@ pub enum ScanStep {
 }
 
 /// The state of a scan that verifies all cells of one chunk.
-struct Walk<'a> {
+struct ChunkVerifier<'a> {
     database: &'a Database,
     segment: SegmentId,
     cells: Cells,
@@ -68,12 +100,12 @@ impl Store {
     ///
     /// `pause` is called periodically with the bytes read since the previous call. It may block to throttle the scan,
     /// and returns false to interrupt it.
-    pub fn verify(&self, segment: SegmentId, pause: &dyn Fn(u64) -> bool) -> Result<Verdict, StoreError> {
+    pub fn verify(&self, segment: SegmentId, pause: &dyn Fn(u64) -> bool) -> Result<VerifyResult, StoreError> {
         loop {
-            let Some(record) = self.record(segment)? else { return Ok(Verdict::Gone) };
-            let verdict = Walk::over(&self.context.database, segment, &record, pause);
-            if !matches!(verdict, Verdict::Damaged { .. }) || self.record(segment)?.as_ref() == Some(&record) {
-                return Ok(verdict);
+            let Some(record) = self.record(segment)? else { return Ok(VerifyResult::Gone) };
+            let result = ChunkVerifier::verify(&self.context.database, segment, &record, pause);
+            if !matches!(result, VerifyResult::Damaged { .. }) || self.record(segment)?.as_ref() == Some(&record) {
+                return Ok(result);
             }
             // The chunk was deleted, moved or repaired during the scan, so verify its new state.
         }
@@ -83,7 +115,7 @@ impl Store {
     /// generation. Blocks on disk I/O.
     pub fn bytes_to_verify(&self) -> Result<u64, StoreError> {
         let mut bytes = 0;
-        self.each_record(|record| bytes += record.tally.length_bytes + record.placement.logged_stored_bytes())?;
+        self.for_each_record(|record| bytes += record.tally.length_bytes + record.placement.logged_stored_bytes())?;
         Ok(bytes)
     }
 
@@ -109,29 +141,92 @@ impl Store {
     }
 
     /// Clears all block caches, so that subsequent reads go to disk.
-    pub fn forget_blocks(&self) {
-        self.context.database.forget_blocks();
+    pub fn clear_block_caches(&self) {
+        self.context.database.clear_block_caches();
+    }
+
+    /// Returns the unreadable record families, each with its error message.
+    pub fn scan_records(&self) -> Vec<(RecordFamily, String)> {
+        let database = &self.context.database;
+        let damaged = |copy: RecordFamily| Some((copy, database.scan_records(copy).err()?.to_string()));
+        RecordFamily::ALL.into_iter().filter_map(damaged).collect()
+    }
+
+    /// Recreates a record family from its mirror. Writes are blocked until the copy is complete.
+    pub async fn restore_records(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        self.writer.restore_records(copy).await
+    }
+
+    /// Checks that every table can still be opened. A second database instance is used, because an open table never
+    /// rereads its index from disk. Blocks on disk I/O.
+    pub fn check_tables(&self) -> Result<TableReport, StoreError> {
+        let read_only = self.open_read_only()?;
+        let files = read_only.live_files().map_err(|error| read_failure(&error))?;
+        let mut report = TableReport { tables: files.len(), ..TableReport::default() };
+        for file in &files {
+            if let Some(why) = table_error(&read_only, file) {
+                self.record_damaged_table(file, why, &mut report);
+            }
+        }
+        Ok(report)
+    }
+
+    /// Opens the read-only instance. Retries on failure, because log files and generations can be deleted concurrently.
+    fn open_read_only(&self) -> Result<Rocks, StoreError> {
+        let (database, scratch) = (&self.context.database, self.context.staging.dir());
+        // Flush first, because the new instance loads the write-ahead log into memory.
+        let read_only = || flush(database, &self.context.fatal).and_then(|()| database.open_read_only(scratch));
+        let mut opened = read_only();
+        for _ in 1..READ_ONLY_OPEN_ATTEMPTS {
+            if opened.is_ok() {
+                break;
+            }
+            opened = read_only();
+        }
+        opened
+    }
+
+    fn record_damaged_table(&self, file: &LiveFile, why: String, report: &mut TableReport) {
+        let family = &file.column_family_name;
+        tracing::error!(table = file.name, family, why, "cannot open a table");
+        if let Some(generation) = generations::number(family) {
+            report.generations.insert(generation, why);
+        } else if Database::bulk_number(family).is_some() {
+            let keys = file.start_key.as_deref().zip(file.end_key.as_deref());
+            let Some((start, end)) = keys else { return };
+            let rows = position_of(start).zip(position_of(end));
+            let Some((segment, (first, last))) = segment_of(start).zip(rows) else { return };
+            report.segments.insert(segment, why);
+            let mut damaged_tables = self.damaged_tables.lock();
+            if damaged_tables.len() < MAX_DAMAGED_SEGMENTS {
+                let tables = damaged_tables.entry(segment).or_default();
+                tables.retain(|table| table.first != first);
+                tables.push(DamagedTable { first, last });
+            }
+        } else if let Some(copy) = RecordFamily::from_name(family) {
+            report.records.insert(copy, why);
+        }
     }
 }
 
-impl<'a> Walk<'a> {
-    fn over(
+impl<'a> ChunkVerifier<'a> {
+    fn verify(
         database: &'a std::sync::Arc<Database>,
         segment: SegmentId,
         record: &ChunkRecord,
         pause: &'a dyn Fn(u64) -> bool,
-    ) -> Verdict {
+    ) -> VerifyResult {
         let cells = Cells::new(std::sync::Arc::clone(database), segment, record.chunk_index, record.placement);
         let (tally, shadows) = (Tally::EMPTY, BTreeSet::new());
-        let mut walk = Walk { database, segment, cells, tally, shadows, read_bytes: 0, pause };
-        let (why, generation) = match walk.all(record) {
-            Ok(()) if walk.tally == record.tally => return Verdict::Sound(walk.tally.length_bytes),
-            Ok(()) => (missing(&walk.tally, &record.tally), None),
-            Err(CountFailure::BrokenOff) => return Verdict::BrokenOff,
+        let mut verifier = ChunkVerifier { database, segment, cells, tally, shadows, read_bytes: 0, pause };
+        let (why, generation) = match verifier.all(record) {
+            Ok(()) if verifier.tally == record.tally => return VerifyResult::Intact(verifier.tally.length_bytes),
+            Ok(()) => (describe_mismatch(&verifier.tally, &record.tally), None),
+            Err(CountFailure::Interrupted) => return VerifyResult::Interrupted,
             Err(CountFailure::Cell(why)) => (why, None),
             Err(CountFailure::LoggedTable(why)) => (why, Some(record.placement.generation)),
         };
-        Verdict::Damaged { chunk_index: record.chunk_index, why, generation }
+        VerifyResult::Damaged { chunk_index: record.chunk_index, why, generation }
     }
 
     fn all(&mut self, record: &ChunkRecord) -> Result<(), CountFailure> {
@@ -150,7 +245,7 @@ impl<'a> Walk<'a> {
         let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(first_cell(self.segment).into()));
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
-            let position = position_of(key).ok_or_else(no_position)?;
+            let position = position_of(key).ok_or_else(invalid_key)?;
             let in_tables = first_bulk.is_some_and(|first| position >= first);
             // Unless the record is marked as shadowed, logged cells in the bulk range are left over from an interrupted
             // repair.
@@ -167,7 +262,7 @@ impl<'a> Walk<'a> {
 
     /// Counts the chunk's bulk cells. Shadowed rows are not counted and need not be readable, so after an unreadable
     /// block the scan resumes after the next shadowed row. Any other skipped row causes a tally mismatch.
-    fn bulk(&mut self, bulk: BulkPlace) -> Result<(), CountFailure> {
+    fn bulk(&mut self, bulk: BulkLocation) -> Result<(), CountFailure> {
         let Some(family) = self.database.bulk(bulk.family) else { return Ok(()) };
         let from = bulk.first.key(self.segment).to_vec();
         let mut rows = self.database.rocks().raw_iterator_cf_opt(&family, self.bounds(from));
@@ -192,7 +287,7 @@ impl<'a> Walk<'a> {
         last: &mut Option<Position>,
     ) -> Result<(), CountFailure> {
         while let Some((key, value)) = rows.item() {
-            let position = position_of(key).ok_or_else(no_position)?;
+            let position = position_of(key).ok_or_else(invalid_key)?;
             if !self.shadows.contains(&position) {
                 self.count(position, value)?;
             }
@@ -203,12 +298,12 @@ impl<'a> Walk<'a> {
     }
 
     fn count(&mut self, position: Position, value: &[u8]) -> Result<(), CountFailure> {
-        let frame = self.cells.parsed(position, Bytes::copy_from_slice(value));
+        let frame = self.cells.parse_frame(position, Bytes::copy_from_slice(value));
         let frame = frame.map_err(|error| CountFailure::Cell(error.to_string()))?;
         self.tally.add(&CellMark::of(&frame));
         self.read_bytes += value.len() as u64;
         if self.read_bytes >= SCAN_STEP_BYTES && !(self.pause)(std::mem::take(&mut self.read_bytes)) {
-            return Err(CountFailure::BrokenOff);
+            return Err(CountFailure::Interrupted);
         }
         Ok(())
     }
@@ -228,15 +323,30 @@ enum CountFailure {
     /// RocksDB cannot read a table of logged cells.
     LoggedTable(String),
     /// The `pause` callback interrupted the scan.
-    BrokenOff,
+    Interrupted,
 }
 
-fn no_position() -> CountFailure {
+fn invalid_key() -> CountFailure {
     CountFailure::Cell("a cell has an invalid key".to_owned())
 }
 
-fn missing(there: &Tally, expected: &Tally) -> String {
+fn describe_mismatch(there: &Tally, expected: &Tally) -> String {
     let Tally { cells, length_bytes, .. } = there;
-    format!("the stored cells (count: {cells}, bytes: {length_bytes}) do not match the chunk record (count: {}, \
-     bytes: {}) or its digest", expected.cells, expected.length_bytes)
+    format!(
+        "the stored cells (count: {cells}, bytes: {length_bytes}) do not match the chunk record (count: {}, \
+     bytes: {}) or its digest",
+        expected.cells, expected.length_bytes
+    )
+}
+
+/// Returns the error message if a table cannot be opened. Ignores a table that was compacted or deleted meanwhile.
+fn table_error(read_only: &Rocks, file: &LiveFile) -> Option<String> {
+    let (family, start) = (read_only.cf_handle(&file.column_family_name)?, file.start_key.as_ref()?);
+    let mut options = settings::scan();
+    options.set_iterate_lower_bound(start.clone());
+    let mut rows = read_only.raw_iterator_cf_opt(&family, options);
+    rows.seek(start);
+    let error = rows.status().err()?;
+    let is_gone = error.kind() == ErrorKind::IOError && error.to_string().contains("No such file");
+    (!is_gone).then(|| error.to_string())
 }

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::change::Change;
 use super::database::Database;
 use super::error::StoreError;
-use super::record_copies::RecordCopy;
+use super::families::RecordFamily;
 use super::settings;
 use crate::fatal::Fatal;
 
@@ -41,8 +41,8 @@ pub enum LogSyncing {
 /// commit).
 pub(crate) struct Writer {
     queue: Option<mpsc::Sender<Request>>,
-    room: Arc<Semaphore>,
-    room_bytes: usize,
+    capacity: Arc<Semaphore>,
+    capacity_bytes: usize,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -50,9 +50,9 @@ struct Request {
     changes: Vec<Change>,
     durability: Durability,
     /// A record family to restore after the changes are written.
-    renewal: Option<RecordCopy>,
+    restore: Option<RecordFamily>,
     done: oneshot::Sender<Result<(), StoreError>>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Writer {
@@ -67,32 +67,37 @@ impl Writer {
             .name("store-writer".to_owned())
             .spawn(move || write_batches(&database, requests, syncing, &fatal))
             .map_err(|error| StoreError::WriteFailed { why: format!("cannot start the writer thread: {error}") })?;
-        let room_bytes = queue_bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
-        Ok(Self { queue: Some(queue), room: Arc::new(Semaphore::new(room_bytes)), room_bytes, thread: Some(thread) })
+        let capacity_bytes = queue_bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
+        Ok(Self {
+            queue: Some(queue),
+            capacity: Arc::new(Semaphore::new(capacity_bytes)),
+            capacity_bytes,
+            thread: Some(thread),
+        })
     }
 
     /// Applies `changes` atomically. Waits while the queue is full.
     pub(crate) async fn write(&self, changes: Vec<Change>, durability: Durability) -> Result<(), StoreError> {
-        self.ask(changes, durability, None).await
+        self.submit(changes, durability, None).await
     }
 
     /// Recreates a record family from its mirror. Other writes are blocked meanwhile.
-    pub(crate) async fn renew(&self, copy: RecordCopy) -> Result<(), StoreError> {
-        self.ask(Vec::new(), Durability::Synced, Some(copy)).await
+    pub(crate) async fn restore_records(&self, copy: RecordFamily) -> Result<(), StoreError> {
+        self.submit(Vec::new(), Durability::Synced, Some(copy)).await
     }
 
-    async fn ask(
+    async fn submit(
         &self,
         changes: Vec<Change>,
         durability: Durability,
-        renewal: Option<RecordCopy>,
+        restore: Option<RecordFamily>,
     ) -> Result<(), StoreError> {
         let stopped = || StoreError::WriteFailed { why: "the writer thread has stopped".to_owned() };
-        let size = changes.iter().map(Change::size_bytes).sum::<usize>().clamp(1, self.room_bytes);
+        let size = changes.iter().map(Change::size_bytes).sum::<usize>().clamp(1, self.capacity_bytes);
         let permits = u32::try_from(size).expect("the size is clamped to the queue capacity, which fits in a u32");
-        let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_| stopped())?;
+        let capacity = Arc::clone(&self.capacity).acquire_many_owned(permits).await.map_err(|_| stopped())?;
         let (done, answer) = oneshot::channel();
-        let request = Request { changes, durability, renewal, done, _room: room };
+        let request = Request { changes, durability, restore, done, _permit: capacity };
         self.queue.as_ref().ok_or_else(stopped)?.send(request).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())?
     }
@@ -112,21 +117,21 @@ impl Drop for Writer {
 
 fn write_batches(database: &Arc<Database>, mut requests: mpsc::Receiver<Request>, syncing: LogSyncing, fatal: &Fatal) {
     while let Some(first) = requests.blocking_recv() {
-        let gathered = gather(first, &mut requests);
+        let gathered = collect_batch(first, &mut requests);
         let outcome = match fatal.cause() {
             Some(why) => Err(StoreError::WriteFailed { why }),
             None => write(database, &gathered, syncing, fatal),
         };
         for request in gathered {
-            let renewed = request.renewal.filter(|_| outcome.is_ok()).map(|copy| database.renew_records(copy));
-            let outcome = renewed.unwrap_or_else(|| outcome.clone());
+            let restored = request.restore.filter(|_| outcome.is_ok()).map(|copy| database.restore_records(copy));
+            let outcome = restored.unwrap_or_else(|| outcome.clone());
             // The caller may have stopped waiting; the write is applied regardless.
             let _ = request.done.send(outcome);
         }
     }
 }
 
-fn gather(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<Request> {
+fn collect_batch(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<Request> {
     let size = |request: &Request| request.changes.iter().map(Change::size_bytes).sum::<usize>();
     let mut bytes = size(&first);
     let mut gathered = vec![first];
@@ -150,14 +155,14 @@ fn write(database: &Database, requests: &[Request], syncing: LogSyncing, fatal: 
     let options = if synced { settings::durable() } else { WriteOptions::default() };
     let written = database.rocks().write_opt(batch, &options);
     written.map_err(|error| match error.kind() {
-        ErrorKind::Corruption => damaged_table(database, &error, fatal),
+        ErrorKind::Corruption => handle_damaged_table(database, &error, fatal),
         _ => write_failure(&error, fatal),
     })
 }
 
 /// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Stops the node and marks
 /// the database, so that the next start does not compact the damaged table.
-fn damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
+fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
     let why = error.to_string();
     if let Err(error) = database.mark_damaged() {
         tracing::error!(%error, "cannot write the damage marker; the next start will hit the damaged table again");

@@ -9,7 +9,7 @@ use cairn_node::Fatal;
 use cairn_node::store::Store;
 
 use crate::fixtures::{Chunk, at, open, options, payload};
-use crate::scrubbing::{assert_put_right, flip, put_right, reads_right, scrub, small, tables};
+use crate::scrub::{assert_repaired, flip, is_fully_readable, repair_all, scrub, small, tables};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -31,7 +31,7 @@ fn find(dir: &Path, bytes: &[u8]) -> (PathBuf, u64) {
     found.expect("the cell is in the log")
 }
 
-async fn smalls(store: &Store, count: u64) -> Vec<Chunk> {
+async fn small_chunks(store: &Store, count: u64) -> Vec<Chunk> {
     let mut chunks = Vec::new();
     for sequence in 0..count {
         chunks.push(small(store, sequence).await);
@@ -41,12 +41,12 @@ async fn smalls(store: &Store, count: u64) -> Vec<Chunk> {
 
 /// After a power failure, a file can have its new size while any subset of its unsynced pages is lost.
 #[tokio::test]
-async fn a_log_whose_unsynced_pages_are_lost_in_any_order_opens_with_all_that_was_sealed() {
+async fn lost_unsynced_log_pages_keep_sealed_chunks() {
     let dir = tempfile::tempdir().unwrap();
     let mut sealed = Vec::new();
     for (round, kept_of_8) in (0..).zip([0b0000_0000, 0b0000_0001, 0b1111_1110, 0b1010_0110, 0b0111_1111_u8]) {
         let store = open(dir.path());
-        sealed.extend(smalls(&store, 10).await);
+        sealed.extend(small_chunks(&store, 10).await);
         let log = logs(dir.path()).pop().unwrap();
         let synced_bytes = fs::read(&log).unwrap().len();
         let mut unsealed = Chunk::new(1000 + round);
@@ -62,36 +62,36 @@ async fn a_log_whose_unsynced_pages_are_lost_in_any_order_opens_with_all_that_wa
         }
         fs::write(&log, bytes).unwrap();
         let store = open(dir.path());
-        assert!(sealed.iter().all(|chunk| reads_right(&store, chunk)), "{kept_of_8:b}");
+        assert!(sealed.iter().all(|chunk| is_fully_readable(&store, chunk)), "{kept_of_8:b}");
         assert_eq!((store.sealed_chunks(), store.has_gaps()), (sealed.len() as u64, false));
         assert!(unsealed.sealed(&store).is_err());
     }
 }
 
 #[tokio::test]
-async fn a_bit_that_flips_in_the_synced_log_costs_what_lies_behind_it_and_nothing_before() {
+async fn bit_flip_in_log_loses_only_later_chunks() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let chunks = smalls(&store, 40).await;
+    let chunks = small_chunks(&store, 40).await;
     drop(store);
     let (log, start) = find(dir.path(), &chunks[20].cells[&at(0, 3)].payload());
     flip(&log, (start + 100) * 8);
     let store = open(dir.path());
-    assert!(chunks[..20].iter().all(|chunk| reads_right(&store, chunk)));
+    assert!(chunks[..20].iter().all(|chunk| is_fully_readable(&store, chunk)));
     // The masters compare the inventory with their records and rebuild the missing chunks.
     let listed = store.list(None, None, 100).unwrap().chunks;
     assert!(chunks[20..].iter().all(|chunk| listed.iter().all(|listed| listed.segment != chunk.target.segment)));
     assert_eq!(listed.len(), 20);
-    assert_put_right(dir.path(), store, &chunks[..20]).await;
+    assert_repaired(dir.path(), store, &chunks[..20]).await;
 }
 
 /// One column family has tables that are newer than the damage, so point-in-time recovery cannot find a consistent
 /// state.
 #[tokio::test]
-async fn a_log_damaged_before_what_tables_hold_opens_without_the_damaged_records_alone() {
+async fn log_damage_older_than_tables_loses_only_damaged_records() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let mut chunks = smalls(&store, 20).await;
+    let mut chunks = small_chunks(&store, 20).await;
     let mut sequence = 1000;
     // The write buffer for cells fills long before the write buffer for records.
     while tables(dir.path()).len() < 2 || logs(dir.path()).len() < 2 {
@@ -115,9 +115,9 @@ async fn a_log_damaged_before_what_tables_hold_opens_without_the_damaged_records
         chunks.into_iter().partition(|chunk| listed.iter().any(|listed| listed.segment == chunk.target.segment));
     // Only the rest of the damaged 32 KiB log block is lost.
     assert!((1..=8).contains(&lost.len()), "{} of {} are lost", lost.len(), listed.len());
-    let unreadable = kept.iter().filter(|chunk| !reads_right(&store, chunk)).map(|chunk| chunk.target.segment);
+    let unreadable = kept.iter().filter(|chunk| !is_fully_readable(&store, chunk)).map(|chunk| chunk.target.segment);
     assert!(unreadable.into_iter().all(|segment| found.chunks.contains(&segment)), "{found:?}");
-    put_right(&store, &found, &kept).await;
-    assert_put_right(dir.path(), store, &kept).await;
+    repair_all(&store, &found, &kept).await;
+    assert_repaired(dir.path(), store, &kept).await;
     assert!(!open(dir.path()).has_gaps());
 }

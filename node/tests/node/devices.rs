@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use cairn_node::{Device, DeviceConfig, DeviceError, Home, IdentityError, Places};
+use cairn_node::{Device, DeviceConfig, DeviceError, DeviceOptions, IdentityError, NodeDirectory};
 use tempfile::TempDir;
 
 /// A temporary directory that contains a node directory and its device directories.
@@ -23,8 +23,8 @@ impl Machine {
         machine
     }
 
-    fn add(&mut self, name: &str, folder: &str) {
-        let dir = self.root.path().join(folder);
+    fn add(&mut self, name: &str, dir_name: &str) {
+        let dir = self.root.path().join(dir_name);
         self.devices.push(DeviceConfig { name: name.to_owned(), dir, limit: None });
     }
 
@@ -32,17 +32,21 @@ impl Machine {
         self.root.path().join("home")
     }
 
-    fn open_without(&self, without: &[&str]) -> Result<Home, IdentityError> {
+    fn open_without(&self, without: &[&str]) -> Result<NodeDirectory, IdentityError> {
         let without: Vec<String> = without.iter().map(|&name| name.to_owned()).collect();
-        Home::open(&self.home(), "node-1", &Places { devices: &self.devices, without: &without, limit_bytes: None })
+        NodeDirectory::open(
+            &self.home(),
+            "node-1",
+            &DeviceOptions { devices: &self.devices, without: &without, limit_bytes: None },
+        )
     }
 
-    fn open(&self) -> Result<Home, IdentityError> {
+    fn open(&self) -> Result<NodeDirectory, IdentityError> {
         self.open_without(&[])
     }
 
     /// Opens the node directory and creates a fake database on every device.
-    fn fill(&self) -> Home {
+    fn fill(&self) -> NodeDirectory {
         let home = self.open().unwrap();
         for device in home.devices() {
             fill(&device.database());
@@ -65,12 +69,12 @@ fn fill(database: &Path) {
     }
 }
 
-fn names(home: &Home) -> Vec<&str> {
+fn names(home: &NodeDirectory) -> Vec<&str> {
     home.devices().iter().map(Device::name).collect()
 }
 
 #[test]
-fn devices_are_formed_once_and_known_again() {
+fn devices_are_recognized_after_restart() {
     let mut machine = Machine::with(&["fast", "slow"]);
     let before = machine.fill().identity().clone();
     let home = machine.open().unwrap();
@@ -83,7 +87,7 @@ fn devices_are_formed_once_and_known_again() {
 }
 
 #[test]
-fn a_disk_that_is_not_mounted_is_missing_and_not_new() {
+fn unmounted_disk_is_reported_as_missing() {
     let machine = Machine::with(&["fast", "slow"]);
     drop(machine.fill());
     let slow = &machine.devices[1].dir;
@@ -96,7 +100,7 @@ fn a_disk_that_is_not_mounted_is_missing_and_not_new() {
 }
 
 #[test]
-fn a_device_that_is_not_configured_any_more_is_asked_for() {
+fn device_missing_from_config_prevents_start() {
     let mut machine = Machine::with(&["fast", "slow"]);
     drop(machine.fill());
     machine.devices.pop();
@@ -109,29 +113,41 @@ fn a_device_that_is_not_configured_any_more_is_asked_for() {
 }
 
 #[test]
-fn a_device_that_was_given_up_does_not_come_back_with_its_chunks() {
+fn removed_device_is_rejected_until_emptied() {
     let machine = Machine::with(&["fast", "slow"]);
     let before = machine.fill().identity().clone();
     let home = machine.open_without(&["slow"]).unwrap();
     assert_eq!((names(&home), home.identity().incarnation), (vec!["fast"], before.incarnation));
     drop(home);
-    assert_eq!(names(&machine.open_without(&["repeating --without-device is allowed"]).unwrap()), ["fast"], "the option may stay");
-    assert!(matches!(machine.refused(), DeviceError::GivenUp { name, .. } if name == "slow"));
+    assert_eq!(
+        names(&machine.open_without(&["repeating --without-device is allowed"]).unwrap()),
+        ["fast"],
+        "the option may stay"
+    );
+    assert!(matches!(machine.refused(), DeviceError::Removed { name, .. } if name == "slow"));
     fs::remove_dir_all(&machine.devices[1].dir).unwrap();
-    assert_eq!(names(&machine.open().unwrap()), ["an empty disk replaces the removed device", "slow"], "an empty disk takes its place");
+    assert_eq!(
+        names(&machine.open().unwrap()),
+        ["an empty disk replaces the removed device", "slow"],
+        "an empty disk takes its place"
+    );
 }
 
 #[test]
-fn a_node_without_any_device_is_refused() {
+fn removing_last_device_is_rejected() {
     let machine = Machine::with(&["fast"]);
     drop(machine.fill());
     let refused = machine.open_without(&["fast"]);
-    assert!(matches!(refused, Err(IdentityError::Device(DeviceError::NoneLeft))));
-    assert_eq!(names(&machine.open().unwrap()), ["the failed start must not remove the device"], "and keeps what it has");
+    assert!(matches!(refused, Err(IdentityError::Device(DeviceError::NoDevices))));
+    assert_eq!(
+        names(&machine.open().unwrap()),
+        ["the failed start must not remove the device"],
+        "and keeps what it has"
+    );
 }
 
 #[test]
-fn the_loss_of_every_database_is_a_new_incarnation_and_that_of_one_is_not() {
+fn incarnation_changes_only_if_all_databases_are_lost() {
     let machine = Machine::with(&["fast", "slow"]);
     let before = machine.fill().identity().clone();
     fs::remove_dir_all(machine.devices[0].dir.join("db")).unwrap();
@@ -143,11 +159,11 @@ fn the_loss_of_every_database_is_a_new_incarnation_and_that_of_one_is_not() {
 }
 
 #[test]
-fn devices_of_others_and_exchanged_ones_are_refused_and_left_alone() {
+fn foreign_and_swapped_devices_are_rejected() {
     let (machine, mut other) = (Machine::with(&["fast", "slow"]), Machine::with(&["fast", "slow"]));
     drop((machine.fill(), other.fill()));
     other.devices[0].dir = machine.devices[0].dir.clone();
-    assert!(matches!(other.refused(), DeviceError::OtherNode { .. }));
+    assert!(matches!(other.refused(), DeviceError::WrongNode { .. }));
     let mut exchanged = Machine { devices: machine.devices.clone(), ..machine };
     let first = exchanged.devices[0].dir.clone();
     exchanged.devices[0].dir = std::mem::replace(&mut exchanged.devices[1].dir, first);
@@ -156,46 +172,52 @@ fn devices_of_others_and_exchanged_ones_are_refused_and_left_alone() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_no_device() {
+fn unrelated_directory_is_not_used_as_device() {
     let mut machine = Machine::with(&["fast"]);
     drop(machine.fill());
     machine.add("thesis", "thesis");
     fs::create_dir(&machine.devices[1].dir).unwrap();
     fs::write(machine.devices[1].dir.join("thesis.tex"), b"words").unwrap();
-    assert!(matches!(machine.refused(), DeviceError::Occupied { what, .. } if what == "thesis.tex"));
+    assert!(matches!(machine.refused(), DeviceError::NotEmpty { what, .. } if what == "thesis.tex"));
     assert_eq!(fs::read_dir(&machine.devices[1].dir).unwrap().count(), 1);
 }
 
 #[test]
-fn two_names_of_one_directory_are_refused() {
+fn symlink_to_another_device_is_rejected() {
     let mut machine = Machine::with(&["fast"]);
     drop(machine.fill());
     symlink(&machine.devices[0].dir, machine.root.path().join("link")).unwrap();
     machine.add("again", "link");
-    assert!(matches!(machine.refused(), DeviceError::SameDirectory { .. }));
+    assert!(matches!(machine.refused(), DeviceError::DuplicateDirectory { .. }));
 }
 
 #[test]
-fn a_device_in_use_is_refused() {
+fn locked_device_is_rejected() {
     let (mut machine, other) = (Machine::with(&["fast"]), Machine::with(&[]));
     let _home = machine.fill();
     machine.add("new", "new");
-    let places = Places { devices: &machine.devices, ..Places::default() };
+    let places = DeviceOptions { devices: &machine.devices, ..DeviceOptions::default() };
     fs::create_dir(other.home()).unwrap();
     let copy = other.home().join("identity.toml");
     fs::copy(machine.home().join("identity.toml"), &copy).unwrap();
     let before = fs::read(&copy).unwrap();
-    let refused = Home::open(&other.home(), "node-1", &places);
+    let refused = NodeDirectory::open(&other.home(), "node-1", &places);
     assert!(matches!(refused, Err(IdentityError::Device(DeviceError::Locked { .. }))));
-    assert!(fs::read(&copy).unwrap() == before && !machine.devices[1].dir.exists(), "the failed start must not change anything");
+    assert!(
+        fs::read(&copy).unwrap() == before && !machine.devices[1].dir.exists(),
+        "the failed start must not change anything"
+    );
 }
 
 #[test]
-fn a_node_of_one_directory_takes_further_devices() {
+fn single_directory_node_can_add_devices() {
     let mut machine = Machine::with(&[]);
     let before = machine.fill().identity().clone();
     machine.add("new", "new");
-    assert!(matches!(machine.refused(), DeviceError::Undivided { .. }), "the node directory must be listed as a device");
+    assert!(
+        matches!(machine.refused(), DeviceError::NodeDirNotListed { .. }),
+        "the node directory must be listed as a device"
+    );
     machine.add("data", "home");
     let home = machine.open().unwrap();
     assert_eq!(names(&home), ["new", "data"]);
@@ -205,7 +227,7 @@ fn a_node_of_one_directory_takes_further_devices() {
 }
 
 #[test]
-fn devices_may_lie_below_the_directory_of_the_node() {
+fn devices_may_be_inside_node_directory() {
     let mut machine = Machine::with(&[]);
     machine.add("fast", "home/disks/fast");
     machine.add("slow", "home/disks/slow");
@@ -215,7 +237,7 @@ fn devices_may_lie_below_the_directory_of_the_node() {
 }
 
 #[test]
-fn an_identity_that_is_cut_off_names_no_fewer_devices() {
+fn truncated_identity_with_devices_is_rejected() {
     let machine = Machine::with(&["fast", "slow"]);
     drop(machine.fill());
     let path = machine.home().join("identity.toml");

@@ -7,7 +7,7 @@ mod devices;
 mod fixtures;
 mod manifest;
 mod model;
-mod scrubbing;
+mod scrub;
 mod service;
 mod store;
 mod stores;

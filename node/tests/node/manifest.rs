@@ -45,7 +45,7 @@ async fn closed_store(dir: &Path) -> (Chunk, u64) {
 }
 
 #[tokio::test]
-async fn a_manifest_cut_anywhere_is_refused_and_nothing_is_removed() {
+async fn truncated_manifest_is_rejected_without_deleting_files() {
     let dir = tempfile::tempdir().unwrap();
     let (chunk, _) = closed_store(dir.path()).await;
     let manifest = manifest(dir.path());
@@ -55,7 +55,8 @@ async fn a_manifest_cut_anywhere_is_refused_and_nothing_is_removed() {
         fs::write(&manifest, &whole).unwrap();
         cut(&manifest, kept);
         let before = files(dir.path());
-        let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("a truncated manifest must be refused");
+        let error =
+            Store::open(&options(dir.path()), Fatal::new()).err().expect("a truncated manifest must be refused");
         assert!(matches!(error, StoreError::Open { .. }), "{error}");
         let said = error.to_string();
         let name = manifest.file_name().unwrap().to_str().unwrap();
@@ -70,7 +71,7 @@ async fn a_manifest_cut_anywhere_is_refused_and_nothing_is_removed() {
 }
 
 #[tokio::test]
-async fn without_the_mark_a_cut_manifest_loses_a_sealed_chunk() {
+async fn truncated_manifest_loses_data_without_the_mark() {
     let dir = tempfile::tempdir().unwrap();
     let (chunk, without_table) = closed_store(dir.path()).await;
     cut(&manifest(dir.path()), without_table);
@@ -83,7 +84,7 @@ async fn without_the_mark_a_cut_manifest_loses_a_sealed_chunk() {
 
 /// Simulates a power failure during a manifest write: the file has its new size, but not all of its data.
 #[tokio::test]
-async fn a_manifest_whose_unsynced_end_reads_as_zeros_opens_with_all_that_was_sealed() {
+async fn zeroed_manifest_tail_keeps_sealed_chunks() {
     let dir = tempfile::tempdir().unwrap();
     let (chunk, _) = closed_store(dir.path()).await;
     let manifest = manifest(dir.path());
@@ -96,7 +97,7 @@ async fn a_manifest_whose_unsynced_end_reads_as_zeros_opens_with_all_that_was_se
 }
 
 #[tokio::test]
-async fn a_mark_that_lies_behind_is_no_alarm() {
+async fn outdated_manifest_mark_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     // Simulate a crash right after startup: the mark is old, while the manifest grows and is later replaced.
@@ -118,7 +119,7 @@ async fn a_mark_that_lies_behind_is_no_alarm() {
 }
 
 #[test]
-fn a_database_made_in_place_of_one_that_is_gone_owes_it_nothing() {
+fn new_database_ignores_old_manifest_mark() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..3 {
         drop(open(dir.path()));

@@ -175,7 +175,7 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 200, ..cases(12) })]
 
     #[test]
-    fn the_store_holds_what_the_model_holds(steps in vec(step(), 1..60)) {
+    fn store_matches_model(steps in vec(step(), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(run(steps));
     }

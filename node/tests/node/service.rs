@@ -1,12 +1,12 @@
 //! Tests of a whole node over gRPC, with a fake master.
 
 mod cluster;
+mod commands;
 mod devices;
-mod garbage;
-mod joining;
-mod mending;
-mod orders;
-mod reading;
-mod rebuilding;
-mod relaying;
-mod writing;
+mod join;
+mod malformed_input;
+mod read;
+mod rebuild;
+mod relay;
+mod repair;
+mod write;

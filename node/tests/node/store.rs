@@ -17,7 +17,7 @@ fn logged_rows() -> u32 {
 }
 
 #[tokio::test]
-async fn a_small_chunk_is_written_and_sealed_in_one_call_and_survives_reopening() {
+async fn small_chunk_sealed_in_one_call_survives_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -31,7 +31,7 @@ async fn a_small_chunk_is_written_and_sealed_in_one_call_and_survives_reopening(
 }
 
 #[tokio::test]
-async fn a_large_chunk_goes_to_tables_and_survives_reopening() {
+async fn large_chunk_uses_tables_and_survives_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -46,7 +46,7 @@ async fn a_large_chunk_goes_to_tables_and_survives_reopening() {
 }
 
 #[tokio::test]
-async fn rows_written_again_win_wherever_the_first_ones_lie() {
+async fn rewritten_rows_replace_logged_and_bulk_rows() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -63,7 +63,7 @@ async fn rows_written_again_win_wherever_the_first_ones_lie() {
 }
 
 #[tokio::test]
-async fn a_late_cell_of_an_earlier_attempt_does_not_replace_a_newer_one() {
+async fn cell_from_earlier_attempt_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -72,7 +72,7 @@ async fn a_late_cell_of_an_earlier_attempt_does_not_replace_a_newer_one() {
     let newer = chunk.cell(at(0, 0), b"new");
     chunk.put(&store, vec![newer]).await.unwrap();
     let refused = store.put(&broken, vec![late], || Ok(())).await;
-    assert!(matches!(refused, Err(StoreError::OldAttempt { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(StoreError::StaleAttempt { .. })), "{refused:?}");
     chunk.seal(&store).await.unwrap();
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
 }
@@ -92,7 +92,7 @@ async fn reading_earlier_stripes_leaves_the_current_table_open() {
 }
 
 #[tokio::test]
-async fn a_row_written_twice_in_one_message_counts_once() {
+async fn row_written_twice_in_one_message_counts_once() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -106,7 +106,7 @@ async fn a_row_written_twice_in_one_message_counts_once() {
 }
 
 #[tokio::test]
-async fn a_seal_with_another_count_or_digest_is_refused_and_can_be_put_right() {
+async fn mismatched_seal_is_refused_and_can_be_retried() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -123,7 +123,7 @@ async fn a_seal_with_another_count_or_digest_is_refused_and_can_be_put_right() {
 }
 
 #[tokio::test]
-async fn a_sealed_segment_takes_nothing_and_answers_a_repeated_seal_alike() {
+async fn seal_is_idempotent_and_blocks_writes() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -139,7 +139,7 @@ async fn a_sealed_segment_takes_nothing_and_answers_a_repeated_seal_alike() {
 }
 
 #[tokio::test]
-async fn a_stale_digest_or_a_foreign_chunk_index_is_told_apart() {
+async fn wrong_digest_and_wrong_chunk_index_give_different_errors() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -165,7 +165,7 @@ async fn unsealed_chunk_is_dropped_and_its_space_freed_on_reopen() {
     drop(store);
     let store = open(dir.path());
     assert!(matches!(store.unsealed_cells(&open_chunk.target).await, Err(StoreError::NotFound { .. })));
-    shrinks_to(dir.path(), empty + (2 << 20)).await;
+    wait_until_size_at_most(dir.path(), empty + (2 << 20)).await;
 }
 
 #[tokio::test]
@@ -188,13 +188,13 @@ async fn space_of_chunks_deleted_before_shutdown_is_freed_after_reopen() {
         }
     }
     let store = open(dir.path());
-    shrinks_to(dir.path(), empty + (5 << 20)).await;
+    wait_until_size_at_most(dir.path(), empty + (5 << 20)).await;
     let last = before.expect("three chunks were written");
     last.assert_reads(&last.sealed(&store).unwrap());
 }
 
 #[tokio::test]
-async fn a_store_is_left_only_when_its_last_table_is_in_the_database() {
+async fn dropping_store_waits_for_ingestion() {
     let dir = tempfile::tempdir().unwrap();
     for sequence in 0..3 {
         let store = open(dir.path());
@@ -207,7 +207,7 @@ async fn a_store_is_left_only_when_its_last_table_is_in_the_database() {
 }
 
 #[tokio::test]
-async fn a_revoked_session_leaves_no_bytes_behind() {
+async fn revoking_session_frees_its_space() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let before = allocated_bytes(dir.path());
@@ -223,11 +223,11 @@ async fn a_revoked_session_leaves_no_bytes_behind() {
     assert!(allocated_bytes(dir.path()) > before + (150 << 20));
     store.drop_session(SESSION).await.unwrap();
     assert_eq!(store.open_segments(), 0);
-    shrinks_to(dir.path(), before + (2 << 20)).await;
+    wait_until_size_at_most(dir.path(), before + (2 << 20)).await;
 }
 
 #[tokio::test]
-async fn a_revoked_session_keeps_what_it_sealed_and_others_keep_all() {
+async fn revoking_session_keeps_sealed_chunks_and_other_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let (mut sealed, mut lost) = (Chunk::new(1), Chunk::new(2));
@@ -245,7 +245,7 @@ async fn a_revoked_session_keeps_what_it_sealed_and_others_keep_all() {
 }
 
 #[tokio::test]
-async fn deleted_chunks_are_gone_with_their_bytes_and_their_neighbours_stay() {
+async fn delete_frees_space_and_keeps_other_chunks() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunks: Vec<Chunk> = (0..3).map(Chunk::new).collect();
@@ -260,7 +260,7 @@ async fn deleted_chunks_are_gone_with_their_bytes_and_their_neighbours_stay() {
     assert!(matches!(middle.sealed(&store), Err(StoreError::NotFound { .. })));
     assert!(matches!(middle.put(&store, Vec::new()).await, Err(StoreError::Dropped { .. })));
     assert_eq!(store.sealed_chunks(), 2);
-    shrinks_to(dir.path(), full - (12 << 20)).await;
+    wait_until_size_at_most(dir.path(), full - (12 << 20)).await;
     drop(store);
     let store = open(dir.path());
     for chunk in chunks {
@@ -269,7 +269,7 @@ async fn deleted_chunks_are_gone_with_their_bytes_and_their_neighbours_stay() {
 }
 
 #[tokio::test]
-async fn the_inventory_pages_through_one_session_or_all() {
+async fn inventory_supports_paging_and_session_filter() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut expected = Vec::new();
@@ -294,7 +294,7 @@ async fn the_inventory_pages_through_one_session_or_all() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_a_table_costs_that_cell_alone() {
+async fn bit_flip_in_table_affects_only_one_cell() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut chunk = Chunk::new(1);
@@ -302,7 +302,7 @@ async fn a_flipped_bit_in_a_table_costs_that_cell_alone() {
     chunk.seal(&store).await.unwrap();
     drop(store);
     let damaged = at(0, logged_rows() + 7);
-    flip_a_bit_of(&dir.path().join("db"), chunk.cells[&damaged].payload().as_ref());
+    flip_bit_in_payload(&dir.path().join("db"), chunk.cells[&damaged].payload().as_ref());
     let store = open(dir.path());
     let cells = chunk.sealed(&store).unwrap();
     match cells.read(damaged) {
@@ -316,7 +316,7 @@ async fn a_flipped_bit_in_a_table_costs_that_cell_alone() {
 }
 
 #[tokio::test]
-async fn a_full_store_refuses_writes_and_still_reads_seals_and_deletes() {
+async fn full_store_refuses_writes_but_reads_seals_and_deletes() {
     let dir = tempfile::tempdir().unwrap();
     let limited = StoreOptions { limit_bytes: Some(24 << 20), ..options(dir.path()) };
     let store = Store::open(&limited, Fatal::new()).unwrap();
@@ -331,7 +331,7 @@ async fn a_full_store_refuses_writes_and_still_reads_seals_and_deletes() {
         }
     }
     let (rows, error) = refused.expect("the limit is 24 MiB");
-    assert!(matches!(error, StoreError::NoRoom { .. }), "{error}");
+    assert!(matches!(error, StoreError::NoSpace { .. }), "{error}");
     assert!((300..=384).contains(&rows), "the store accepted {rows} rows of 64 KiB");
     assert!(store.refuses_writes().is_some());
     chunk.seal(&store).await.unwrap();
@@ -347,7 +347,7 @@ async fn a_full_store_refuses_writes_and_still_reads_seals_and_deletes() {
 }
 
 #[tokio::test]
-async fn compressed_cells_take_less_and_read_the_same_when_it_is_switched_off() {
+async fn compressed_cells_save_space_and_stay_readable() {
     let dir = tempfile::tempdir().unwrap();
     let compressed = StoreOptions { compression: Compression::Lz4, ..options(dir.path()) };
     let store = Store::open(&compressed, Fatal::new()).unwrap();
@@ -367,7 +367,7 @@ async fn compressed_cells_take_less_and_read_the_same_when_it_is_switched_off() 
 }
 
 #[test]
-fn a_database_of_another_owner_is_refused() {
+fn database_of_another_owner_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     let other = StoreOptions { owner: "node-b life-1".to_owned(), ..options(dir.path()) };
@@ -376,7 +376,7 @@ fn a_database_of_another_owner_is_refused() {
 }
 
 #[test]
-fn a_damaged_head_of_the_database_is_refused_with_the_next_step() {
+fn empty_manifest_is_rejected_with_recovery_hint() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     let database = dir.path().join("db");
@@ -391,16 +391,20 @@ fn a_damaged_head_of_the_database_is_refused_with_the_next_step() {
 }
 
 /// Waits up to five seconds for the directory to shrink to `limit_bytes`.
-async fn shrinks_to(dir: &std::path::Path, limit_bytes: u64) {
+async fn wait_until_size_at_most(dir: &std::path::Path, limit_bytes: u64) {
     let deadline = Instant::now() + Duration::from_secs(5);
     while allocated_bytes(dir) > limit_bytes {
-        assert!(Instant::now() < deadline, "{} bytes are still used, expected at most {limit_bytes}", allocated_bytes(dir));
+        assert!(
+            Instant::now() < deadline,
+            "{} bytes are still used, expected at most {limit_bytes}",
+            allocated_bytes(dir)
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// Finds `payload` in a table under `dir` and flips one bit in the middle of the payload.
-fn flip_a_bit_of(dir: &std::path::Path, payload: &[u8]) {
+fn flip_bit_in_payload(dir: &std::path::Path, payload: &[u8]) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|extension| extension != "sst") {

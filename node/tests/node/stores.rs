@@ -67,7 +67,7 @@ fn listed(stores: &Stores, limit: usize) -> Vec<SegmentId> {
 }
 
 #[tokio::test]
-async fn chunks_spread_over_devices_and_are_found_again_after_a_restart() {
+async fn chunks_spread_over_devices_and_survive_restart() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     let chunks = sealed_chunks(&stores, 40).await;
@@ -86,7 +86,7 @@ async fn chunks_spread_over_devices_and_are_found_again_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_inventory_is_in_order_over_all_devices_page_after_page() {
+async fn inventory_is_sorted_across_devices_and_pages() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     let mut expected: Vec<SegmentId> =
@@ -100,27 +100,27 @@ async fn an_inventory_is_in_order_over_all_devices_page_after_page() {
 }
 
 #[tokio::test]
-async fn a_deletion_takes_each_chunk_from_its_device_and_keeps_late_cells_off_all() {
+async fn delete_removes_chunks_and_blocks_late_cells_on_all_devices() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     let chunks = sealed_chunks(&stores, 20).await;
     let of_first = |chunk: &Chunk| stores.devices()[0].store.chunk_index(chunk.target.segment).unwrap().is_some();
-    let (doomed, kept): (Vec<&Chunk>, Vec<&Chunk>) = chunks.iter().partition(|chunk| of_first(chunk));
-    let doomed: Vec<SegmentId> = doomed.iter().map(|chunk| chunk.target.segment).collect();
-    stores.delete(&doomed, u64::MAX).await.unwrap();
+    let (to_delete, kept): (Vec<&Chunk>, Vec<&Chunk>) = chunks.iter().partition(|chunk| of_first(chunk));
+    let to_delete: Vec<SegmentId> = to_delete.iter().map(|chunk| chunk.target.segment).collect();
+    stores.delete(&to_delete, u64::MAX).await.unwrap();
     assert_eq!(counts(&stores), [0, kept.len() as u64]);
     for chunk in kept {
         assert_reads(&stores, chunk);
     }
     let mut late = Chunk::new(50);
-    late.target.segment = doomed[0];
+    late.target.segment = to_delete[0];
     let frame = late.cell(at(0, 0), b"late");
     let put = stores.put(&late.target, vec![frame], || Ok(())).await;
     assert!(matches!(put, Err(StoreError::Dropped { .. })), "{put:?}");
 }
 
 #[tokio::test]
-async fn streams_of_one_segment_that_begin_at_once_share_a_device() {
+async fn concurrent_streams_of_one_segment_use_one_device() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     for sequence in 0..20 {
@@ -138,7 +138,7 @@ async fn streams_of_one_segment_that_begin_at_once_share_a_device() {
 }
 
 #[tokio::test]
-async fn a_full_device_is_passed_over_and_a_full_node_says_so() {
+async fn full_device_is_skipped_and_full_node_refuses_writes() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open_with(dir.path(), [1, 1 << 30]);
     sealed_chunks(&stores, 5).await;
@@ -148,14 +148,14 @@ async fn a_full_device_is_passed_over_and_a_full_node_says_so() {
     let mut chunk = Chunk::new(9);
     let frame = chunk.cell(at(0, 0), b"more");
     let put = stores.put(&chunk.target, vec![frame], || Ok(())).await;
-    assert!(matches!(put, Err(StoreError::NoRoom { .. })), "{put:?}");
+    assert!(matches!(put, Err(StoreError::NoSpace { .. })), "{put:?}");
     assert_eq!(stores.open_segments(), 0, "no segment may be opened on a full node");
     let why = stores.refuses_writes().unwrap();
     assert!(why.contains("fast: ") && why.contains("; slow: "), "{why}");
 }
 
 #[tokio::test]
-async fn the_end_of_a_session_drops_what_is_open_on_every_device() {
+async fn ending_session_discards_open_segments_on_all_devices() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
     for sequence in 0..12 {
@@ -174,7 +174,7 @@ async fn the_end_of_a_session_drops_what_is_open_on_every_device() {
 async fn system_record_is_written_to_every_device() {
     let dir = tempfile::tempdir().unwrap();
     let stores = open(dir.path());
-    stores.keep_system_record("epochs", "7".into()).await.unwrap();
+    stores.put_system_record_synced("epochs", "7".into()).await.unwrap();
     assert_eq!(stores.system_records("epochs").unwrap(), [b"7", b"7"]);
     assert!(stores.system_records("none").unwrap().is_empty());
 }

@@ -10,8 +10,8 @@
 mod fixtures;
 
 use bytes::Bytes;
-use cairn_node::store::{BULK_FROM_BYTES, RecordCopy, Store, StoreError};
-use cairn_node::{DeviceConfig, DeviceError, Home, IdentityError, Places};
+use cairn_node::store::{BULK_FROM_BYTES, RecordFamily, Store, StoreError};
+use cairn_node::{DeviceConfig, DeviceError, DeviceOptions, IdentityError, NodeDirectory};
 use fail::FailScenario;
 use fixtures::{Chunk, SESSION, allocated_bytes, at, open, payload};
 
@@ -29,7 +29,7 @@ async fn written(store: &Store) -> Chunk {
 }
 
 /// Attempts a seal with `failpoint` enabled, then reopens the store.
-async fn cut_off_at(failpoint: &str, dir: &std::path::Path) -> (Chunk, Store) {
+async fn fail_seal_at(failpoint: &str, dir: &std::path::Path) -> (Chunk, Store) {
     let store = open(dir);
     let chunk = written(&store).await;
     fail::cfg(failpoint, "return").unwrap();
@@ -61,32 +61,32 @@ async fn assert_gone(chunk: Chunk, store: &Store, dir: &std::path::Path) {
 }
 
 #[tokio::test]
-async fn a_table_that_is_finished_and_not_ingested_is_dropped() {
+async fn crash_before_ingestion_discards_table() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
-    let (chunk, store) = cut_off_at("staging-finished", dir.path()).await;
+    let (chunk, store) = fail_seal_at("staging-finished", dir.path()).await;
     assert_gone(chunk, &store, dir.path()).await;
 }
 
 #[tokio::test]
-async fn a_table_that_is_ingested_without_a_record_is_dropped() {
+async fn crash_before_record_discards_ingested_table() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
-    let (chunk, store) = cut_off_at("staging-ingested", dir.path()).await;
+    let (chunk, store) = fail_seal_at("staging-ingested", dir.path()).await;
     assert_gone(chunk, &store, dir.path()).await;
 }
 
 #[tokio::test]
-async fn a_chunk_whose_record_is_written_is_sealed_though_nobody_heard() {
+async fn crash_after_record_keeps_chunk_sealed() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
-    let (chunk, store) = cut_off_at("chunk-sealed", dir.path()).await;
+    let (chunk, store) = fail_seal_at("chunk-sealed", dir.path()).await;
     assert_eq!(chunk.seal(&store).await.unwrap(), chunk.tally());
     chunk.assert_reads(&chunk.sealed(&store).unwrap());
 }
 
 #[tokio::test]
-async fn a_segment_whose_write_failed_takes_nothing_more() {
+async fn segment_refuses_writes_after_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let _scenario = FailScenario::setup();
     let store = open(dir.path());
@@ -102,14 +102,14 @@ async fn a_segment_whose_write_failed_takes_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_chunk_that_moves_away_from_a_damaged_table_goes_on_wherever_it_was_cut_off() {
+async fn interrupted_generation_move_resumes() {
     for failpoint in ["cells-mended", "chunk-mended"] {
         let dir = tempfile::tempdir().unwrap();
         let _scenario = FailScenario::setup();
         let store = open(dir.path());
         let chunk = written(&store).await;
         chunk.seal(&store).await.unwrap();
-        store.leave_generation(0).unwrap();
+        store.retire_generation(0).unwrap();
         fail::cfg(failpoint, "return").unwrap();
         let moved = store.move_logged(chunk.target.segment).await;
         assert!(matches!(moved, Err(StoreError::WriteFailed { .. })), "{moved:?}");
@@ -119,7 +119,7 @@ async fn a_chunk_that_moves_away_from_a_damaged_table_goes_on_wherever_it_was_cu
         assert_eq!(store.generations(), [0, 1], "{failpoint}");
         chunk.assert_reads(&chunk.sealed(&store).unwrap());
         store.move_logged(chunk.target.segment).await.unwrap();
-        assert_eq!(store.drop_left_generations().await.unwrap(), 0);
+        assert_eq!(store.drop_retired_generations().await.unwrap(), 0);
         assert_eq!(store.generations(), [1]);
         drop(store);
         chunk.assert_reads(&chunk.sealed(&open(dir.path())).unwrap());
@@ -127,16 +127,16 @@ async fn a_chunk_that_moves_away_from_a_damaged_table_goes_on_wherever_it_was_cu
 }
 
 #[tokio::test]
-async fn records_that_are_made_anew_are_there_wherever_that_was_cut_off() {
+async fn interrupted_record_restore_resumes() {
     for failpoint in ["records-dropped", "records-empty"] {
-        for copy in [RecordCopy::Chunks, RecordCopy::ChunksAgain, RecordCopy::System] {
+        for copy in [RecordFamily::Chunks, RecordFamily::ChunksMirror, RecordFamily::System] {
             let dir = tempfile::tempdir().unwrap();
             let _scenario = FailScenario::setup();
             let store = open(dir.path());
             let chunk = written(&store).await;
             chunk.seal(&store).await.unwrap();
             fail::cfg(failpoint, "return").unwrap();
-            let renewed = store.renew_records(copy).await;
+            let renewed = store.restore_records(copy).await;
             assert!(matches!(renewed, Err(StoreError::WriteFailed { .. })), "{renewed:?}");
             chunk.assert_reads(&chunk.sealed(&store).unwrap());
             drop(store);
@@ -149,13 +149,18 @@ async fn records_that_are_made_anew_are_there_wherever_that_was_cut_off() {
 }
 
 #[test]
-fn devices_whose_forming_is_cut_off_are_formed_to_their_end() {
+fn interrupted_device_initialization_resumes() {
     for failpoint in ["return", "1*off->return"] {
         let dir = tempfile::tempdir().unwrap();
         let device = |name: &str| DeviceConfig { name: name.to_owned(), dir: dir.path().join(name), limit: None };
         let devices = [device("fast"), device("slow")];
-        let open =
-            || Home::open(&dir.path().join("home"), "node-1", &Places { devices: &devices, ..Places::default() });
+        let open = || {
+            NodeDirectory::open(
+                &dir.path().join("home"),
+                "node-1",
+                &DeviceOptions { devices: &devices, ..DeviceOptions::default() },
+            )
+        };
         let _scenario = FailScenario::setup();
         fail::cfg("device-formed", failpoint).unwrap();
         assert!(matches!(open(), Err(IdentityError::Device(DeviceError::Io { .. }))));

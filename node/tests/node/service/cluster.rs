@@ -25,7 +25,7 @@ use crate::fixtures::{Chunk, SESSION};
 
 /// The fake master's response to a join request.
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
+pub(crate) enum JoinResponse {
     Accept(ClusterId),
     Refuse(Refusal),
 }
@@ -34,13 +34,13 @@ pub(crate) enum Answer {
 #[derive(Clone)]
 pub(crate) struct FakeMaster {
     pub(crate) address: SocketAddr,
-    answer: Arc<Mutex<Answer>>,
+    answer: Arc<Mutex<JoinResponse>>,
     joins: watch::Sender<Vec<wire::JoinRequest>>,
     leaves: watch::Sender<Vec<wire::LeaveRequest>>,
 }
 
 impl FakeMaster {
-    pub(crate) async fn start(answer: Answer) -> Self {
+    pub(crate) async fn start(answer: JoinResponse) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let master = Self {
@@ -53,7 +53,7 @@ impl FakeMaster {
         master
     }
 
-    pub(crate) fn answer(&self, answer: Answer) {
+    pub(crate) fn answer(&self, answer: JoinResponse) {
         *self.answer.lock() = answer;
     }
 
@@ -84,10 +84,10 @@ impl Registry for FakeMaster {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
         self.joins.send_modify(|joins| joins.push(request.into_inner()));
         match self.answer.lock().clone() {
-            Answer::Accept(cluster) => {
+            JoinResponse::Accept(cluster) => {
                 Ok(Response::new(wire::JoinResponse { cluster: cluster.to_wire(), masters: Vec::new() }))
             }
-            Answer::Refuse(refusal) => Err(refusal.into()),
+            JoinResponse::Refuse(refusal) => Err(refusal.into()),
         }
     }
 
@@ -97,7 +97,7 @@ impl Registry for FakeMaster {
     }
 
     async fn locate(&self, request: Request<wire::LocateRequest>) -> Result<Response<wire::LocateResponse>, Status> {
-        if let Answer::Refuse(refusal) = self.answer.lock().clone() {
+        if let JoinResponse::Refuse(refusal) = self.answer.lock().clone() {
             return Err(refusal.into());
         }
         let wanted = request.into_inner().node;
@@ -131,17 +131,17 @@ pub(crate) struct TestNode {
 
 impl TestNode {
     pub(crate) async fn start(dir: &Path) -> Self {
-        let master = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
+        let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
         Self::start_with(dir, &master).await
     }
 
     /// Starts a node and waits until it accepts commands from `master`.
     pub(crate) async fn start_with(dir: &Path, master: &FakeMaster) -> Self {
-        Self::start_as(config(dir, &[master.address.to_string()]), master).await
+        Self::start_with_config(config(dir, &[master.address.to_string()]), master).await
     }
 
     /// Starts a node with a custom configuration and waits until it accepts commands from `master`.
-    pub(crate) async fn start_as(config: Config, master: &FakeMaster) -> Self {
+    pub(crate) async fn start_with_config(config: Config, master: &FakeMaster) -> Self {
         let earlier = master.joins.borrow().len();
         let node = RunningNode::start(config).await.unwrap();
         let address = node.address();
@@ -151,14 +151,16 @@ impl TestNode {
             let _ = stopped.await;
         }));
         let info = master.node_at(address, earlier).await;
-        let Answer::Accept(cluster) = master.answer.lock().clone() else { panic!("the fake master must accept joins") };
+        let JoinResponse::Accept(cluster) = master.answer.lock().clone() else {
+            panic!("the fake master must accept joins")
+        };
         let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
         let channel = endpoint.connect().await.unwrap();
         let control = NodeControlClient::new(channel.clone());
         // Allow oversized messages, so that tests can exceed the node's limit.
         let chunks = ChunksClient::new(channel).message_limit(2 * BULK_MESSAGE_LIMIT_BYTES);
         let mut node = Self { address, info, cluster, control, chunks, stop, ended };
-        while node.stats().await.is_err_and(|status| is(&status, "NOT_READY")) {
+        while node.stats().await.is_err_and(|status| has_reason(&status, "NOT_READY")) {
             tokio::task::yield_now().await;
         }
         node
@@ -304,6 +306,6 @@ pub(crate) fn refusal(status: &Status) -> Refusal {
     Refusal::from_status(status).unwrap_or_else(|| panic!("no refusal in {status:?}"))
 }
 
-pub(crate) fn is(status: &Status, reason: &str) -> bool {
+pub(crate) fn has_reason(status: &Status, reason: &str) -> bool {
     Refusal::from_status(status).is_some_and(|refusal| refusal.reason() == reason)
 }

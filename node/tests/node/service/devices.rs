@@ -6,7 +6,7 @@ use cairn_node::{Config, DeviceConfig, DeviceError, IdentityError, RunError, Run
 use cairn_proto::ids::ClusterId;
 use cairn_proto::wire;
 
-use super::cluster::{Answer, FakeMaster, TestNode, config, is};
+use super::cluster::{FakeMaster, JoinResponse, TestNode, config, has_reason};
 use crate::fixtures::{Chunk, SESSION, at, payload};
 
 const CHUNK_BYTES: usize = 100_000;
@@ -40,10 +40,10 @@ async fn listed(node: &mut TestNode) -> BTreeSet<Bytes> {
 }
 
 #[tokio::test]
-async fn a_node_tells_what_each_of_its_devices_holds() {
+async fn node_reports_usage_per_device() {
     let dir = tempfile::tempdir().unwrap();
-    let master = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
-    let mut node = TestNode::start_as(with_devices(dir.path(), &master), &master).await;
+    let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
+    let mut node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
     let chunks = sealed_chunks(&mut node, 20).await;
     let stats = node.stats().await.unwrap();
     let devices = stats.node.unwrap().devices;
@@ -54,7 +54,7 @@ async fn a_node_tells_what_each_of_its_devices_holds() {
     assert_eq!((stats.sealed_chunks, listed(&mut node).await.len()), (20, 20));
     node.stop().await.unwrap();
 
-    let mut node = TestNode::start_as(with_devices(dir.path(), &master), &master).await;
+    let mut node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
     for chunk in &chunks {
         assert_eq!(node.read(chunk, 0, 1).await.unwrap().len(), 1);
     }
@@ -62,10 +62,10 @@ async fn a_node_tells_what_each_of_its_devices_holds() {
 }
 
 #[tokio::test]
-async fn a_node_whose_device_is_lost_goes_on_without_it_only_when_told_to() {
+async fn lost_device_must_be_removed_explicitly() {
     let dir = tempfile::tempdir().unwrap();
-    let master = FakeMaster::start(Answer::Accept(ClusterId::generate())).await;
-    let mut node = TestNode::start_as(with_devices(dir.path(), &master), &master).await;
+    let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
+    let mut node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
     let (chunks, incarnation) = (sealed_chunks(&mut node, 20).await, node.info.incarnation.clone());
     node.stop().await.unwrap();
     std::fs::remove_dir_all(dir.path().join("slow")).unwrap();
@@ -75,7 +75,7 @@ async fn a_node_whose_device_is_lost_goes_on_without_it_only_when_told_to() {
     assert!(refused.as_ref().is_some_and(missing), "{refused:?}");
 
     let without = Config { without_devices: vec!["slow".to_owned()], ..with_devices(dir.path(), &master) };
-    let mut node = TestNode::start_as(without, &master).await;
+    let mut node = TestNode::start_with_config(without, &master).await;
     assert_eq!(node.info.incarnation, incarnation, "the incarnation must not change while a device remains");
     let left = listed(&mut node).await;
     assert!((3..=17).contains(&left.len()), "{} chunks are left", left.len());
@@ -84,13 +84,13 @@ async fn a_node_whose_device_is_lost_goes_on_without_it_only_when_told_to() {
         if left.contains(&chunk.target.segment.to_wire()) {
             assert_eq!(read.unwrap().len(), 1);
         } else {
-            assert!(is(&read.unwrap_err(), "CHUNK_NOT_FOUND"));
+            assert!(has_reason(&read.unwrap_err(), "CHUNK_NOT_FOUND"));
         }
     }
     assert_eq!(node.stats().await.unwrap().node.unwrap().devices.len(), 1);
     node.stop().await.unwrap();
     // An empty replacement disk becomes a new device.
-    let mut node = TestNode::start_as(with_devices(dir.path(), &master), &master).await;
+    let mut node = TestNode::start_with_config(with_devices(dir.path(), &master), &master).await;
     assert_eq!((node.info.devices.len(), listed(&mut node).await), (2, left));
     node.stop().await.unwrap();
 }

@@ -1,0 +1,135 @@
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_proto::ids::{ClusterId, IncarnationId};
+use cairn_proto::{Refusal, wire};
+use tokio::sync::Mutex;
+
+use crate::store::StoreError;
+use crate::stores::Stores;
+
+const RECORD: &str = "order-epochs";
+
+/// The cluster epoch and lease epoch of the master that sent a command, compared in that order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) struct Epochs {
+    cluster: u64,
+    lease: u64,
+}
+
+/// The parsed `wire::Order` of a master's command, not yet validated against this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CommandHeader {
+    cluster: ClusterId,
+    epochs: Epochs,
+    incarnation: Option<IncarnationId>,
+}
+
+/// The highest epochs that this node has accepted. An epoch is persisted before the first command under it runs, so
+/// commands from a deposed master are refused even after a restart.
+pub(crate) struct EpochFence {
+    highest: Mutex<Epochs>,
+    stores: Arc<Stores>,
+}
+
+impl Epochs {
+    /// Returns true if `self` is higher than `seen`, and false if they are equal. Fails with `StaleOrder` if it is
+    /// lower.
+    fn exceeds(self, seen: Self) -> Result<bool, Refusal> {
+        if self < seen {
+            return Err(Refusal::StaleOrder { seen: format!("epoch {}.{}", seen.cluster, seen.lease) });
+        }
+        Ok(self > seen)
+    }
+
+    fn encode(self) -> Bytes {
+        [self.cluster.to_be_bytes(), self.lease.to_be_bytes()].concat().into()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        let number = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).ok();
+        let halves = bytes.split_at_checked(8).and_then(|(cluster, lease)| number(cluster).zip(number(lease)));
+        let (cluster, lease) = halves.ok_or_else(|| StoreError::DamagedRecord {
+            why: format!("the order-epochs record has length {}, expected 16", bytes.len()),
+        })?;
+        Ok(Self { cluster, lease })
+    }
+}
+
+impl TryFrom<wire::Order> for CommandHeader {
+    type Error = Refusal;
+
+    fn try_from(order: wire::Order) -> Result<Self, Refusal> {
+        Ok(Self {
+            cluster: ClusterId::from_wire(&order.cluster)?,
+            epochs: Epochs { cluster: order.cluster_epoch, lease: order.lease_epoch },
+            incarnation: IncarnationId::from_wire_opt(&order.incarnation)?,
+        })
+    }
+}
+
+impl CommandHeader {
+    /// Fails unless the command is addressed to this node's cluster.
+    pub(crate) fn require_cluster(&self, ours: Option<ClusterId>) -> Result<(), Refusal> {
+        match ours {
+            Some(ours) if ours == self.cluster => Ok(()),
+            Some(ours) => Err(Refusal::ForeignCluster { ours: ours.to_string(), theirs: self.cluster.to_string() }),
+            None => Err(Refusal::NotReady { why: "the node has not joined a cluster yet".to_owned() }),
+        }
+    }
+
+    /// Fails unless the command is addressed to this node's current incarnation.
+    pub(crate) fn require_incarnation(&self, ours: IncarnationId) -> Result<(), Refusal> {
+        if self.incarnation == Some(ours) {
+            Ok(())
+        } else {
+            Err(Refusal::WrongIncarnation { current: ours.to_string() })
+        }
+    }
+}
+
+impl EpochFence {
+    /// Loads the highest epochs found on any device. Devices can disagree: a new device has no record, and a crash can
+    /// interrupt an update.
+    pub(crate) fn open(stores: Arc<Stores>) -> Result<Self, StoreError> {
+        let kept = stores.system_records(RECORD)?;
+        let kept: Vec<Epochs> = kept.iter().map(|bytes| Epochs::decode(bytes)).collect::<Result<_, _>>()?;
+        let highest = kept.into_iter().max().unwrap_or_default();
+        Ok(Self { highest: Mutex::new(highest), stores })
+    }
+
+    /// Fails if the command's epochs are lower than the highest seen. Persists higher epochs before returning.
+    pub(crate) async fn admit(&self, order: &CommandHeader) -> Result<(), Refusal> {
+        let mut highest = self.highest.lock().await;
+        if order.epochs.exceeds(*highest)? {
+            self.stores.put_system_record_synced(RECORD, order.epochs.encode()).await?;
+            *highest = order.epochs;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Epochs;
+
+    fn epochs(cluster: u64, lease: u64) -> Epochs {
+        Epochs { cluster, lease }
+    }
+
+    #[test]
+    fn lower_epoch_is_refused_and_higher_epoch_is_accepted() {
+        let seen = epochs(2, 5);
+        assert!(epochs(2, 4).exceeds(seen).is_err());
+        assert!(epochs(1, 9).exceeds(seen).is_err());
+        assert_eq!(epochs(2, 5).exceeds(seen), Ok(false));
+        assert_eq!(epochs(2, 6).exceeds(seen), Ok(true));
+        assert_eq!(epochs(3, 0).exceeds(seen), Ok(true));
+    }
+
+    #[test]
+    fn epochs_round_trip() {
+        assert_eq!(Epochs::decode(&epochs(7, u64::MAX).encode()).unwrap(), epochs(7, u64::MAX));
+        assert!(Epochs::decode(&[0; 15]).is_err());
+    }
+}

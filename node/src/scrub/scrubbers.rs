@@ -1,0 +1,135 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::RateLimit;
+use cairn_proto::ids::SegmentId;
+use cairn_proto::wire;
+use futures_util::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use super::Scrubber;
+use super::findings::MAX_REPORTED_CHUNKS;
+use crate::stores::{DeviceStore, Stores};
+
+/// The scrubbers of a node, one per device. They share the scrub period and the background rate limiter.
+pub(crate) struct Scrubbers {
+    devices: Vec<(String, Arc<Scrubber>)>,
+    background: Arc<RateLimit>,
+}
+
+impl Scrubbers {
+    pub(crate) fn new(stores: &Stores, period: Duration, background: Arc<RateLimit>, stop: &CancellationToken) -> Self {
+        let scrub = |DeviceStore { device, store }: &DeviceStore| {
+            let scrub = Scrubber::new(Arc::clone(store), period, Arc::clone(&background), stop.clone());
+            (device.clone(), Arc::new(scrub))
+        };
+        Self { devices: stores.devices().iter().map(scrub).collect(), background }
+    }
+
+    /// Returns the rate limiter shared by all background work on the node.
+    pub(crate) fn background(&self) -> &Arc<RateLimit> {
+        &self.background
+    }
+
+    /// Requests an immediate pass on every device and splits `bytes_per_second` evenly among the devices. With 0, only
+    /// the node's background bandwidth limits the passes.
+    pub(crate) fn request_pass(&self, bytes_per_second: u64) {
+        let part = bytes_per_second.div_ceil(self.devices.len().max(1) as u64);
+        self.scrubbers().for_each(|scrub| scrub.request_pass(part));
+    }
+
+    /// Records a damaged chunk with the scrubber of the device that stores it.
+    pub(crate) fn record_damage(&self, segment: SegmentId, chunk_index: u8, why: &str) {
+        if let Some(scrub) = self.scrubbers().find(|scrub| scrub.has_chunk(segment)) {
+            scrub.record_damage(segment, chunk_index, why);
+        }
+    }
+
+    /// Records that the segment's chunk was repaired.
+    pub(crate) fn repaired(&self, segment: SegmentId) {
+        self.scrubbers().for_each(|scrub| scrub.repaired(segment));
+    }
+
+    /// Returns a bounded list of damaged chunks to report to the master.
+    pub(crate) fn damaged(&self) -> Vec<wire::DamagedChunk> {
+        self.scrubbers().flat_map(|scrub| scrub.damaged()).take(MAX_REPORTED_CHUNKS).collect()
+    }
+
+    /// Returns the combined scrub status of all devices.
+    pub(crate) fn status(&self) -> wire::ScrubStatus {
+        let named = |(device, scrub): &(String, Arc<Scrubber>)| (device.clone(), scrub.status());
+        combine(self.devices.iter().map(named).collect())
+    }
+
+    /// Runs all scrubbers until the node stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        join_all(self.scrubbers().map(|scrub| Arc::clone(scrub).run())).await;
+    }
+
+    fn scrubbers(&self) -> impl Iterator<Item = &Arc<Scrubber>> {
+        self.devices.iter().map(|(_, scrub)| scrub)
+    }
+}
+
+/// Combines the scrub status of all devices. The node's number of full passes is the minimum over its devices.
+fn combine(devices: Vec<(String, wire::ScrubStatus)>) -> wire::ScrubStatus {
+    let several = devices.len() > 1;
+    let mut combine = wire::ScrubStatus { full_passes: u64::MAX, since_full_pass_s: Some(0), ..Default::default() };
+    let mut damaged_records = Vec::new();
+    for (device, status) in devices {
+        combine.running |= status.running;
+        combine.ordered |= status.ordered;
+        combine.verified_chunks += status.verified_chunks;
+        combine.verified_bytes += status.verified_bytes;
+        combine.rate_bytes_per_s += status.rate_bytes_per_s;
+        combine.full_passes = combine.full_passes.min(status.full_passes);
+        combine.since_full_pass_s =
+            combine.since_full_pass_s.zip(status.since_full_pass_s).map(|(one, other)| one.max(other));
+        combine.found_chunks += status.found_chunks;
+        combine.repaired_chunks += status.repaired_chunks;
+        combine.unrepaired_chunks += status.unrepaired_chunks;
+        if !status.damaged_records.is_empty() {
+            let device = if several { format!("device {device}: ") } else { String::new() };
+            damaged_records.push(format!("{device}{}", status.damaged_records));
+        }
+    }
+    combine.damaged_records = damaged_records.join("; ");
+    combine
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::wire::ScrubStatus;
+
+    use super::combine;
+
+    #[test]
+    fn node_status_combines_device_statuses() {
+        let one = ScrubStatus {
+            running: true,
+            verified_bytes: 5,
+            full_passes: 3,
+            since_full_pass_s: Some(7),
+            unrepaired_chunks: 1,
+            ..ScrubStatus::default()
+        };
+        let other =
+            ScrubStatus { verified_bytes: 2, full_passes: 1, since_full_pass_s: Some(90), ..ScrubStatus::default() };
+        let both = combine(vec![("a".to_owned(), one.clone()), ("b".to_owned(), other.clone())]);
+        assert!(both.running && !both.ordered);
+        assert_eq!((both.verified_bytes, both.unrepaired_chunks), (7, 1));
+        assert_eq!((both.full_passes, both.since_full_pass_s), (1, Some(90)));
+        let never = ScrubStatus { full_passes: 0, since_full_pass_s: None, ..other };
+        let status = combine(vec![("a".to_owned(), one.clone()), ("b".to_owned(), never)]);
+        assert_eq!((status.full_passes, status.since_full_pass_s), (0, None));
+        assert_eq!(combine(vec![("a".to_owned(), one.clone())]), one);
+    }
+
+    #[test]
+    fn damaged_records_message_names_the_device() {
+        let damaged = ScrubStatus { damaged_records: "empty it".to_owned(), ..ScrubStatus::default() };
+        assert_eq!(combine(vec![("a".to_owned(), damaged.clone())]).damaged_records, "empty it");
+        let both = combine(vec![("a".to_owned(), ScrubStatus::default()), ("b".to_owned(), damaged)]);
+        assert_eq!(both.damaged_records, "device b: empty it");
+    }
+}

@@ -1,0 +1,316 @@
+//! In-place repair of sealed chunks, and migration of logged cells out of retired generations.
+//!
+//! Cells that are unreadable or stored in a damaged table are rewritten through the write-ahead log, where they shadow
+//! the old cells. The chunk record is updated last. An interrupted repair leaves only unreferenced or identical cells.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_codec::Frame;
+use cairn_proto::ids::SegmentId;
+use fail::fail_point;
+
+use super::cells::Cells;
+use super::change::Change;
+use super::chunk_record::ChunkRecord;
+use super::database::read_failure;
+use super::error::StoreError;
+use super::families::LoggedFamily;
+use super::key::{Position, chunks, end_of_cells, first_cell, position_of};
+use super::placement::{Lookup, Placement};
+use super::reclaim::drop_table;
+use super::verification::DamagedTable;
+use super::writer::Durability;
+use super::{Store, Tally, settings};
+
+/// Number of cell bytes moved in one batch.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The result of inspecting one cell.
+#[derive(Debug, Clone)]
+pub enum CellStatus {
+    /// The cell is intact and can stay in place.
+    Intact(Frame),
+    /// The cell is intact, but must be moved out of a damaged table or retired generation.
+    NeedsMove(Frame),
+    /// The cell is unreadable or missing.
+    Unreadable,
+}
+
+/// A reader that classifies the cells of a sealed chunk for repair. Its methods block on disk I/O.
+#[derive(Clone)]
+pub struct Inspector {
+    cells: Cells,
+    placement: Placement,
+    /// Whether the chunk's logged cells are in a retired generation.
+    moves_logged: bool,
+    /// The chunk's tables that can no longer be opened.
+    damaged_tables: Vec<DamagedTable>,
+}
+
+impl Inspector {
+    /// Reads the cell at `position` and returns its status.
+    pub fn inspect(&self, position: Position) -> CellStatus {
+        let bulk = |family| self.read(position, self.cells.bulk(family, position), self.is_in_damaged_table(position));
+        let found = match self.placement.lookup(position) {
+            Lookup::Logged => self.read(position, self.cells.logged(position), self.moves_logged),
+            Lookup::Bulk(family) => bulk(family),
+            Lookup::LoggedThenBulk(family) => match self.cells.logged(position) {
+                Ok(None) => bulk(family),
+                found => self.read(position, found, self.moves_logged),
+            },
+        };
+        found.unwrap_or(CellStatus::Unreadable)
+    }
+
+    /// Parses `bytes` and checks that they are the frame for `position`.
+    fn parse_frame(&self, position: Position, bytes: Bytes) -> Result<Frame, StoreError> {
+        self.cells.parse_frame(position, bytes)
+    }
+
+    fn read(
+        &self,
+        position: Position,
+        stored: Result<Option<Bytes>, rocksdb::Error>,
+        must_move: bool,
+    ) -> Option<CellStatus> {
+        let frame = self.parse_frame(position, stored.ok()??).ok()?;
+        Some(if must_move { CellStatus::NeedsMove(frame) } else { CellStatus::Intact(frame) })
+    }
+
+    fn is_in_damaged_table(&self, position: Position) -> bool {
+        self.damaged_tables.iter().any(|table| (table.first..=table.last).contains(&position))
+    }
+}
+
+/// The state of an in-place repair of one sealed chunk.
+pub struct ChunkRepair {
+    segment: SegmentId,
+    /// The chunk record at the start of the repair. The repair is discarded if the record changes before it finishes.
+    before: ChunkRecord,
+    after: Placement,
+    inspector: Inspector,
+    has_written: bool,
+}
+
+impl ChunkRepair {
+    /// Returns the inspector for the chunk's cells.
+    pub fn inspector(&self) -> &Inspector {
+        &self.inspector
+    }
+
+    /// Excludes the chunk's damaged bulk tables from the repair, so that they are not dropped.
+    fn without_damaged_tables(mut self) -> Self {
+        self.inspector.damaged_tables.clear();
+        self
+    }
+
+    /// Counts a rewritten cell in the new placement, unless it was already logged in the same generation.
+    fn count(&mut self, position: Position, payload_bytes: u64) {
+        let in_tables = self.after.bulk.is_some_and(|bulk| position >= bulk.first);
+        if in_tables || self.inspector.moves_logged {
+            self.after.count_logged(position, payload_bytes);
+        }
+    }
+}
+
+impl Store {
+    /// Starts an in-place repair. Returns `None` if the store has no such chunk, and fails if the chunk index or
+    /// `expected` does not match the record.
+    pub fn begin_repair(
+        &self,
+        segment: SegmentId,
+        chunk_index: u8,
+        expected: &Tally,
+    ) -> Result<Option<ChunkRepair>, StoreError> {
+        let Some(before) = self.record(segment)? else { return Ok(None) };
+        if before.chunk_index != chunk_index {
+            return Err(StoreError::ChunkConflict { segment });
+        }
+        if before.tally != *expected {
+            return Err(StoreError::Stale { segment });
+        }
+        let database = &self.context.database;
+        database.clear_cell_cache();
+        let generation = database.newest_generation();
+        let moved = Placement { generation, logged_cells: 0, logged_bytes: 0, ..before.placement };
+        let moves_logged = before.placement.generation != generation;
+        let after = if moves_logged { moved } else { before.placement };
+        let cells = Cells::new(Arc::clone(database), segment, chunk_index, before.placement);
+        let damaged_tables = self.damaged_tables.lock().get(&segment).cloned().unwrap_or_default();
+        let inspector = Inspector { cells, placement: before.placement, moves_logged, damaged_tables };
+        Ok(Some(ChunkRepair { segment, before, after, inspector, has_written: false }))
+    }
+
+    /// Writes repaired cells. The chunk record references them only after [`Self::finish_repair`].
+    pub async fn write_repaired_cells(&self, repair: &mut ChunkRepair, frames: Vec<Frame>) -> Result<(), StoreError> {
+        self.admit_write(&frames)?;
+        self.require_newest(repair)?;
+        let mut changes = Vec::with_capacity(frames.len());
+        for frame in frames {
+            let position = Position { stripe: frame.id().stripe, row: frame.id().row };
+            repair.count(position, frame.payload_len() as u64);
+            let (family, key) = (LoggedFamily::Cells(repair.after.generation), position.key(repair.segment).to_vec());
+            changes.push(Change::Put { family, key, value: frame.into_bytes() });
+        }
+        repair.has_written |= !changes.is_empty();
+        self.write(changes, Durability::Buffered).await
+    }
+
+    /// Durably updates the chunk record to reference the repaired cells, then drops the chunk's damaged tables.
+    pub async fn finish_repair(&self, repair: ChunkRepair) -> Result<Tally, StoreError> {
+        let (segment, tally) = (repair.segment, repair.before.tally);
+        {
+            let _sealed = self.record_lock.lock().await;
+            self.require_newest(&repair)?;
+            if self.record(segment)?.as_ref() != Some(&repair.before) {
+                return self.abandon_repair(&repair).await;
+            }
+            if repair.has_written || repair.inspector.moves_logged {
+                fail_point!("cells-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+                let record = ChunkRecord { placement: repair.after, ..repair.before.clone() };
+                let (family, key) = (LoggedFamily::Chunks, chunks::record(segment));
+                self.write(vec![Change::Put { family, key, value: record.encode() }], Durability::Synced).await?;
+                fail_point!("chunk-mended", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
+            }
+        }
+        if let Some(bulk) = repair.before.placement.bulk {
+            for table in &repair.inspector.damaged_tables {
+                drop_table(&self.context.database, bulk.family, table.first.key(segment), table.last.key(segment))?;
+            }
+        }
+        if !repair.inspector.damaged_tables.is_empty() {
+            self.damaged_tables.lock().remove(&segment);
+        }
+        Ok(tally)
+    }
+
+    /// Abandons a repair whose chunk was deleted or changed concurrently. Always returns an error.
+    async fn abandon_repair(&self, repair: &ChunkRepair) -> Result<Tally, StoreError> {
+        let segment = repair.segment;
+        if self.record(segment)?.is_none() && repair.has_written {
+            let family = LoggedFamily::Cells(repair.after.generation);
+            let (from, to) = (first_cell(segment).to_vec(), end_of_cells(segment));
+            self.write(vec![Change::DeleteRange { family, from, to }], Durability::Buffered).await?;
+        }
+        Err(StoreError::NotFound { segment })
+    }
+
+    fn require_newest(&self, repair: &ChunkRepair) -> Result<(), StoreError> {
+        if self.context.database.newest_generation() == repair.after.generation {
+            return Ok(());
+        }
+        Err(StoreError::Broken {
+            segment: repair.segment,
+            why: "its generation of logged cells was retired during the repair".to_owned(),
+        })
+    }
+
+    /// Retires a generation that has a damaged table, so that new cells go to a newer generation.
+    pub fn retire_generation(&self, generation: u32) -> Result<(), StoreError> {
+        self.context.database.retire_generation(generation)
+    }
+
+    /// Returns the generations of logged cells, oldest first. All except the newest are retired.
+    pub fn generations(&self) -> Vec<u32> {
+        self.context.database.generations()
+    }
+
+    /// Moves a sealed chunk's logged cells to the newest generation. Returns true if they were moved. Fails if a cell
+    /// is unreadable, in which case the chunk must be repaired from other nodes.
+    pub async fn move_logged(&self, segment: SegmentId) -> Result<bool, StoreError> {
+        let Some(record) = self.record(segment)? else { return Ok(false) };
+        if record.placement.generation == self.context.database.newest_generation() {
+            return Ok(false);
+        }
+        let Some(mut repair) = self.begin_repair(segment, record.chunk_index, &record.tally)? else {
+            return Ok(false);
+        };
+        let mut from = Some(first_cell(segment).to_vec());
+        while let Some(key) = from {
+            let (frames, next) = self.read_logged_batch(segment, &record, &repair, &key)?;
+            self.write_repaired_cells(&mut repair, frames).await?;
+            from = next;
+        }
+        self.finish_move(repair).await
+    }
+
+    async fn finish_move(&self, repair: ChunkRepair) -> Result<bool, StoreError> {
+        match self.finish_repair(repair.without_damaged_tables()).await {
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            ended => ended.map(|_| true),
+        }
+    }
+
+    /// Reads one batch of logged cells starting at key `from`. Also returns the next key, if more cells follow.
+    fn read_logged_batch(
+        &self,
+        segment: SegmentId,
+        record: &ChunkRecord,
+        repair: &ChunkRepair,
+        from: &[u8],
+    ) -> Result<(Vec<Frame>, Option<Vec<u8>>), StoreError> {
+        let database = &self.context.database;
+        let Some(family) = database.generation(record.placement.generation) else { return Ok((Vec::new(), None)) };
+        let mut options = settings::scan();
+        options.set_iterate_upper_bound(end_of_cells(segment));
+        let mut rows = database.rocks().raw_iterator_cf_opt(&family, options);
+        rows.seek(from);
+        let (mut frames, mut bytes) = (Vec::new(), 0);
+        while let Some((key, value)) = rows.item() {
+            if bytes >= BATCH_BYTES {
+                return Ok((frames, Some(key.to_vec())));
+            }
+            bytes += value.len();
+            let position = position_of(key).ok_or(StoreError::NotFound { segment })?;
+            if is_referenced(record, position) {
+                frames.push(repair.inspector().parse_frame(position, Bytes::copy_from_slice(value))?);
+            }
+            rows.next();
+        }
+        rows.status().map_err(|error| read_failure(&error))?;
+        Ok((frames, None))
+    }
+
+    /// Drops the retired generations that no chunk or open segment uses. Returns the number of retired generations that
+    /// remain.
+    pub async fn drop_retired_generations(&self) -> Result<usize, StoreError> {
+        let database = &self.context.database;
+        let newest = database.newest_generation();
+        let (used, left): (Vec<u32>, Vec<u32>) = database
+            .generations()
+            .into_iter()
+            .filter(|generation| *generation != newest)
+            .partition(|generation| self.segments.uses_generation(*generation));
+        let mut kept = used.len();
+        // Read the records after checking the open segments, so that a segment sealed in between is not missed.
+        let named = if left.is_empty() { BTreeSet::new() } else { self.referenced_generations()? };
+        let _sealed = self.record_lock.lock().await;
+        for generation in left {
+            if named.contains(&generation) {
+                kept += 1;
+                continue;
+            }
+            // The moved cells must be durable before their old generation is dropped.
+            database.rocks().flush_wal(true).map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+            database.drop_generation(generation)?;
+            tracing::info!(generation, "dropped a generation of logged cells that had a damaged table");
+        }
+        Ok(kept)
+    }
+
+    fn referenced_generations(&self) -> Result<BTreeSet<u32>, StoreError> {
+        let mut named = BTreeSet::new();
+        self.for_each_record(|record| {
+            named.insert(record.placement.generation);
+        })?;
+        Ok(named)
+    }
+}
+
+/// Returns true if the record references the logged cell at `position`. Unless the record is marked as shadowed, a
+/// logged cell in the bulk range is left over from an interrupted repair.
+fn is_referenced(record: &ChunkRecord, position: Position) -> bool {
+    record.placement.shadowed || record.placement.bulk.is_none_or(|bulk| position < bulk.first)
+}
