@@ -196,8 +196,8 @@ impl Scrubber {
     }
 
     fn set_records_damage(&self, why: Option<String>) {
-        let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and restart \
-         it to have its chunks rebuilt";
+        let advice = "the node's metadata records are damaged; stop the node, move its `db` directory aside, and \
+         restart it to have its chunks rebuilt";
         self.state.lock().damaged_records = why.map(|why| {
             tracing::error!(why, "{advice}");
             format!("{advice} ({why})")

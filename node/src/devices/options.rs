@@ -22,7 +22,7 @@ impl DeviceOptions<'_> {
         self.devices.is_empty() && !self.without.iter().any(|name| name == IMPLICIT_DEVICE_NAME)
     }
 
-    /// Returns the effective device list of the node in `node_dir`, which is the node directory itself if no devices are
+    /// Returns the effective device list of the node, which is the node directory itself if no devices are
     /// configured. Fails if two devices resolve to the same directory.
     pub(crate) fn resolved(&self, node_dir: &Path) -> Result<Vec<DeviceConfig>, DeviceError> {
         if self.devices.is_empty() {

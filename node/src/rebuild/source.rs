@@ -59,10 +59,10 @@ impl Source {
         let read = self.try_read(rebuild, rows, row_length).await;
         read.inspect_err(|failure| match failure {
             ReadFailure::Cell(why) => {
-                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "a source cell for a rebuild is damaged");
+                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "rebuild source cell is damaged");
             }
             ReadFailure::Source(why) => {
-                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "cannot read a source chunk for a rebuild");
+                tracing::warn!(segment = %rebuild.segment, chunk = self.chunk, why, "cannot read a rebuild source");
                 self.failure.lock().get_or_insert(why.clone());
             }
         })

@@ -260,7 +260,7 @@ impl Database {
         }
         for copy in RecordFamily::ALL {
             if let Err(error) = self.scan_records(copy) {
-                tracing::warn!(family = copy.name(), %error, "a record family is damaged or missing; restoring it from its mirror");
+                tracing::warn!(family = copy.name(), %error, "restoring an unreadable record family from its mirror");
                 self.scan_records(copy.mirror())?;
                 self.restore_records(copy)?;
             }

@@ -42,7 +42,7 @@ impl Generations {
         *self.numbers.lock().last().expect("at least one generation exists")
     }
 
-    /// Disables compaction of generation `retired` and creates its successor. Does nothing if a newer generation exists.
+    /// Disables compaction of generation `retired` and creates its successor. Does nothing if a successor exists.
     pub(crate) fn retire(&self, retired: u32, rocks: &Rocks, options: &Options) -> Result<(), StoreError> {
         let failed = |error: rocksdb::Error| StoreError::WriteFailed { why: error.to_string() };
         let mut numbers = self.numbers.lock();

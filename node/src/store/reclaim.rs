@@ -142,7 +142,7 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
             std::mem::take(&mut *dead)
         };
         if let Err(error) = reclaim(database, &batch, fatal) {
-            tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells; a later compaction will free it");
+            tracing::warn!(%error, bytes = batch.bytes, "cannot reclaim the space of deleted cells yet");
         }
     }
 }

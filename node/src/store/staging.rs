@@ -118,7 +118,7 @@ impl Drop for StagingFile {
         if let Err(error) = std::fs::remove_file(&self.path)
             && error.kind() != std::io::ErrorKind::NotFound
         {
-            tracing::warn!(path = %self.path.display(), %error, "cannot delete a staging file; it will be deleted at the next start");
+            tracing::warn!(path = %self.path.display(), %error, "cannot delete a staging file until restart");
         }
     }
 }

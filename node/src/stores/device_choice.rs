@@ -78,7 +78,8 @@ mod tests {
 
         #[test]
         fn devices_of_any_sizes_fill_evenly(limits in proptest::collection::vec(100_000..1_000_000_u64, 2..6)) {
-            let mut spaces: Vec<DeviceSpace<'_>> = NAMES.iter().zip(&limits).map(|(name, limit)| space(name, *limit, 0)).collect();
+            let mut spaces: Vec<DeviceSpace<'_>> =
+                NAMES.iter().zip(&limits).map(|(name, limit)| space(name, *limit, 0)).collect();
             let segment = 1_000;
             let total: u64 = limits.iter().sum();
             for _ in 0..total / 2 / segment {
@@ -86,7 +87,8 @@ mod tests {
                 spaces[chosen].taken_bytes += segment;
             }
             // No device is ahead of the others by more than one segment.
-            let filled = |space: &DeviceSpace<'_>, bytes: u64| u128::from(bytes) * u128::from(total) / u128::from(space.limit_bytes);
+            let filled = |space: &DeviceSpace<'_>, bytes: u64|
+                u128::from(bytes) * u128::from(total) / u128::from(space.limit_bytes);
             let least = spaces.iter().map(|space| filled(space, space.taken_bytes)).min().unwrap();
             for space in &spaces {
                 prop_assert!(filled(space, space.taken_bytes.saturating_sub(segment)) <= least);

@@ -80,7 +80,8 @@ mod tests {
             places in proptest::collection::btree_map(0_u8..200, 0_usize..3, 0..60),
             limit in 1_usize..9,
         ) {
-            let device = |device: usize| places.iter().filter(|(_, at)| **at == device).map(|(number, _)| *number).collect();
+            let device = |device: usize|
+                places.iter().filter(|(_, at)| **at == device).map(|(number, _)| *number).collect();
             let devices: Vec<BTreeSet<u8>> = (0..3).map(device).collect();
             let (mut found, mut after) = (Vec::new(), None);
             loop {

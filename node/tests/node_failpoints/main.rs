@@ -1,6 +1,6 @@
 //! Tests that interrupt the store at each step of a seal or repair and then reopen it.
 //!
-//! Failpoints are global to a process. Each test holds a `FailScenario`, which is a lock, for as long as it uses a store:
+//! Failpoints are global to a process. Each test holds a `FailScenario`, which is a lock, while it uses a store:
 //! otherwise it could hit the failpoint of another test.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
