@@ -1,5 +1,4 @@
-//! The life of a storage node in an administrator's hands: what lies on each, whether one can be emptied or removed, and
-//! the orders for it.
+//! Node administration: listing nodes, planning drains and removals, and changing a node's intended state.
 
 mod drain_plan;
 mod listing;

@@ -1,4 +1,4 @@
-//! Stand-ins for tests of the managers.
+//! Test doubles for the master's unit tests.
 
 mod node_service;
 mod nodes;
@@ -16,7 +16,7 @@ use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId};
 use cairn_proto::records::Node;
 use cairn_proto::wire::NodeState;
 
-/// A store in memory that belongs to a cluster, elected in epoch 1.
+/// Returns an in-memory store that has a cluster id and is elected in epoch 1.
 pub(crate) async fn elected_store() -> Arc<MemoryStore> {
     let store = Arc::new(MemoryStore::elected());
     let mut command = Command::new();
@@ -25,12 +25,12 @@ pub(crate) async fn elected_store() -> Arc<MemoryStore> {
     store
 }
 
-/// A ledger on an empty store in memory.
+/// Returns a ledger on an empty in-memory store.
 pub(crate) fn ledger() -> Ledger {
     Ledger::new(Arc::new(MemoryStore::elected()), Epoch(1))
 }
 
-/// The record of a node in service.
+/// Returns the record of an active node.
 pub(crate) fn node_record() -> Node {
     Node {
         id: NodeId::generate(),

@@ -1,4 +1,4 @@
-//! What nodes say they keep, and what the records say of it.
+//! Lists the chunks that nodes store and compares them with the metadata.
 
 mod claim;
 mod listed_chunk;

@@ -1,5 +1,5 @@
-//! Background work of the elected master. Each job goes in rounds; what it has to do is in records, so an election
-//! loses nothing.
+//! Background jobs of the elected master. Each job runs in rounds and derives its work from the metadata, so an
+//! election loses no work.
 
 mod chunk_deletion;
 mod collection;

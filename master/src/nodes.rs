@@ -1,4 +1,4 @@
-//! Storage nodes: what the record says of each, what its heartbeats say, and orders to it.
+//! The master's view of the storage nodes: their records, their health, and the commands sent to them.
 
 mod absent_chunks;
 mod activity;

@@ -1,4 +1,4 @@
-//! Places segments on nodes: pure functions from candidates and randomness to a placement.
+//! Chunk placement: pure functions that choose nodes from a list of candidates and a random number generator.
 
 mod candidate;
 mod capacity;

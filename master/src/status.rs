@@ -1,4 +1,4 @@
-//! What people and `statfs` want to know of the cluster.
+//! Cluster-wide usage and redundancy statistics for `cairn status` and `statfs`.
 
 mod census;
 mod census_taker;

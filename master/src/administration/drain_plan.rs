@@ -8,82 +8,84 @@ use rand::Rng;
 use crate::scheduler::{Candidate, Score, first_level_broken, place_beside};
 use crate::status::Held;
 
-/// So many files that stand in the way are named.
+/// Maximum number of blocking files that an error message lists by key.
 const NAMED_FILES: usize = 3;
 
-/// Why a node cannot be emptied, and what comes first.
+/// The reason why a node cannot be drained. Each message includes the next step for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DrainHindrance {
-    /// New segments would not find a node for each chunk.
-    #[error("{left} nodes would be left to write to and layout {layout} needs {needed}; add a node first")]
+    /// Too few writable nodes would remain to place every chunk of a new segment.
+    #[error("too few writable nodes would remain ({left}, but layout {layout} needs {needed}); add a node first")]
     TooFewNodes {
-        /// Nodes that take chunks without it.
+        /// Number of writable nodes that would remain.
         left: usize,
-        /// As many as the default layout has chunks.
+        /// Number of chunks in the default layout.
         needed: usize,
         /// The default layout.
         layout: String,
     },
-    /// Every other node that takes chunks has one of the segment already.
+    /// Every other writable node already holds a chunk of the same segment.
     #[error(
-        "{files} files have a chunk on every other node already: {}; add a node first, or write them anew, since new files have \
-         layout {layout}",
+        "some files already have a chunk on every other node ({files} in total, including {}); add a node \
+         first, or rewrite these files so that they use layout {layout}",
         .keys.join(", ")
     )]
     NoOtherNode {
-        /// So many.
+        /// Number of affected files.
         files: u64,
-        /// Keys of the first of them.
+        /// Quoted keys of the first few affected files.
         keys: Vec<String>,
         /// The default layout.
         layout: String,
     },
-    /// The others have too little room.
+    /// The other nodes lack free space.
     #[error(
-        "the other nodes have no room for {chunks} of its chunks ({bytes} bytes); add a node or delete something first"
+        "the other nodes lack free space for {chunks} of this node's chunks ({bytes} bytes); add a node or \
+         delete files first"
     )]
     NoRoom {
-        /// Chunks that find none.
+        /// Number of chunks that fit on no other node.
         chunks: u64,
-        /// Their bytes.
+        /// Total size of the chunks that do not fit.
         bytes: u64,
     },
-    /// A failure domain could not be lost any more.
+    /// Some segments would no longer survive the loss of one failure domain.
     #[error(
-        "{segments} segments would not outlive the loss of one {label} any more; add a node in another {label} first"
+        "{segments} of this node's segments would no longer survive the loss of one {label}; add a node in \
+         another {label} first"
     )]
     SpreadBroken {
-        /// Segments.
+        /// Number of affected segments.
         segments: u64,
-        /// The kind of domain.
+        /// Label key of the failure domain level, such as `rack`.
         label: String,
     },
 }
 
-/// What emptying a node takes.
+/// The result of simulating a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainPlan {
-    /// What lies there.
+    /// Chunks stored on the node to drain.
     pub held: Held,
-    /// Room on the nodes that take chunks.
+    /// Free space on the other writable nodes before the drain.
     pub free_bytes: u64,
-    /// Where it would go.
+    /// Chunks that each target node would receive.
     pub targets: BTreeMap<NodeId, Held>,
-    /// Why it cannot be done.
+    /// The reason why the drain is impossible, if any.
     pub hindrance: Option<DrainHindrance>,
 }
 
-/// Tries the emptying of a node out, one segment after the other.
+/// Simulates the drain of a node, one segment at a time.
 pub struct DrainPlanner<R> {
     leaving: ChunkPlace,
-    /// The nodes that take chunks, with what is left of their room.
+    /// The other writable nodes, with the free space that remains after the moves planned so far.
     takers: Vec<Candidate>,
-    /// Every node, for the spread.
+    /// All nodes, for looking up their failure domains.
     known: HashMap<NodeId, Candidate>,
     random: R,
     held: Held,
     targets: BTreeMap<NodeId, Held>,
-    /// Segments that no other node could take a chunk of, and the files that have them.
+    /// Segments whose chunk has no eligible target node.
     without_node: HashSet<SegmentId>,
     stuck_files: u64,
     stuck_keys: Vec<String>,
@@ -92,7 +94,7 @@ pub struct DrainPlanner<R> {
 }
 
 impl<R: Rng> DrainPlanner<R> {
-    /// For what lies at `leaving`, to be moved to some of the nodes that take chunks; `known` are all nodes.
+    /// Creates a planner that moves the chunks at `leaving` to the `writable` nodes. `known` lists all nodes.
     pub fn new(leaving: ChunkPlace, mut takers: Vec<Candidate>, known: Vec<Candidate>, random: R) -> Self {
         takers.retain(|taker| taker.node != leaving.node);
         Self {
@@ -110,7 +112,7 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
-    /// Finds a place for the chunk of one more segment, if it has one there.
+    /// Plans the move of the segment's chunk, if the segment has one on the draining node.
     pub fn add(&mut self, segment: &Segment) {
         let with_cells = || segment.chunks.iter().filter(|chunk| chunk.cells > 0);
         let Some(chunk) = with_cells().find(|chunk| chunk.place == Some(self.leaving)) else { return };
@@ -139,12 +141,13 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
-    /// Whether blobs are to be looked at: some segment finds no other node.
+    /// Returns true if a segment has no target node, so that the blobs must be scanned for the affected files.
     pub fn wants_blobs(&self) -> bool {
         !self.without_node.is_empty()
     }
 
-    /// Takes note of a blob. What a deleted one has waits to be collected, and then hinders nothing.
+    /// Counts the blob if it uses a segment without a target node. A deleted blob does not block the drain, because
+    /// garbage collection removes its chunks.
     pub fn add_blob(&mut self, blob: &Blob) {
         let is_stuck = blob.extents.iter().any(|extent| self.without_node.contains(&extent.segment));
         if blob.state == BlobState::Live && is_stuck {
@@ -162,7 +165,7 @@ impl<R: Rng> DrainPlanner<R> {
         }
     }
 
-    /// What it comes to, in a cluster whose new segments have this layout.
+    /// Returns the plan. `layout` is the cluster's layout for new segments.
     pub fn finish(self, layout: &Layout) -> DrainPlan {
         DrainPlan {
             held: self.held,
@@ -216,7 +219,7 @@ mod tests {
         ChunkPlace { node: NodeId::from_bytes([number; 16]), incarnation: IncarnationId::from_bytes([1; 16]) }
     }
 
-    /// A segment of layout 2+1 with a chunk of ten bytes on each of these nodes.
+    /// Returns a 2+1 segment with a 10-byte chunk on each of `nodes`.
     fn segment(nodes: [u8; 3]) -> Segment {
         let chunk = |number| Chunk { place: Some(place(number)), cells: 1, length_bytes: 10, digest: [7; 32] };
         Segment {
@@ -252,7 +255,7 @@ mod tests {
         }
     }
 
-    /// Node 1 is to be emptied of these segments.
+    /// Plans the drain of node 1.
     fn plan(nodes: &[Candidate], segments: &[Segment]) -> DrainPlan {
         let random = StdRng::seed_from_u64(1);
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), random);
@@ -290,7 +293,7 @@ mod tests {
         assert!(planner.wants_blobs());
         planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }));
         let rewritten = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
-        assert_eq!(rewritten.hindrance, None, "what is deleted waits to be collected only");
+        assert_eq!(rewritten.hindrance, None, "a deleted blob must not block the drain");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::nodes::Member;
 use crate::status::Held;
 
 impl NodeAdministration {
-    /// Every node but the removed, and what lies on each.
+    /// Lists all nodes that are not removed, with their chunk counts and drain progress.
     pub async fn list(&self) -> Result<Vec<wire::NodeStatus>, Failure> {
         let holdings = self.census.census().await?.holdings;
         let eta_s = self.eta_s();
@@ -33,7 +33,7 @@ impl NodeAdministration {
         })
     }
 
-    /// How long all repairs and moves that are known take, at the rate of the last seconds.
+    /// Estimates the seconds needed for all known repairs and moves, at the recent repair rate.
     fn eta_s(&self) -> Option<u64> {
         let heal = self.reconstruction.report();
         (heal.pending_bytes + heal.moving_bytes).checked_div(heal.rate_bytes_per_s)

@@ -22,7 +22,7 @@ use crate::sessions::Sessions;
 use crate::state::{State, decode_blob, decode_segment};
 use crate::status::CensusTaker;
 
-/// What an administrator has nodes do, in one election.
+/// Handles administrative requests for storage nodes while this master is elected.
 pub struct NodeAdministration {
     pub(super) ledger: Ledger,
     pub(super) clock: Arc<dyn Clock>,
@@ -30,12 +30,12 @@ pub struct NodeAdministration {
     pub(super) sessions: Arc<Sessions>,
     pub(super) census: Arc<CensusTaker>,
     pub(super) reconstruction: Arc<Reconstruction>,
-    /// Held from a decision to its record: two nodes that could each be emptied alone may not both.
+    /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
     deciding: Mutex<()>,
 }
 
 impl NodeAdministration {
-    /// For the nodes of one election.
+    /// Creates the handler for a newly elected master.
     pub fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -48,14 +48,15 @@ impl NodeAdministration {
     }
 
     pub(super) fn member(&self, id: NodeId) -> Result<Member, Refusal> {
-        self.nodes.table().get(id).ok_or_else(|| Refusal::InvalidRequest { why: format!("no node {id}") })
+        self.nodes.table().get(id).ok_or_else(|| Refusal::InvalidRequest { why: format!("unknown node {id}") })
     }
 
-    /// What emptying a node takes.
+    /// Simulates the drain of a node without changing anything.
     pub async fn plan_drain(&self, id: NodeId) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
         if self.nodes.orders().guard().is_older() {
-            let why = "no chunk moves while the masters have an older state; finish the recovery first (cairn status)";
+            let why = "cannot move chunks while the masters' metadata is an older copy; finish the recovery first \
+             (cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }
         let takers = self.nodes.candidates().0;
@@ -79,7 +80,7 @@ impl NodeAdministration {
         Ok(planning.await.map_err(|_| stopping())??)
     }
 
-    /// Sets what a node is to be.
+    /// Sets a node's intended state. `maintenance` is the duration for [`NodeState::Maintenance`].
     pub async fn set_intent(
         &self,
         id: NodeId,
@@ -92,12 +93,17 @@ impl NodeAdministration {
             NodeState::ReadOnly => Intent::ReadOnly,
             NodeState::Maintenance => Intent::Maintenance { duration: maintenance },
             NodeState::Draining => self.draining(id).await?,
-            _ => return Err(Refusal::InvalidRequest { why: "no node can be told to be so".to_owned() }.into()),
+            _ => {
+                return Err(Refusal::InvalidRequest {
+                    why: "the intended state must be active, read-only, maintenance or draining".to_owned(),
+                }
+                .into());
+            }
         };
         self.nodes.set_intent(id, intent).await
     }
 
-    /// Refuses unless the node can be emptied; one that is being emptied goes on.
+    /// Returns the intent to drain a node. Fails if the drain is blocked, unless the node is already draining.
     async fn draining(&self, id: NodeId) -> Result<Intent, Failure> {
         let plan = self.plan_drain(id).await?;
         let is_draining = self.member(id)?.node.intended_state == NodeState::Draining;
@@ -107,7 +113,7 @@ impl NodeAdministration {
         }
     }
 
-    /// What the removal of a node costs, and what stands against it.
+    /// Returns the cost of removing a node and the blocker, if any.
     pub async fn plan_removal(&self, id: NodeId) -> Result<(RemovalCost, Option<RemovalHindrance>), Failure> {
         let member = self.member(id)?;
         let now = self.clock.now();
@@ -122,7 +128,7 @@ impl NodeAdministration {
         Ok((cost, RemovalHindrance::of(name, state, intended, cost, may_be_written).or(unreviewed)))
     }
 
-    /// Removes a node for ever; one that is removed already is a success.
+    /// Permanently removes a node. Succeeds if the node is already removed.
     pub async fn remove(&self, id: NodeId, accept_loss: bool) -> Result<RemovalCost, Failure> {
         let _deciding = self.deciding.lock().await;
         let member = self.member(id)?;
@@ -136,10 +142,10 @@ impl NodeAdministration {
         }
         self.nodes.set_intent(id, Intent::Removed).await?;
         fail_point!("node-removed");
-        // From here on no commit can name it; one that came in between is seen now.
+        // No commit can reference the node from now on. Recount to catch a commit that raced with the removal.
         if !accept_loss && self.removal_cost(member.place()).await?.chunks > 0 {
             self.nodes.reinstate(&member.node).await?;
-            let why = format!("a file was stored on {} just now; ask again when it is moved", member.node.name);
+            let why = format!("a file was just stored on {}; retry when its chunks have been moved", member.node.name);
             return Err(Refusal::NodeRefused { why }.into());
         }
         self.nodes.orders().tokens().replace_all();
@@ -158,8 +164,8 @@ impl NodeAdministration {
         Ok(counting.await.map_err(|_| stopping())??)
     }
 
-    /// Whether a write that began before the node was to be something else may still be committed there: one is known, or
-    /// some client has not told of its writes since.
+    /// Returns true if a write that began before the node's last record change may still be committed there: either
+    /// such a write is open, or a client has not reported its writes since the change.
     pub(super) fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
         let Some((version, _)) = self.nodes.record_of(member.node.id)? else { return Ok(false) };
         Ok(self.nodes.has_open_writes(member.node.id)

@@ -5,77 +5,79 @@ use crate::failure::StateError;
 use crate::keys;
 use crate::state::{State, decode_blob, decode_segment};
 
-/// What the removal of a node takes away.
+/// The data that the cluster loses when a node is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RemovalCost {
-    /// Chunks with cells that records name there.
+    /// Number of non-empty chunks recorded on the node.
     pub chunks: u64,
-    /// Live blobs with such a chunk.
+    /// Number of live blobs with a chunk on the node.
     pub blobs: u64,
-    /// Those of them of which too little is left, even if every other node comes back.
+    /// Number of affected blobs that stay unreadable even if every other node returns.
     pub lost_blobs: u64,
 }
 
-/// Why a node is not removed, and what comes first.
+/// The reason why a node cannot be removed. Each message includes the next step for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemovalHindrance {
-    /// It is in service.
-    #[error("{name} is in service; empty it first: cairn node drain {name} --yes")]
+    /// The node is in service and not draining.
+    #[error("{name} is in service; drain it first: cairn node drain {name} --yes")]
     InService {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// It is silent, and not for long.
+    /// The node is not responding, but is not yet considered dead.
     #[error(
-        "{name} does not answer, and may come back; retry when cairn node list shows it as dead, or start it and drain it"
+        "{name} is not responding but may return; retry when cairn node list shows it as dead, or start it \
+         and drain it"
     )]
     Silent {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// Something counts there.
-    #[error("{name} still has {chunks} chunks; wait until it is drained: cairn node list")]
+    /// The node is draining and still holds chunks.
+    #[error("{name} still holds chunks ({chunks} left); wait until cairn node list shows it as drained")]
     HasChunks {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// So many.
+        /// Number of chunks left on the node.
         chunks: u64,
     },
-    /// Something may come to count there.
-    #[error("files that are being written may still count on {name}; ask again soon: cairn node list")]
+    /// Open writes may still commit chunks on the node.
+    #[error("open writes may still store chunks on {name}; retry when cairn node list shows it as drained")]
     HasWriters {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
-    /// It is dead, and what is there would be given up.
+    /// The node is dead, and removing it would discard its chunks.
     #[error(
-        "{name} is dead and has {chunks} chunks of {blobs} blobs, {lost_blobs} of which would be lost for ever; wait until \
-             they are rebuilt (cairn heal status), do not wait for its return (cairn node drain {name} --yes), or give them up \
-             with --force"
+        "{name} is dead and still holds data (chunks: {chunks}, affected blobs: {blobs}, blobs that would be \
+         permanently lost: {lost_blobs}); wait for the repair (cairn heal status), start the repair now \
+         (cairn node drain {name} --yes), or discard the chunks with --force"
     )]
     DeadWithChunks {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Chunks there.
+        /// Number of chunks on the node.
         chunks: u64,
-        /// Blobs that have them.
+        /// Number of blobs with a chunk on the node.
         blobs: u64,
-        /// Blobs that cannot be read without.
+        /// Number of blobs that are unreadable without the node.
         lost_blobs: u64,
     },
-    /// It is dead, and the restored records do not show what it holds.
+    /// The node is dead and may hold chunks that the restored metadata does not list.
     #[error(
-        "the metadata was restored, and {name} may hold chunks of files that it lacks; start the node and adopt them \
-         (cairn orphans list), or use --force if its disks are lost or it was drained after the backup"
+        "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
+         start the node and adopt the files (cairn orphans list), or use --force if its disks are lost or it \
+         was drained after the backup"
     )]
     Unreviewed {
-        /// Its name.
+        /// The node's name.
         name: String,
     },
 }
 
 impl RemovalHindrance {
-    /// What stands against the removal of a node that is in a state and is to be in another.
+    /// Returns the blocker for removing a node with the given current and intended state, if any.
     pub fn of(
         name: &str,
         state: NodeState,
@@ -96,13 +98,14 @@ impl RemovalHindrance {
         }
     }
 
-    /// Whether an administrator may go on all the same.
+    /// Returns true if `--force` overrides this blocker.
     pub fn can_be_forced(&self) -> bool {
         matches!(self, Self::DeadWithChunks { .. } | Self::Unreviewed { .. })
     }
 }
 
-/// Counts what lies at a place, and what of it the chunks at other places that may be read do not make up for.
+/// Counts the chunks and blobs at `place`, and the blobs that cannot be rebuilt from the places for which `may_be_read`
+/// returns true.
 pub fn take_removal_cost(
     state: &State<'_>,
     place: ChunkPlace,
@@ -128,7 +131,7 @@ pub fn take_removal_cost(
     Ok(cost)
 }
 
-/// Whether a blob has a chunk at a place, and whether it cannot be read without.
+/// Returns whether the blob has a chunk at `place`, and whether the blob is unreadable without that place.
 fn look_at(
     state: &State<'_>,
     blob: &Blob,
@@ -180,6 +183,6 @@ mod tests {
         assert!(of(Draining, Draining, some, false).is_some_and(|hindrance| !hindrance.can_be_forced()));
         assert_eq!(of(Dead, Active, none, true), None);
         let dead = of(Dead, Active, some, false).unwrap();
-        assert!(dead.can_be_forced() && dead.to_string().contains("1 of which would be lost for ever"), "{dead}");
+        assert!(dead.can_be_forced() && dead.to_string().contains("would be permanently lost: 1)"), "{dead}");
     }
 }

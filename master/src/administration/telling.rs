@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::status::Held;
 
 impl NodeAdministration {
-    /// What emptying a node takes, for people.
+    /// Returns a node's drain plan as an RPC response.
     pub async fn tell_drain(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
         let plan = self.plan_drain(id).await?;
         let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.nodes.table().get(*id)?, held)));
@@ -26,7 +26,7 @@ impl NodeAdministration {
         })
     }
 
-    /// What the removal of a node costs, for people.
+    /// Returns a node's removal cost and blocker as an RPC response.
     pub async fn tell_removal(&self, id: NodeId) -> Result<wire::PlanRemovalResponse, Failure> {
         let (cost, hindrance) = self.plan_removal(id).await?;
         Ok(wire::PlanRemovalResponse {

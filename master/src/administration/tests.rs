@@ -1,4 +1,4 @@
-//! Nodes that are listed, emptied, sent into maintenance and removed.
+//! Tests for listing, draining and removing nodes, and for maintenance.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn intend(world: &World, number: u8, wanted: NodeState) -> Result<wire::No
     world.leader.administration().set_intent(id(number), wanted, Duration::from_mins(10)).await
 }
 
-/// Waits, hears the nodes, and does what background work there is.
+/// Advances the clock, polls the nodes, and runs one round of repair and garbage collection.
 async fn after(world: &World, time: Duration) {
     tokio::time::advance(time).await;
     world.hear_nodes().await;
@@ -28,7 +28,7 @@ async fn after(world: &World, time: Duration) {
     world.leader.collection().round().await.unwrap();
 }
 
-/// Waits until what can be moved is moved, cleared and told.
+/// Runs background jobs and session heartbeats until a drain has had time to finish.
 async fn emptied(world: &World, session: SessionId) {
     for _ in 0..3 {
         after(world, Duration::from_secs(1)).await;
@@ -50,7 +50,7 @@ fn names(segment: &wire::Segment, number: u8) -> bool {
     segment.chunks.iter().any(|chunk| chunk.node == id(number).to_wire())
 }
 
-/// A node that has a chunk with cells of a key.
+/// Returns the number of the node that holds the first chunk of `key`.
 async fn holder(world: &World, key: &str) -> u8 {
     segment_of(world, key).await.chunks[0].node[0]
 }
@@ -63,7 +63,11 @@ async fn a_drained_node_is_emptied_and_removed() {
     let node = holder(&world, "a").await;
     intend(&world, node, NodeState::Draining).await.unwrap();
     let before = status(&world, node).await;
-    assert_eq!((before.chunks, before.stored_chunks, before.drained), (1, 0, false), "not heard since");
+    assert_eq!(
+        (before.chunks, before.stored_chunks, before.drained),
+        (1, 0, false),
+        "no heartbeat has reported the chunk yet"
+    );
     emptied(&world, session).await;
     let segment = segment_of(&world, "a").await;
     assert!(!names(&segment, node) && segment.version == 2);
@@ -75,7 +79,7 @@ async fn a_drained_node_is_emptied_and_removed() {
     world.leader.administration().remove(id(node), false).await.unwrap();
     assert_eq!(world.leader.administration().list().await.unwrap().len(), 6);
     assert_eq!(world.leader.status().await.unwrap().nodes.len(), 6);
-    assert!(world.leader.nodes().join(None, world.nodes.info(node)).await.is_err(), "it stays removed");
+    assert!(world.leader.nodes().join(None, world.nodes.info(node)).await.is_err(), "a removed node must not rejoin");
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,7 +96,10 @@ async fn a_write_that_was_open_is_committed_on_a_draining_node_and_moved_then() 
     assert!(matches!(refused, Refusal::NodeRefused { .. }), "{refused}");
     for sequence in 2..12 {
         let other = world.open(session, sequence, "b", false).await.unwrap();
-        assert!(other.targets.iter().all(|target| target.id != id(node).to_wire()), "nothing new is placed on it");
+        assert!(
+            other.targets.iter().all(|target| target.id != id(node).to_wire()),
+            "a draining node must not receive new segments"
+        );
     }
     let request = world.written(session, 1, "a", &opened, 20_000);
     world.leader.blobs().commit(request).await.unwrap();
@@ -111,7 +118,7 @@ async fn an_undrained_node_keeps_what_it_has_and_moves_under_way_are_cleared() {
     world.nodes.with(other, |node| node.fails_rebuilds = true);
     intend(&world, node, NodeState::Draining).await.unwrap();
     after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.reconstruction().report().moving, 1, "it waits to be tried again");
+    assert_eq!(world.leader.reconstruction().report().moving, 1, "the failed move should be queued for a retry");
     intend(&world, node, NodeState::Active).await.unwrap();
     after(&world, Duration::from_secs(6)).await;
     after(&world, Duration::from_secs(1)).await;
@@ -135,14 +142,14 @@ async fn a_node_that_was_used_between_two_drains_is_emptied_again_however_short_
         keys.push(format!("key {sequence}"));
         world.put(session, sequence, &keys[keys.len() - 1]).await;
     }
-    // The client has told that nothing is open any more.
+    // The heartbeat reports that no writes are open.
     world.heartbeat(session).unwrap();
     assert_eq!(status(&world, node).await.open_writes, 0);
     assert!(status(&world, node).await.chunks > 0);
     intend(&world, node, NodeState::Draining).await.unwrap();
     emptied(&world, session).await;
     for key in &keys {
-        assert!(!names(&segment_of(&world, key).await, node), "{key} is still on it");
+        assert!(!names(&segment_of(&world, key).await, node), "{key} is still on the drained node");
     }
     assert!(status(&world, node).await.drained);
 }
@@ -179,7 +186,10 @@ async fn a_chunk_without_cells_names_no_node_that_is_emptied() {
 async fn a_cluster_without_a_node_to_spare_drains_none() {
     let world = World::new(6).await;
     let refused = refusal(intend(&world, 1, NodeState::Draining).await);
-    assert!(matches!(&refused, Refusal::NodeRefused { why } if why.contains("5 nodes would be left")), "{refused}");
+    assert!(
+        matches!(&refused, Refusal::NodeRefused { why } if why.contains("too few writable nodes would remain (5,")),
+        "{refused}"
+    );
     assert_eq!(status(&world, 1).await.node.unwrap().intended_state(), NodeState::Active);
 }
 
@@ -204,7 +214,11 @@ async fn a_draining_node_that_dies_is_not_waited_for() {
     world.nodes.with(node, |node| node.up = false);
     world.nodes.with(other, |node| node.fails_rebuilds = false);
     after(&world, DEAD).await;
-    assert_eq!(segment_of(&world, "a").await.version, 2, "long before the grace is over");
+    assert_eq!(
+        segment_of(&world, "the repair should not wait for the grace period").await.version,
+        2,
+        "long before the grace is over"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -225,11 +239,19 @@ async fn a_node_in_maintenance_is_not_missed_before_its_end() {
     assert!(opened.targets.iter().all(|target| target.id != id(node).to_wire()));
     let world = world.elect_again().await;
     after(&world, DEAD).await;
-    assert_eq!(segment_of(&world, "a").await, before, "the next master knows of it");
+    assert_eq!(
+        segment_of(&world, "the maintenance should survive an election").await,
+        before,
+        "the next master knows of it"
+    );
     after(&world, Duration::from_mins(11)).await;
     assert_eq!(segment_of(&world, "a").await.version, 2);
     world.hear_nodes().await;
-    assert_eq!(status(&world, node).await.node.unwrap().intended_state(), NodeState::Active, "the record says so too");
+    assert_eq!(
+        status(&world, node).await.node.unwrap().intended_state(),
+        NodeState::Active,
+        "the end of the maintenance should be recorded"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,8 +288,12 @@ async fn a_dead_node_with_chunks_is_removed_only_if_the_loss_is_accepted() {
     world.leader.nodes().join(None, world.nodes.info(8)).await.unwrap();
     after(&world, Duration::from_secs(1)).await;
     let segment = segment_of(&world, "a").await;
-    assert!(names(&segment, 8) && !names(&segment, 3), "what it had is rebuilt without any grace");
-    assert_eq!((world.count(keys::GARBAGE), world.count(keys::REVOCATIONS)), (0, 0), "nothing waits for it");
+    assert!(names(&segment, 8) && !names(&segment, 3), "the chunk should be rebuilt without a grace period");
+    assert_eq!(
+        (world.count(keys::GARBAGE), world.count(keys::REVOCATIONS)),
+        (0, 0),
+        "no cleanup should wait for the removed node"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,14 +8,14 @@ use tonic::{Request, Response, Status, async_trait};
 use super::FakeNodes;
 use crate::nodes::NodeClient;
 
-/// A storage node of a test, over gRPC.
+/// A gRPC server for one fake storage node.
 pub(crate) struct FakeNodeService {
     nodes: FakeNodes,
     address: String,
 }
 
 impl FakeNodeService {
-    /// Serves a new node on a free port; answers how it joins.
+    /// Starts a new fake node on a free port and returns the `NodeInfo` for its join request.
     pub(crate) async fn start(nodes: &FakeNodes, number: u8) -> wire::NodeInfo {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

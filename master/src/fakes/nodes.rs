@@ -9,18 +9,18 @@ use tonic::{Status, async_trait};
 
 use crate::nodes::NodeClient;
 
-/// One storage node of a test.
+/// The state of one fake storage node.
 pub(crate) struct FakeNode {
     pub(crate) id: NodeId,
     pub(crate) incarnation: IncarnationId,
     pub(crate) boot: BootId,
     pub(crate) up: bool,
-    /// Calls while it was not.
+    /// Number of calls made while the node was down.
     pub(crate) missed_calls: usize,
-    /// It takes calls and never answers.
+    /// If true, the node accepts calls and never responds.
     pub(crate) stuck: bool,
     pub(crate) limit_bytes: u64,
-    /// What it reports, whatever it holds.
+    /// The usage that the node reports, independent of the chunks it holds.
     pub(crate) used_bytes: u64,
     pub(crate) locality: Vec<wire::Label>,
     pub(crate) refusing_writes: String,
@@ -28,33 +28,33 @@ pub(crate) struct FakeNode {
     pub(crate) revoked: BTreeSet<SessionId>,
     /// Sealed segments and their sessions.
     pub(crate) sealed: BTreeMap<SegmentId, SessionId>,
-    /// How they are listed, where a test says more of them.
+    /// Listing details for sealed chunks. Chunks without an entry are listed with default values.
     pub(crate) listed: BTreeMap<SegmentId, wire::ListedChunk>,
     pub(crate) admissions_asked: usize,
     pub(crate) fails_rebuilds: bool,
-    /// Segments whose chunk there has corrupt cells, with its index.
+    /// Index of the chunk with corrupt cells, by segment.
     pub(crate) damaged: BTreeMap<SegmentId, u32>,
     pub(crate) scrubs_started: usize,
     pub(crate) highest_epochs: (u64, u64),
-    /// How far a master has said that its state is.
+    /// The latest state mark received from a master.
     pub(crate) told: Option<wire::StateMark>,
     stats_versions: StatsVersions,
-    /// Heartbeats answered, and those of them that left out what was known.
+    /// Number of heartbeat responses. `unchanged_heartbeats` counts the responses that omitted unchanged stats.
     pub(crate) beats: usize,
     pub(crate) unchanged_beats: usize,
 }
 
-/// The storage nodes of a test, by address.
+/// A set of in-memory storage nodes, keyed by address.
 #[derive(Clone, Default)]
 pub(crate) struct FakeNodes(Arc<Mutex<HashMap<String, FakeNode>>>);
 
 impl FakeNodes {
-    /// Adds a node that is up; answers how it joins.
+    /// Adds a running node and returns the `NodeInfo` for its join request.
     pub(crate) fn add(&self, number: u8) -> wire::NodeInfo {
         self.add_at(number, &address(number))
     }
 
-    /// Adds a node that is up at an address of its own.
+    /// Adds a running node at `address`.
     pub(crate) fn add_at(&self, number: u8, address: &str) -> wire::NodeInfo {
         let node = FakeNode {
             id: NodeId::from_bytes([number; 16]),
@@ -86,14 +86,14 @@ impl FakeNodes {
         info
     }
 
-    /// How a node joins now.
+    /// Returns the node's current `NodeInfo`.
     pub(crate) fn info(&self, number: u8) -> wire::NodeInfo {
         info(&address(number), &self.0.lock()[&address(number)])
     }
 
-    /// Looks at or changes a node.
+    /// Calls `change` with mutable access to a node.
     pub(crate) fn with<T>(&self, number: u8, change: impl FnOnce(&mut FakeNode) -> T) -> T {
-        change(self.0.lock().get_mut(&address(number)).expect("the test added it"))
+        change(self.0.lock().get_mut(&address(number)).expect("the test should have added this node"))
     }
 
     /// Stores a sealed segment on the nodes with these ids.
@@ -103,7 +103,7 @@ impl FakeNodes {
         }
     }
 
-    /// Has the nodes that these chunks are at list them as they are.
+    /// Sets the listing details of `chunks` on the nodes that hold them.
     pub(crate) fn note_chunks(&self, segment: SegmentId, session: SessionId, chunks: &[wire::Chunk]) {
         let mut nodes = self.0.lock();
         for (index, chunk) in (0..).zip(chunks) {
@@ -136,7 +136,7 @@ impl FakeNodes {
         self.with(from, |node| node.sealed.remove(&segment));
     }
 
-    /// Nodes that hold a segment.
+    /// Returns the number of nodes that hold a chunk of the segment.
     pub(crate) fn holders(&self, segment: SegmentId) -> usize {
         self.0.lock().values().filter(|node| node.sealed.contains_key(&segment)).count()
     }
@@ -268,7 +268,8 @@ impl NodeClient for FakeNodes {
         address: &str,
         request: wire::ListBlobsRequest,
     ) -> Result<wire::ListBlobsResponse, WireRefusal> {
-        let start_after = SegmentId::from_wire_opt(&request.start_after).expect("masters send ids");
+        let start_after =
+            SegmentId::from_wire_opt(&request.start_after).expect("the master should send a valid segment id");
         let (session, limit) = (SessionId(request.session), request.limit);
         let list = |node: &mut FakeNode| {
             let of_session = node.sealed.iter().filter(|(_, owner)| session.0 == 0 || **owner == session);
@@ -299,7 +300,7 @@ impl NodeClient for FakeNodes {
         for source in &request.sources {
             let nodes = self.0.lock();
             let holder = nodes.get(&source.address).filter(|node| node.up && node.sealed.contains_key(&id));
-            assert!(holder.is_some(), "{source:?} is no source");
+            assert!(holder.is_some(), "source {source:?} is down or lacks the chunk");
         }
         let is_copied = request.sources.iter().any(|source| source.chunk_index == request.chunk_index);
         let data = segment.layout.unwrap().data as usize;
@@ -307,7 +308,7 @@ impl NodeClient for FakeNodes {
             if (request.sources.len() < data && !is_copied) || node.fails_rebuilds {
                 return Err(Refusal::RebuildFailed { why: "too few sources".to_owned() });
             }
-            assert!(request.in_place || !node.sealed.contains_key(&id), "a chunk is put right where it is");
+            assert!(request.in_place || !node.sealed.contains_key(&id), "an existing chunk must be repaired in place");
             let rebuilder = SessionId(u64::MAX);
             node.damaged.remove(&id);
             if node.sealed.insert(id, rebuilder).is_none() {

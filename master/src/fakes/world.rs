@@ -19,7 +19,7 @@ use crate::scheduler::Score;
 use crate::state::State;
 use crate::store::{Epoch, LeaderStatus, MemoryStore, Store};
 
-/// A master on a store in memory with storage nodes in memory. The tests that use it run on paused time.
+/// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.
 pub(crate) struct World {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) nodes: FakeNodes,
@@ -56,12 +56,12 @@ pub(crate) fn settings() -> Settings {
 }
 
 impl World {
-    /// An elected master and so many storage nodes that have joined and been heard.
+    /// Creates an elected master and `nodes` storage nodes that have joined and responded to a heartbeat.
     pub(crate) async fn new(nodes: u8) -> Self {
         Self::with_settings(nodes, settings()).await
     }
 
-    /// The same, set up in another way.
+    /// Like [`Self::new`], with custom settings.
     pub(crate) async fn with_settings(nodes: u8, settings: Settings) -> Self {
         let world = Self::on(elected_store().await, FakeNodes::default(), Epoch(1), settings);
         for number in 1..=nodes {
@@ -72,7 +72,7 @@ impl World {
         world
     }
 
-    /// A master on a store that is there. It knows the nodes that the state names.
+    /// Creates a master on an existing store. The master loads the nodes recorded there.
     pub(crate) fn on(store: Arc<MemoryStore>, nodes: FakeNodes, epoch: Epoch, settings: Settings) -> Self {
         let around = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
@@ -80,34 +80,36 @@ impl World {
             node_client: Arc::new(nodes.clone()),
         };
         let establishing = establish(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
-        establishing.expect("a store in memory answers at once").unwrap();
+        establishing.expect("the in-memory store should respond immediately").unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
         Self { store, nodes, leader, settings }
     }
 
-    /// The next master on the same state, with the nodes heard.
+    /// Elects a new master on the same store and polls the nodes.
     pub(crate) async fn elect_again(self) -> Self {
         let next = self.elect_again_unheard();
         next.hear_nodes().await;
         next
     }
 
-    /// The next master on the same state.
+    /// Elects a new master on the same store without polling the nodes.
     pub(crate) fn elect_again_unheard(self) -> Self {
         let settings = self.settings.clone();
         self.elect_another(settings)
     }
 
-    /// The next master on the same state, set up in another way.
+    /// Elects a new master with different settings on the same store.
     pub(crate) fn elect_another(self, settings: Settings) -> Self {
         let leader_status = self.store.leader_status().borrow().clone();
-        let LeaderStatus::Elected { epoch, serve_until } = leader_status else { panic!("it is elected") };
+        let LeaderStatus::Elected { epoch, serve_until } = leader_status else {
+            panic!("the master should be elected")
+        };
         let epoch = Epoch(epoch.0 + 1);
         self.store.set_leader_status(LeaderStatus::Elected { epoch, serve_until });
         Self::on(self.store, self.nodes, epoch, settings)
     }
 
-    /// One heartbeat of every node, and what it changes on record.
+    /// Polls every node once and records the resulting state changes.
     pub(crate) async fn hear_nodes(&self) {
         self.leader.nodes().round().await;
     }
@@ -119,7 +121,7 @@ impl World {
         self.leader.collection().round().await.unwrap();
     }
 
-    /// Puts on record that the state is older than what the nodes know.
+    /// Records that the metadata is older than the state that the nodes have seen.
     pub(crate) async fn become_older(&self) {
         self.leader.state_guard().notice("node-1", 1);
         self.leader.state_guard().write_records().await.unwrap();
@@ -131,12 +133,12 @@ impl World {
         SessionId(response.session)
     }
 
-    /// A heartbeat with nothing open, complete up to now.
+    /// Sends an up-to-date session heartbeat that reports no open segments.
     pub(crate) fn heartbeat(&self, session: SessionId) -> Result<(), Failure> {
         self.heartbeat_with(session, &[])
     }
 
-    /// A heartbeat with these segments open, complete up to now.
+    /// Sends an up-to-date session heartbeat that reports the `open` segments.
     pub(crate) fn heartbeat_with(&self, session: SessionId, open: &[SegmentId]) -> Result<(), Failure> {
         let request = wire::HeartbeatRequest {
             session: session.0,
@@ -166,7 +168,7 @@ impl World {
         self.leader.open_transaction(request.try_into()?).await
     }
 
-    /// Writes and seals `size_bytes` of an opened transaction on its targets, and makes the request to commit it.
+    /// Simulates writing and sealing `size_bytes` on the transaction's targets, and returns the commit request.
     pub(crate) fn written(
         &self,
         session: SessionId,
@@ -196,14 +198,14 @@ impl World {
         self.leader.blobs().delete(request).await.map(drop)
     }
 
-    /// Looks a key up.
+    /// Looks up a key.
     pub(crate) async fn look_up(&self, key: &str) -> Result<wire::LookUpResponse, Failure> {
         let target = Some(wire::look_up_request::Target::Key(key.to_owned()));
         let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: false };
         self.leader.blobs().look_up(request).await
     }
 
-    /// How many records there are under a prefix.
+    /// Counts the records under `prefix`.
     pub(crate) fn count(&self, prefix: &[u8]) -> usize {
         let mut count = 0;
         let view = self.store.view().unwrap();
@@ -217,16 +219,16 @@ impl World {
     }
 }
 
-/// The refusal that a request failed with.
+/// Returns the refusal in `outcome`. Panics on success or any other failure.
 pub(crate) fn refusal<T>(outcome: Result<T, Failure>) -> Refusal {
     match outcome {
         Err(Failure::Refused(refusal)) => refusal,
-        Err(other) => panic!("failed otherwise: {other}"),
-        Ok(_) => panic!("it was not refused"),
+        Err(other) => panic!("expected a refusal, got: {other}"),
+        Ok(_) => panic!("expected a refusal, but the request succeeded"),
     }
 }
 
-/// Writes and seals on these nodes `size_bytes` of an opened transaction on its targets, and makes the request to commit it.
+/// Simulates writing and sealing `size_bytes` on the transaction's targets, and returns the commit request.
 pub(crate) fn written(
     nodes: &FakeNodes,
     session: SessionId,
@@ -288,8 +290,7 @@ pub(crate) fn written(
     }
 }
 
-/// The request to commit `contents` as a segment that the masters keep, of an opened transaction on which nothing
-/// was written to nodes.
+/// Returns a request that commits `contents` as inline data, without any chunks on nodes.
 pub(crate) fn kept(
     session: SessionId,
     sequence: u64,

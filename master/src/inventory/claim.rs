@@ -9,28 +9,28 @@ use crate::keys;
 use crate::nodes::Nodes;
 use crate::state::State;
 
-/// What the records say of a chunk that a node lists.
+/// The status of a listed chunk according to the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
-    /// Its segment names this chunk at this place.
+    /// The segment record references this chunk at this place.
     Named,
-    /// Its segment names another chunk at this place.
+    /// The segment record references a different chunk at this place.
     Mismatched,
-    /// It is being rebuilt there: its segment may soon name it.
+    /// The place is the target of a rebuild, so the segment record may reference the chunk soon.
     Rebuilt,
-    /// Its session lives and may still commit it.
+    /// The writer's session is live and may still commit the chunk.
     Open,
-    /// It is about to be deleted.
+    /// The chunk is scheduled for deletion.
     Condemned,
-    /// None: nothing names it, and nothing ever will.
+    /// No record references the chunk, and none ever will.
     Orphan,
 }
 
-/// Reads what claims a chunk that was listed at `place` before `state` was opened.
+/// Classifies a chunk that was listed at `place` before `state` was opened.
 ///
-/// A segment is committed once, by a session that lives. So what no record names although the segment is on record, or
-/// although its session is over or the segment aborted, is never named by a later commit; and a repair has its place on
-/// record before anything lies there.
+/// A segment is committed once, by a live session. So no later commit can reference an unreferenced chunk if its
+/// segment is already recorded, its segment was aborted, or its session has ended. A repair records its target before
+/// it writes there.
 pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Result<Claim, StateError> {
     let segment = state.segment(chunk.segment)?;
     if let Some(found) = &segment
@@ -50,13 +50,13 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
     if state.exists(&keys::session(chunk.session))? {
         return Ok(Claim::Open);
     }
-    // What an ended session left is cleared before its revocation goes.
+    // The revocation record is removed only after the ended session's uncommitted chunks have been deleted.
     let revoked = state.exists(&keys::revocation(chunk.session))?;
     Ok(if revoked { Claim::Condemned } else { Claim::Orphan })
 }
 
-/// Whether a chunk listed at `place` may belong to a commit that the state has lost: its segment has no record, no
-/// client is writing it, and it was not aborted or condemned.
+/// Returns true if a chunk listed at `place` may belong to a commit that the metadata has lost: its segment has no
+/// record, no client is writing it, and it was neither aborted nor marked as garbage.
 pub fn is_unknown(
     state: &State<'_>,
     nodes: &Nodes,

@@ -5,30 +5,30 @@ use cairn_proto::records::Node;
 use super::ListedChunk;
 use crate::nodes::{EVERY_SESSION, OrderError, Orders};
 
-/// Why a node's inventory is not known.
+/// An error in listing a node's chunks.
 #[derive(Debug, thiserror::Error)]
 pub enum ListError {
-    /// The node did not answer.
+    /// The request failed or timed out.
     #[error(transparent)]
     Order(#[from] OrderError),
-    /// It answered what no node answers.
-    #[error("the node lists what is no chunk: {0}")]
+    /// The response contains an invalid chunk.
+    #[error("the node listed an invalid chunk: {0}")]
     Answer(#[from] Refusal),
-    /// The list does not go on.
-    #[error("the node lists chunks out of order")]
+    /// The listing is not in ascending order, or does not advance.
+    #[error("the node listed its chunks out of order")]
     OutOfOrder,
 }
 
-/// Part of a node's inventory, in order of segment ids.
+/// One page of a node's inventory, sorted by segment id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedPage {
-    /// The chunks.
+    /// The chunks on this page.
     pub chunks: Vec<ListedChunk>,
-    /// Where the next page starts; `None` at the end of the inventory.
+    /// Cursor for the next page, or `None` at the end of the inventory.
     pub continue_after: Option<SegmentId>,
 }
 
-/// Lists at most `limit` of the chunks that a node keeps of segments after `start_after`.
+/// Lists at most `limit` of a node's chunks, starting after the segment `start_after`.
 pub async fn list_page(
     orders: &Orders,
     node: &Node,
@@ -46,7 +46,8 @@ pub async fn list_page(
     Ok(ListedPage { continue_after: last.filter(|_| page.more), chunks })
 }
 
-/// Lists all that a node keeps of segments after `start_after`, up to `through` if that is named, in pages of `limit`.
+/// Lists a node's chunks after the segment `start_after`, up to and including `through` if given. Requests `limit`
+/// chunks per page.
 pub async fn list_range(
     orders: &Orders,
     node: &Node,
@@ -67,7 +68,7 @@ pub async fn list_range(
     }
 }
 
-/// The id in front of a segment's, where lists that begin with it continue after.
+/// Returns the id that precedes `segment`, for use as the cursor of a listing that starts at `segment`.
 pub(crate) fn before(segment: SegmentId) -> Option<SegmentId> {
     let number = u128::from_be_bytes(*segment.as_bytes());
     number.checked_sub(1).map(|before| SegmentId::from_bytes(before.to_be_bytes()))

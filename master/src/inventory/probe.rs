@@ -10,17 +10,17 @@ use tokio::time::timeout;
 use super::{ListError, ListedChunk, before, list_page};
 use crate::nodes::Orders;
 
-/// The longest that one node delays a repair when it is queried for a commit.
+/// Timeout for reading a commit from one node. It bounds the delay that each node adds to a repair.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Returns the sealed chunk that `node` has of `segment`. A node has at most one.
+/// Returns the sealed chunk of `segment` on `node`, if any. A node stores at most one chunk per segment.
 pub async fn probe(orders: &Orders, node: &Node, segment: SegmentId) -> Result<Option<ListedChunk>, ListError> {
     let page = list_page(orders, node, before(segment), 1).await?;
     Ok(page.chunks.into_iter().find(|chunk| chunk.segment == segment))
 }
 
-/// Returns the commit that the first of `holders` stores with its chunk of `segment`, or nothing if none reports one.
-/// A repair continues without it, because redundancy matters more than a later adoption.
+/// Returns the first commit that one of `holders` stores with its chunk of `segment`, or empty bytes if none has a
+/// commit. A repair continues without the commit, because redundancy matters more than a later adoption.
 pub async fn stored_commit(orders: &Orders, holders: &[&Node], segment: SegmentId) -> Bytes {
     for node in holders {
         let error = match timeout(COMMIT_DEADLINE, orders.list_with_commits(node, before(segment), 1)).await {

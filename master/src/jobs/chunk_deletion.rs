@@ -1,4 +1,4 @@
-//! The last step of garbage collection: nodes delete the chunks that garbage records name.
+//! The last step of garbage collection: deleting the chunks listed in garbage records from their nodes.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -22,42 +22,44 @@ use crate::records::GarbageRecord;
 use crate::state::{State, Stored, damaged, decode, encode};
 use crate::store::{StoreSession, View};
 
-/// Garbage records that are read at once. A round reads on until it has found as many to work on.
+/// Number of garbage records per page. A round keeps reading until it has found this many actionable records.
 const RECORDS_PER_PAGE: usize = 1024;
-/// Pages that a round reads at most: millions of records may wait for a dead node.
+/// Maximum number of pages read per round, because millions of records may be waiting for a dead node.
 const PAGES_PER_ROUND: usize = 16;
-/// Nodes that are ordered to delete at a time.
+/// Maximum number of concurrent delete requests.
 const NODES_AT_ONCE: usize = 16;
-/// Records that one command updates.
+/// Maximum number of records updated by one command.
 const RECORDS_PER_COMMAND: usize = 128;
 
-/// One garbage record that can be worked on.
+/// A garbage record that can be processed now.
 struct Garbage {
     segment: SegmentId,
     version: u64,
-    /// Places whose chunks are still to go.
+    /// Places whose chunks still have to be deleted.
     places: Vec<ChunkPlace>,
     recorded: usize,
-    /// The record of the segment, if it has one.
+    /// The segment's record, if it still exists.
     kept: Option<Segment>,
 }
 
-/// What a round found, as it was at one log index.
+/// The actionable garbage records of one round, read at log index `read_at`.
 struct GarbagePage {
     garbage: Vec<Garbage>,
     next: Option<Bytes>,
     read_at: u64,
 }
 
-/// Orders garbage to be deleted: some, from `start` on. Answers where the next round starts, or `None` at the end. A
-/// record goes when every node has answered, is gone, or has lost that life of its data.
+/// Deletes the chunks of one batch of garbage records, beginning at `start`. Returns the cursor for the next round, or
+/// `None` at the end.
+///
+/// A record is removed once each of its nodes has confirmed the deletion, was removed, or has a new incarnation.
 pub(super) async fn delete_chunks(
     ledger: &Ledger,
     nodes: &Arc<Nodes>,
     start: &Bytes,
 ) -> Result<Option<Bytes>, Failure> {
     let (view, shared, start) = (ledger.view()?, Arc::clone(nodes), start.clone());
-    // Apart from the threads that serve requests.
+    // Scan on the blocking pool, so that request handling is not delayed.
     let reading = tokio::task::spawn_blocking(move || read(view.as_ref(), &shared, start));
     let found = reading.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
     let GarbagePage { mut garbage, next, read_at } = found;
@@ -95,10 +97,10 @@ fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, Sta
     Ok(GarbagePage { garbage, next, read_at: view.applied_index() })
 }
 
-/// The places of a record that still hold something to delete; `None` if it waits for nodes that do not answer, all of
-/// them. A segment that is on record keeps what it names.
+/// Decodes a garbage record and keeps the places that still hold a chunk to delete. Places that the segment record
+/// references are never deleted. Returns `None` if all of the record's nodes are unresponsive.
 fn open(state: &State<'_>, nodes: &Nodes, key: &Bytes, found: &Stored<Bytes>) -> Result<Option<Garbage>, StateError> {
-    let id = keys::id_in(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"not the key of a segment"))?;
+    let id = keys::id_in(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
     let segment = SegmentId::from_bytes(id);
     let mut places = places_of(segment, &decode::<GarbageRecord>(key, &found.record)?)?;
     let recorded = places.len();
@@ -113,12 +115,12 @@ fn open(state: &State<'_>, nodes: &Nodes, key: &Bytes, found: &Stored<Bytes>) ->
     Ok(Some(Garbage { segment, version: found.version, places, recorded, kept }))
 }
 
-/// Whether that life of the node's data is the current one.
+/// Returns true if the node of `place` is registered and still has that incarnation.
 fn holds_data(nodes: &Nodes, place: &ChunkPlace) -> bool {
     nodes.is_registered(place.node) && nodes.table().look(place.node, Member::place) == Some(*place)
 }
 
-/// Returns the chunks that may be deleted now. Those of a recorded segment stay while it may need them.
+/// Returns the chunks that may be deleted now. Copies that a recorded segment may still need are kept.
 async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(SegmentId, NodeId)> {
     let check = |Garbage { segment, places, kept, .. }: &'_ Garbage| {
         let (segment, places, kept) = (*segment, places.clone(), kept.clone());
@@ -126,7 +128,7 @@ async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(Segmen
             let surplus = match kept {
                 None => places,
                 Some(kept) => relocation.surplus(&kept, &places).await.unwrap_or_else(|error| {
-                    tracing::warn!(%segment, %error, "cannot correct the record of a segment; keeping its garbage");
+                    tracing::warn!(%segment, %error, "cannot correct a segment record; keeping its surplus chunks");
                     Vec::new()
                 }),
             };
@@ -137,7 +139,7 @@ async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(Segmen
     stream::iter(checks).buffer_unordered(CONCURRENT_SEGMENTS).concat().await
 }
 
-/// Sends each responding node its share of the deletions, and returns those that succeeded.
+/// Sends one delete request to each responsive node, and returns the chunks that were deleted.
 async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
     let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
     for (segment, node) in chunks.iter().filter(|(_, node)| nodes.answers(*node)) {
@@ -148,7 +150,7 @@ async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> H
         match nodes.orders().delete(&member.node, &segments, read_at).await {
             Ok(()) => Some((node, segments)),
             Err(error) => {
-                tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage");
+                tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage chunks on a node; will retry");
                 None
             }
         }
@@ -158,7 +160,7 @@ async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> H
     pairs.flat_map(|(node, segments)| segments.into_iter().map(move |segment| (segment, node))).collect()
 }
 
-/// Writes down what is left of each record. A record that changed meanwhile stays for the next round.
+/// Writes back the remaining places of each record. A record that changed concurrently is left for the next round.
 async fn update(ledger: &Ledger, batch: &[Garbage]) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         for record in batch.iter().filter(|record| record.places.len() < record.recorded || record.recorded == 0) {

@@ -21,16 +21,17 @@ use crate::sessions::Sessions;
 use crate::state::{State, damaged, decode_deleted};
 use crate::store::StoreSession;
 
-/// Time from the end of one round to the start of the next.
+/// Interval between garbage collection rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Deletions looked at in one round.
+/// Maximum number of deletion records examined per round.
 const DELETIONS_PER_ROUND: usize = 1024;
-/// Blobs after which a command takes no further deletion.
+/// Number of blobs at which a command is full and accepts no further deletion.
 const BLOBS_PER_COMMAND: usize = 128;
-/// Commands under way at a time.
+/// Maximum number of commands in flight.
 const COMMANDS_AT_ONCE: usize = 16;
 
-/// Garbage collection: deleted blobs become garbage, garbage is deleted, ended sessions are cleared away.
+/// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
+/// cleans up after ended sessions.
 pub struct Collection {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -44,7 +45,7 @@ pub struct Collection {
 }
 
 impl Collection {
-    /// The job of one election.
+    /// Creates the job for a newly elected master.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, sessions: Arc<Sessions>, nodes: Arc<Nodes>) -> Self {
         Self {
             ledger,
@@ -59,7 +60,7 @@ impl Collection {
         }
     }
 
-    /// Works until told to stop.
+    /// Runs the job until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -69,12 +70,12 @@ impl Collection {
                 _ = ticks.tick() => {}
             }
             if let Err(error) = self.round().await {
-                tracing::warn!(%error, "garbage collection goes on in the next round");
+                tracing::warn!(%error, "garbage collection round failed; retrying in the next round");
             }
         }
     }
 
-    /// One bounded piece of each kind of work. A kind that fails does not hold up the others.
+    /// Runs one bounded batch of each of the three phases. A failed phase does not prevent the others.
     pub async fn round(&mut self) -> Result<(), Failure> {
         if self.nodes.are_held() {
             return Ok(());
@@ -89,8 +90,8 @@ impl Collection {
         dropped.and(deleted).and(revoked)
     }
 
-    /// Drops blobs whose grace is over and that no live session may still read.
-    /// Drops none while orphans are kept, because an orphan may build on the segments of a deleted blob.
+    /// Drops deleted blobs whose grace period has expired and that no live session may still read. Does nothing while
+    /// orphans are retained, because an orphan may use the segments of a deleted blob.
     async fn drop_deleted(&mut self) -> Result<(), Failure> {
         if self.nodes.keeps_orphans(&State(self.ledger.view()?.as_ref()))? {
             return Ok(());
@@ -101,7 +102,7 @@ impl Collection {
         outcomes.into_iter().collect()
     }
 
-    /// The next deletions whose grace is over.
+    /// Returns the next batch of deletions whose grace period has expired.
     fn past_grace(&mut self) -> Result<Vec<Deletion>, StateError> {
         let view = self.ledger.view()?;
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
@@ -110,7 +111,8 @@ impl Collection {
         let mut deleted = Vec::new();
         let mut next = Bytes::from_static(keys::DELETED);
         for (position, (key, found)) in page.iter().enumerate() {
-            let index = keys::number_in(keys::DELETED, key).ok_or_else(|| damaged(key, &"not a deletion's key"))?;
+            let index =
+                keys::number_in(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
             if index > past {
                 break;
             }
@@ -123,25 +125,26 @@ impl Collection {
         Ok(deleted)
     }
 
-    /// Drops blobs by one command. Those that a client may still read, or whose records make no sense, stay for a later round.
+    /// Drops a group of blobs in one command. Blobs that a client may still read, or whose records are inconsistent,
+    /// are left for a later round.
     async fn drop_group(&self, group: Vec<Deletion>) -> Result<(), Failure> {
         let Err(error) = self.drop_all(&group).await? else { return Ok(()) };
         let blobs = group.iter().flat_map(|one| one.blobs.iter().map(|blob| (one.index, *blob)));
         let blobs: Vec<(u64, BlobId)> = blobs.collect();
         if let [(_, blob)] = blobs.as_slice() {
-            tracing::error!(%blob, %error, "a deleted blob stays: it cannot be dropped safely");
+            tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
             return Ok(());
         }
         for (index, blob) in blobs {
             let alone = Deletion { index, blobs: vec![blob] };
             if let Err(error) = self.drop_all(std::slice::from_ref(&alone)).await? {
-                tracing::error!(%blob, %error, "a deleted blob stays: it cannot be dropped safely");
+                tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
             }
         }
         Ok(())
     }
 
-    /// One command, or what is wrong with the records.
+    /// Drops `deletions` in one command. The inner error reports unreadable or inconsistent records.
     async fn drop_all(&self, deletions: &[Deletion]) -> Result<Result<(), StateError>, Failure> {
         let sessions = self.sessions.table();
         let plan = |session: &mut StoreSession| {
@@ -160,7 +163,7 @@ impl Collection {
     }
 }
 
-/// Deletions that are dropped together.
+/// Splits `deletions` into groups of about `BLOBS_PER_COMMAND` blobs.
 fn groups(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
     let mut groups: Vec<Vec<Deletion>> = Vec::new();
     let mut room = 0;
@@ -170,7 +173,7 @@ fn groups(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
             room = BLOBS_PER_COMMAND;
         }
         room = room.saturating_sub(deletion.blobs.len());
-        groups.last_mut().expect("one was pushed").push(deletion);
+        groups.last_mut().expect("a group was pushed above").push(deletion);
     }
     groups
 }

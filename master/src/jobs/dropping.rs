@@ -11,17 +11,17 @@ use crate::records::{DeletedRecord, GarbageRecord, RepairRecord};
 use crate::state::{State, damaged, decode_deleted, encode};
 use crate::store::{StoreSession, View};
 
-/// Blobs that one command marked deleted.
+/// The blobs that one command marked as deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deletion {
     /// Log index of the command.
     pub index: u64,
-    /// Which of them are meant.
+    /// The blobs to drop, which may be a subset of those that the command deleted.
     pub blobs: Vec<BlobId>,
 }
 
-/// Drops the blobs of a deletion, but for those with a segment that somebody may still read: their records go, their
-/// segments count down, and those that no blob uses any more become garbage.
+/// Drops the blobs of a deletion, except those with a segment that a client may still read. Deletes their records,
+/// decrements the use counts of their segments, and turns unused segments into garbage.
 pub fn plan_drop(
     session: &mut StoreSession,
     deletion: &Deletion,
@@ -44,7 +44,7 @@ pub fn plan_drop(
     Ok(())
 }
 
-/// Answers whether it is gone.
+/// Drops one blob unless a client may still read it. Returns true if the blob no longer exists.
 fn drop_blob(
     session: &mut StoreSession,
     queued: &Bytes,
@@ -53,7 +53,7 @@ fn drop_blob(
 ) -> Result<bool, StateError> {
     let Some(found) = State(session).blob(id)? else { return Ok(true) };
     if !matches!(found.record.state, BlobState::Deleted { .. }) {
-        return Err(damaged(queued, &format!("blob {id} is live")).into());
+        return Err(damaged(queued, &format!("blob {id} is queued for deletion but still live")).into());
     }
     let segments = segments_of(&found.record);
     if is_read(&segments) {
@@ -73,11 +73,11 @@ fn segments_of(blob: &Blob) -> Vec<SegmentId> {
     segments
 }
 
-/// One use less; with none left the record goes, and with it any repair; the chunks become garbage, also one
-/// that is being rebuilt.
+/// Decrements a segment's use count. At zero, deletes the segment record and any repair record, and marks the chunks as
+/// garbage, including a chunk that is being rebuilt.
 fn release(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> {
     let Some(found) = State(session).segment(id)? else {
-        return Err(damaged(&keys::segment(id), &"a blob uses it and it is not there").into());
+        return Err(damaged(&keys::segment(id), &"the segment is missing, but a blob still uses it").into());
     };
     let segment = found.record;
     if segment.uses > 1 {
@@ -94,7 +94,7 @@ fn release(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> 
     add_garbage(session, id, places.chain(target))
 }
 
-/// The places of the garbage record of a segment.
+/// Decodes the places in a segment's garbage record.
 pub(super) fn places_of(id: SegmentId, record: &GarbageRecord) -> Result<Vec<ChunkPlace>, DamagedRecord> {
     garbage_places(record).map_err(|error| damaged(&keys::garbage(id), &error))
 }

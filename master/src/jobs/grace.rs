@@ -3,11 +3,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Moments remembered for one period.
+/// Number of log index samples kept per grace period.
 const MARKS_PER_PERIOD: u32 = 32;
 
-/// Knows which index was applied a grace period ago, by the monotonic clock of this master alone. An election starts
-/// the period anew for everything.
+/// Tracks the log index that was applied one grace period ago, using only this master's monotonic clock. An election
+/// restarts the period for all deletions.
 #[derive(Debug, Default)]
 pub struct Grace {
     marks: VecDeque<(Instant, u64)>,
@@ -15,8 +15,8 @@ pub struct Grace {
 }
 
 impl Grace {
-    /// Notes the index applied at `now`, and answers up to which index the period is over. Another period than before counts
-    /// for all that is not past yet.
+    /// Records the index applied at `now`, and returns the highest index whose grace period has expired. A change of
+    /// `period` applies to every index that has not expired yet.
     pub fn note(&mut self, now: Instant, applied_index: u64, period: Duration) -> u64 {
         while let Some(&(at, index)) = self.marks.front() {
             if now.saturating_duration_since(at) < period {
@@ -47,9 +47,9 @@ mod tests {
         let mut grace = Grace::default();
         let mut at = |seconds, applied, period| grace.note(start + Duration::from_secs(seconds), applied, period);
         assert_eq!(at(0, 5, TEN_SECONDS), 0);
-        assert_eq!(at(10, 9, 6 * TEN_SECONDS), 0, "longer");
-        assert_eq!(at(20, 12, TEN_SECONDS), 9, "and shorter again");
-        assert_eq!(at(21, 13, 6 * TEN_SECONDS), 9, "what was past stays so");
+        assert_eq!(at(10, 9, 6 * TEN_SECONDS), 0, "the longer period should apply");
+        assert_eq!(at(20, 12, TEN_SECONDS), 9, "the shorter period should apply again");
+        assert_eq!(at(21, 13, 6 * TEN_SECONDS), 9, "an expired index must stay expired");
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! The orphan sweep compares the nodes' inventories with the records. It corrects the places of chunks that have moved,
-//! reports absent chunks to the repair job, and makes orphans garbage.
+//! The orphan sweep, which compares the nodes' inventories with the metadata. It corrects the places of chunks that
+//! have moved, reports absent chunks to the repair job, and marks orphans as garbage.
 //!
-//! No clock decides what is an orphan: the records are read after the node has listed, and the command applies only if
-//! they are unchanged. While the state is older, the sweep compares without pause and condemns nothing.
+//! Orphan detection does not depend on clocks: the records are read after the node has listed its chunks, and the
+//! command applies only if they are unchanged. While the metadata is an older copy, the sweep runs without pause and
+//! marks nothing as garbage.
 
 mod absentees;
 mod findings;
@@ -39,17 +40,17 @@ use crate::records::SweepRecord;
 use crate::state::{State, damaged, encode};
 use crate::store::{Command, StoreSession};
 
-/// Time from one round to the next, unless somebody waits.
+/// Interval between rounds, unless the sweep is urgent.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Chunks that the nodes of a pass list in one round, all together.
+/// Maximum number of chunks listed per round, summed over all nodes of a pass.
 const CHUNKS_PER_ROUND: u32 = 8_192;
-/// Orphans that one command condemns.
+/// Maximum number of orphans that one command marks as garbage.
 const ORPHANS_PER_COMMAND: usize = 128;
-/// The pause between passes over an unreviewed node that has orphans. They may have been adopted meanwhile.
+/// Interval between passes over an unreviewed node that has orphans, which may have been adopted in the meantime.
 const REVIEW_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The orphan sweep of one election. Nodes that are due go through the segments side by side, a range in each round, so
-/// that the records of a range are read once for all of them.
+/// The orphan sweep job. Each round compares one range of segment ids for all nodes of a pass, so that the records of
+/// that range are read only once.
 pub struct OrphanSweep {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -57,21 +58,21 @@ pub struct OrphanSweep {
     reconstruction: Arc<Reconstruction>,
     wanted: Arc<Notify>,
     plan: SweepPlan,
-    /// Whether the state was older in the previous round.
+    /// Whether the metadata was an older copy in the previous round.
     was_older: bool,
-    /// Whether an orphan was spared because of an unreviewed node.
+    /// Whether an orphan was retained because of an unreviewed node.
     has_spared: bool,
     /// Nodes whose current pass has found a chunk that may be adopted.
     with_unknown: HashSet<NodeId>,
 }
 
-/// What a node has of the segments of one round.
+/// One node's chunks within the segment range of a round.
 struct NodeChunks {
     node: Node,
     chunks: Vec<ListedChunk>,
 }
 
-/// The segments of one round: behind one, or from the first on; up to another, or the last.
+/// The segment ids covered by one round. `after` is exclusive, `through` is inclusive, and `None` is unbounded.
 #[derive(Debug, Clone, Copy)]
 struct SegmentRange {
     after: Option<SegmentId>,
@@ -91,7 +92,8 @@ impl SegmentRange {
 }
 
 impl OrphanSweep {
-    /// Goes on where the election before ended. Each notice of `wanted` has every node looked through at once.
+    /// Creates the job, resuming from the position that the previous master recorded. Each notification on `wanted`
+    /// starts an immediate sweep of all nodes.
     pub fn load(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -110,14 +112,14 @@ impl OrphanSweep {
         if let Some(recorded) = recorded {
             sweep.go_on_at(&recorded.record)?;
         }
-        // A node counts as reviewed only after one election has seen its whole inventory.
+        // A node counts as reviewed only after a single master has compared its whole inventory.
         for node in unreviewed {
             sweep.plan.again(node.id);
         }
         Ok(sweep)
     }
 
-    /// Nodes in front of the recorded ones are done.
+    /// Restores the recorded pass. Nodes with lower ids than the recorded nodes count as swept.
     fn go_on_at(&mut self, record: &SweepRecord) -> Result<(), StateError> {
         let invalid = |error| damaged(keys::ORPHAN_SWEEP, &error);
         let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
@@ -137,7 +139,7 @@ impl OrphanSweep {
         Ok(())
     }
 
-    /// Works until told to stop.
+    /// Runs the job until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -154,14 +156,14 @@ impl OrphanSweep {
         }
     }
 
-    /// Runs one round, and further ones without pause while a node is due and the sweep `is_urgent`.
+    /// Runs one round, then continues without pause while a node is due and `is_urgent` returns true.
     async fn sweep(&mut self, is_urgent: impl Fn(&Self) -> bool, stop: &CancellationToken) {
         loop {
             match self.round().await {
                 Ok(true) if is_urgent(self) && !stop.is_cancelled() => {}
                 Ok(_) => return,
                 Err(error) => {
-                    tracing::warn!(%error, "a round of the orphan sweep failed; retrying");
+                    tracing::warn!(%error, "orphan sweep round failed; retrying");
                     return;
                 }
             }
@@ -173,7 +175,7 @@ impl OrphanSweep {
         self.has_spared = false;
     }
 
-    /// Restarts the sweep when the state turns out to be older, and when spared orphans may be deleted.
+    /// Restarts the sweep when the metadata turns out to be an older copy, or when retained orphans may be deleted.
     fn follow_recovery(&mut self) -> Result<(), StateError> {
         let is_older = self.nodes.orders().guard().is_older();
         if is_older && !self.was_older {
@@ -187,9 +189,9 @@ impl OrphanSweep {
         Ok(())
     }
 
-    /// One range of segments, at all nodes of a pass. `false`: no node is due.
+    /// Sweeps one range of segments on all nodes of the current pass. Returns false if no node is due.
     pub async fn round(&mut self) -> Result<bool, Failure> {
-        // They lacked more than could be remembered, and there is room for it now.
+        // These nodes had more absent chunks than the table could hold, and the table has capacity again.
         let left_out = self.nodes.absent_chunks().take_left_out();
         for node in left_out {
             self.plan.again(node);
@@ -225,7 +227,7 @@ impl OrphanSweep {
         Ok(true)
     }
 
-    /// Ends the pass over `nodes`. An unreviewed node without anything to adopt needs no administrator.
+    /// Ends the pass over `nodes`. An unreviewed node with nothing to adopt is marked as reviewed automatically.
     async fn finish(&mut self, nodes: &[Node]) -> Result<(), Failure> {
         let unreviewed = self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?;
         let is_unreviewed = |id: &NodeId| !self.was_older && unreviewed.iter().any(|node| node.id == *id);
@@ -249,10 +251,10 @@ impl OrphanSweep {
         self.plan.next(&self.nodes.answering(), self.clock.now())
     }
 
-    /// The next range of a pass, which ends where the first page of a node does, and what the nodes have of it. A node
-    /// that does not answer leaves the pass.
+    /// Lists the next range of a pass on each node. The range ends at the lowest cursor that any node returns. A node
+    /// whose listing fails is dropped from the pass.
     async fn list(&mut self, Pass { nodes, after }: Pass) -> (SegmentRange, Vec<NodeChunks>) {
-        let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has few nodes");
+        let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has at most `PASS_NODES_LIMIT` nodes");
         let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.orders(), node, after, limit))).await;
         let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
         let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
@@ -263,7 +265,7 @@ impl OrphanSweep {
                     listed.push(NodeChunks { node, chunks });
                 }
                 Err(error) => {
-                    tracing::warn!(node = %node.name, %error, "no inventory: its orphans are swept later");
+                    tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its orphan sweep");
                     self.plan.failed(node.id, self.clock.now());
                     self.nodes.note_compared(&node);
                 }
@@ -272,7 +274,8 @@ impl OrphanSweep {
         (range, listed)
     }
 
-    /// Makes orphans garbage, unless something claims them by now. Returns true if it spared one for a later review.
+    /// Marks `orphans` as garbage unless a record now references them. Returns true if orphans had to be retained for a
+    /// later review.
     async fn condemn(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
         let mut has_spared = false;
         for batch in orphans.chunks(ORPHANS_PER_COMMAND) {
@@ -289,8 +292,9 @@ impl OrphanSweep {
         Ok(has_spared)
     }
 
-    /// Writes down how far the sweep is; nothing once every node is done, nor while chunks are absent: an election
-    /// forgets them, and the next master is to find them again.
+    /// Records the sweep's position, or clears it when no node is due. The position is also cleared while chunks are
+    /// absent or the metadata is an older copy: absent chunks are tracked only in memory, so the next master must find
+    /// them again.
     async fn record(&self) -> Result<(), Failure> {
         let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty() && !self.was_older);
         let record = next.and_then(|Pass { nodes, after }| {
@@ -308,9 +312,11 @@ impl OrphanSweep {
     }
 }
 
-/// Makes the chunks listed at `place` garbage as far as nothing claims them; answers how many. What was read is a condition
-/// of the command: a repair that is begun there meanwhile, say, has it planned anew.
-/// With `keeps_orphans`, condemns only surplus chunks of recorded segments.
+/// Marks the unreferenced chunks listed at `place` as garbage, and returns their number. With `keeps_orphans`, marks
+/// only surplus chunks of recorded segments.
+///
+/// The command is conditional on the records read, so a concurrent change, such as a repair that starts at `place`,
+/// causes it to be planned again.
 fn plan_condemning(
     session: &mut StoreSession,
     place: ChunkPlace,

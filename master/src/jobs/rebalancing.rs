@@ -1,4 +1,4 @@
-//! Moves chunks from fuller nodes to emptier ones, when there is nothing else to move or to rebuild.
+//! Moves chunks from fuller nodes to emptier ones while no repair or drain is in progress.
 
 mod balance;
 #[cfg(test)]
@@ -31,24 +31,26 @@ use crate::state::{State, decode_segment, encode};
 use crate::status::Holdings;
 use crate::store::StoreSession;
 
-/// Time from the end of one round to the start of the next.
+/// Interval between rebalancing rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Chunks that one round moves, so that what is more urgent does not wait for long.
+/// Maximum number of chunks moved per round, so that more urgent work does not wait long.
 const MOVES_PER_ROUND: usize = 32;
-/// Of those, at a time.
+/// Maximum number of concurrent moves.
 const MOVES_AT_ONCE: usize = 2;
-/// Segments that one round looks at.
+/// Maximum number of segments examined per round.
 const SEGMENTS_PER_ROUND: usize = 1024;
-/// Shortest time between two looks at how full the nodes are. Each look reads every segment.
+/// Minimum interval between scans of the nodes' fill levels. Each scan reads every segment record.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
-/// Time between two looks while the nodes report no change. A commit changes records, and may change no report.
+/// Interval between scans while the nodes report no change. A commit can change the records without changing any
+/// report.
 const QUIET_LOOK_INTERVAL: Duration = Duration::from_mins(10);
-/// How much longer than a look the pause after it is, at least.
+/// Minimum pause after a scan, as a multiple of the scan's duration.
 const LOOK_PAUSES: u32 = 20;
-/// How long nothing is tried after a pass over all segments that found nothing to move, although nodes differ.
+/// Pause after a pass over all segments that moved nothing although the nodes are unbalanced.
 const FRUITLESS_PAUSE: Duration = Duration::from_mins(5);
 
-/// The rebalancing of one election. What is to be moved is seen in the records; only the place of the pass is in memory.
+/// The rebalancing job. It derives its moves from the metadata and keeps only the progress of the current pass in
+/// memory.
 pub struct Rebalancing {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -57,18 +59,18 @@ pub struct Rebalancing {
     pass: Mutex<RebalancingPass>,
 }
 
-/// A pass over all segments.
+/// The state of the current pass over all segments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RebalancingPass {
-    /// None is under way, nor begins before a time.
+    /// No pass is running, and none starts before `until`.
     Resting { until: Option<Instant> },
-    /// The last look found no reason for one.
+    /// The last scan found the nodes balanced.
     Even(LastLook),
-    /// The next segments are from here on.
+    /// A pass is running and continues at the key `from`.
     Running { from: Bytes, balance: Balance, has_moved: bool },
 }
 
-/// When the records were last counted, and what the nodes reported then.
+/// The time and duration of the last scan, and the fill levels that the nodes reported then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LastLook {
     ended: Instant,
@@ -83,20 +85,20 @@ impl LastLook {
     }
 }
 
-/// What one page of segments came to.
+/// The moves chosen from one page of segments.
 struct ChosenMoves {
     chosen: Vec<(SegmentId, Move)>,
-    /// Where the next page starts; `None` at the end.
+    /// Cursor for the next page, or `None` at the end.
     next: Option<Bytes>,
 }
 
 impl Rebalancing {
-    /// The job of one election.
+    /// Creates the job for a newly elected master.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, reconstruction: Arc<Reconstruction>) -> Self {
         Self { ledger, clock, nodes, reconstruction, pass: Mutex::new(RebalancingPass::Resting { until: None }) }
     }
 
-    /// Works until told to stop.
+    /// Runs the job until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -108,9 +110,9 @@ impl Rebalancing {
             loop {
                 match self.round().await {
                     Ok(0) => break,
-                    Ok(moved) => tracing::debug!(moved, "chunks moved to emptier nodes"),
+                    Ok(moved) => tracing::debug!(moved, "moved chunks to emptier nodes"),
                     Err(error) => {
-                        tracing::warn!(%error, "rebalancing goes on in the next round");
+                        tracing::warn!(%error, "rebalancing round failed; retrying in the next round");
                         break;
                     }
                 }
@@ -118,14 +120,14 @@ impl Rebalancing {
         }
     }
 
-    /// Whether an administrator has stopped it.
+    /// Returns true if an administrator has stopped rebalancing.
     pub fn is_stopped(&self) -> Result<bool, StateError> {
         let view = self.ledger.view()?;
         let record = State(view.as_ref()).message::<RebalanceRecord>(keys::REBALANCING)?;
         Ok(record.is_some_and(|found| found.record.stopped))
     }
 
-    /// Stops it, or lets it go on; moves under way come to their end.
+    /// Stops or resumes rebalancing. Moves in flight run to completion.
     pub async fn set_stopped(&self, stopped: bool) -> Result<(), Failure> {
         let plan = |session: &mut StoreSession| {
             session.put(Bytes::from_static(keys::REBALANCING), encode(&RebalanceRecord { stopped }));
@@ -136,14 +138,14 @@ impl Rebalancing {
         Ok(())
     }
 
-    /// How it goes.
+    /// Returns the rebalancing status.
     pub fn report(&self) -> Result<wire::GetRebalanceResponse, StateError> {
         let is_running = matches!(*self.pass.lock(), RebalancingPass::Running { .. });
         let moved_chunks = self.reconstruction.report().moved_chunks;
         Ok(wire::GetRebalanceResponse { stopped: self.is_stopped()?, running: is_running, moved_chunks })
     }
 
-    /// One page of segments: decides what moves and moves it. Answers how many chunks moved.
+    /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved.
     pub async fn round(&self) -> Result<usize, Failure> {
         if !self.reconstruction.is_idle() || self.is_stopped()? {
             return Ok(0);
@@ -175,8 +177,8 @@ impl Rebalancing {
         Ok(moved.into_iter().filter(|moved| *moved).count())
     }
 
-    /// After the last segment: once more from the first, on what the records say then, until the nodes are even or nothing
-    /// is left that may move.
+    /// Returns the state that follows a completed pass. Passes repeat with fresh fill levels until the nodes are
+    /// balanced or nothing can be moved.
     async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<RebalancingPass, Failure> {
         let (balance, look) = self.look().await?;
         Ok(match has_moved {
@@ -187,7 +189,7 @@ impl Rebalancing {
     }
 
     async fn look(&self) -> Result<(Balance, LastLook), Failure> {
-        // Reports first: what changes during the count then brings on the next look.
+        // Read the reports first, so that a change during the scan triggers the next scan.
         let (begun, reported) = (self.clock.now(), self.reported_fills());
         let balance = self.balance().await?;
         let ended = self.clock.now();
@@ -203,7 +205,7 @@ impl Rebalancing {
         stream::iter(moving).buffer_unordered(MOVES_AT_ONCE).collect().await
     }
 
-    /// What each active node holds by the records.
+    /// Computes the fill level of each active node from the segment records.
     async fn balance(&self) -> Result<Balance, Failure> {
         let view = self.ledger.view()?;
         let counting = tokio::task::spawn_blocking(move || Holdings::read(&State(view.as_ref())));
@@ -219,7 +221,7 @@ impl Rebalancing {
         Ok(Balance::new(nodes.collect::<Vec<_>>()))
     }
 
-    /// The moves of one page of segments.
+    /// Chooses the moves for one page of segments.
     fn choose(&self, balance: &mut Balance, from: &Bytes) -> Result<ChosenMoves, StateError> {
         let view = self.ledger.view()?;
         let page = State(view.as_ref()).page(keys::SEGMENTS, from, SEGMENTS_PER_ROUND)?;

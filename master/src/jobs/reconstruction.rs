@@ -1,4 +1,4 @@
-//! Rebuilds chunks whose nodes are gone, and moves those whose nodes are to be emptied.
+//! The repair job, which rebuilds missing and damaged chunks and moves chunks off draining nodes.
 
 mod damage;
 mod damaged_chunks;
@@ -40,44 +40,46 @@ use crate::nodes::{Nodes, PlaceStates};
 use crate::scheduler::Score;
 use crate::state::{State, damaged};
 
-/// Time from one look at nodes and records to the next.
+/// Interval between checks of the node states and repair records.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Chunks that are rebuilt or moved at a time: as many as there are nodes, within these bounds.
+/// Bounds on the number of concurrent rebuilds and moves. Within them, the limit is the number of nodes.
 const REBUILDINGS: RangeInclusive<usize> = 8..=256;
-/// Records of holes that one round looks at.
+/// Maximum number of repair records examined per round.
 const RECORDS_PER_ROUND: usize = 1024;
 
-/// How repairs are set up.
+/// Settings of the repair job.
 #[derive(Debug, Clone, Copy)]
 pub struct RepairSettings {
-    /// What all repairs together may read in a second; 0 for as much as nodes allow themselves.
+    /// Limit on the combined read rate of all repairs. With 0, only the nodes' own limits apply.
     pub bytes_per_second: u64,
-    /// Which of equally spread nodes is taken first.
+    /// The policy for choosing among target nodes that give an equal spread over failure domains.
     pub score: Score,
 }
 
-/// The reconstruction of one election. The queue is in memory: whatever is missing is seen in the segments' records, which
-/// are surveyed at an election, whenever the state of a node changes or what it is to be, and for as long as a node is to
-/// be emptied; holes that commits leave are on record.
+/// The repair job of the elected master.
+///
+/// The queue is held in memory and filled by a survey of all segment records. A survey runs after an election, whenever
+/// a node's current or intended state changes, and repeatedly during a drain. Holes left by commits are found through
+/// their repair records.
 pub struct Reconstruction {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     settings: RepairSettings,
-    /// How long a dead node may be away before its chunks are rebuilt, while any is to spare: the cluster's setting, as the
-    /// latest look found it.
+    /// Cached `repair_grace` setting: the time to wait for a dead node before rebuilding its chunks, as long as their
+    /// segments have a spare chunk.
     grace: Mutex<Duration>,
     queue: Mutex<RepairQueue>,
     status: RepairStatus,
     surveys: Mutex<Surveys>,
-    /// There is something to do before the next round.
+    /// Wakes the job before the next round is due.
     wanted: Notify,
-    /// The state of a node may have changed: who rebuilds looks whether that is still needed.
+    /// Signals that a node's state may have changed, so that rebuilds in flight check whether they are still needed.
     nodes_changed: watch::Sender<()>,
 }
 
 impl Reconstruction {
-    /// The job of one election, which found the cluster's `grace`.
+    /// Creates the job for a newly elected master. `grace` is the cluster's current `repair_grace`.
     pub fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -91,25 +93,25 @@ impl Reconstruction {
         Self { ledger, clock, nodes, settings, grace, queue, status, surveys, wanted, nodes_changed }
     }
 
-    /// How long a dead node may be away.
+    /// Returns the time to wait for a dead node before rebuilding its chunks.
     pub fn grace(&self) -> Duration {
         *self.grace.lock()
     }
 
-    /// What has become of every place, by the grace that the cluster has now.
+    /// Refreshes the cached grace period and returns the state of every place.
     fn current_place_states(&self) -> Result<PlaceStates, StateError> {
         let grace = State(self.ledger.view()?.as_ref()).cluster_settings()?.repair_grace;
         *self.grace.lock() = grace;
         Ok(self.nodes.place_states(grace))
     }
 
-    /// Segments that miss a chunk: those that are being repaired, and those that wait for that or for a node.
+    /// Returns the number of segments with a missing chunk: being repaired, queued, or waiting for a node to return.
     pub fn pending(&self) -> u64 {
         let queue = self.queue.lock();
         queue.pending() as u64 + queue.awaited()
     }
 
-    /// What is missing, and how its rebuilding goes.
+    /// Returns the repair backlog and progress.
     pub fn report(&self) -> wire::GetHealStatusResponse {
         let items = self.status.items();
         let left_bytes = |moved: bool| -> u64 {
@@ -135,7 +137,7 @@ impl Reconstruction {
         }
     }
 
-    /// Works until told to stop.
+    /// Runs the job until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut records_from = Bytes::from_static(keys::REPAIRS);
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
@@ -158,18 +160,18 @@ impl Reconstruction {
 
     async fn look_and_tell(&self, records_from: &mut Bytes) {
         if let Err(error) = self.look(records_from).await {
-            tracing::warn!(%error, "missing chunks are looked for again in the next round");
+            tracing::warn!(%error, "cannot scan for missing chunks; retrying in the next round");
         }
     }
 
-    /// Looks at every segment now, and at what was put off as well.
+    /// Surveys all segments now, which also makes postponed repairs due again.
     pub async fn start_now(&self) -> Result<(), Failure> {
         self.survey(self.current_place_states()?).await?;
         self.wanted.notify_one();
         Ok(())
     }
 
-    /// One look and all repairs that it makes possible, one after the other: for tests.
+    /// Runs one scan and then all repairs that are ready, sequentially. Used only by tests.
     #[cfg(test)]
     pub async fn round(self: &Arc<Self>) -> Result<(), Failure> {
         self.look(&mut Bytes::from_static(keys::REPAIRS)).await?;
@@ -179,13 +181,13 @@ impl Reconstruction {
         Ok(())
     }
 
-    /// Chunks that are rebuilt or moved at a time.
+    /// Returns the maximum number of chunks that are rebuilt or moved concurrently.
     fn hands(&self) -> usize {
         self.nodes.table().len().clamp(*REBUILDINGS.start(), *REBUILDINGS.end())
     }
 
-    /// Half of the hands at most are at segments that miss nothing: what goes missing meanwhile is not to wait for a
-    /// move to end.
+    /// Takes the next segment from the queue. Moves may use at most half of the slots, so that a newly missing chunk
+    /// does not have to wait for a move to finish.
     fn take(&self) -> Option<SegmentId> {
         if self.nodes.are_held() {
             return None;
@@ -199,11 +201,11 @@ impl Reconstruction {
             Ok(Err(error)) => error.to_string(),
             Err(broken) => broken.to_string(),
         };
-        tracing::warn!(error = failed, "a repair broke off; it is tried again");
+        tracing::warn!(error = failed, "repair failed; will retry");
     }
 
-    /// Finds what is missing or to be moved: all of it where a survey is due, otherwise what commits have left, from one
-    /// record on.
+    /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page
+    /// of repair records at `records_from` and the known damaged chunks.
     async fn look(&self, records_from: &mut Bytes) -> Result<(), Failure> {
         let place_states = self.current_place_states()?;
         if self.survey_is_due(&place_states) {
@@ -214,21 +216,21 @@ impl Reconstruction {
         Ok(())
     }
 
-    /// Queues the segments of some records; answers where the next are.
+    /// Queues the segments of one page of repair records, and returns the cursor for the next page.
     fn look_at_records(&self, start: &Bytes) -> Result<Bytes, StateError> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let page = state.page(keys::REPAIRS, start, RECORDS_PER_ROUND)?;
         let now = self.clock.now();
         for (key, _) in &page {
-            let id = keys::id_in(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"not the key of a segment"))?;
+            let id = keys::id_in(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
             let id = SegmentId::from_bytes(id);
             if self.queue.lock().has(id) {
                 continue;
             }
             let damage =
                 state.segment(id)?.and_then(|found| Damage::of(&found.record, |place| self.place_state(place)));
-            // A record without damage is cleared away by whoever looks at it.
+            // Queue an undamaged segment too: the repair attempt deletes its stale record.
             self.queue.lock().push(id, &damage.unwrap_or_default(), now);
         }
         let last = page.last().filter(|_| page.len() == RECORDS_PER_ROUND);

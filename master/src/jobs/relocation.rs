@@ -1,8 +1,8 @@
-//! Compares the record of a segment with the chunks that nodes have of it.
+//! Compares a segment record with the chunks that the nodes actually store, and corrects the record.
 //!
-//! A restored record may name places that its chunks have left, and a recorded node may fail while a copy of its chunk
-//! waits to be deleted. So the masters query the nodes before they delete any chunk of a recorded segment, and point the
-//! record at a copy that is the only one.
+//! A restored record may reference places that its chunks have left, and a recorded node may fail while a copy of its
+//! chunk waits to be deleted. So the master queries the nodes before it deletes any chunk of a recorded segment, and
+//! points the record at a copy if no other copy exists.
 
 mod holdings;
 #[cfg(test)]
@@ -25,7 +25,7 @@ use crate::nodes::{Member, Nodes};
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Segments that are compared concurrently.
+/// Maximum number of segments compared concurrently.
 pub(super) const CONCURRENT_SEGMENTS: usize = 16;
 
 /// Compares segments with the nodes' inventories.
@@ -36,7 +36,7 @@ pub(super) struct Relocation<'a> {
 }
 
 impl Relocation<'_> {
-    /// Points the record of a segment at its chunks, which are at the recorded places or at `candidates`.
+    /// Updates a segment record with the actual places of its chunks, searching the recorded places and `candidates`.
     pub(super) async fn relocate(self, id: SegmentId, candidates: &[ChunkPlace]) -> Result<(), Failure> {
         let Some(segment) = self.recorded(id)? else { return Ok(()) };
         let mut holdings = Holdings::default();
@@ -44,8 +44,8 @@ impl Relocation<'_> {
         self.correct(&segment, &holdings).await.map(drop)
     }
 
-    /// Returns those of the `garbage` places of a recorded segment that may be cleared now. If one has a chunk that the
-    /// segment lacks, corrects the record and returns none.
+    /// Returns the `garbage` places of a recorded segment whose chunks may be deleted now. If one of them holds a chunk
+    /// that the segment lacks, corrects the record and returns no places.
     pub(super) async fn surplus(self, segment: &Segment, garbage: &[ChunkPlace]) -> Result<Vec<ChunkPlace>, Failure> {
         let mut holdings = Holdings::default();
         self.query(segment.id, garbage.iter().copied(), &mut holdings).await;
@@ -64,7 +64,7 @@ impl Relocation<'_> {
         Ok(State(self.ledger.view()?.as_ref()).segment(id)?.map(|found| found.record))
     }
 
-    /// Adds what the responding nodes of `places` have of a segment.
+    /// Queries the responsive nodes of `places` for their chunk of the segment, and adds the results to `holdings`.
     async fn query(self, id: SegmentId, places: impl Iterator<Item = ChunkPlace>, holdings: &mut Holdings) {
         let mut wanted: Vec<ChunkPlace> = places.filter(|place| !holdings.knows(*place)).collect();
         wanted.sort_by_key(|place| (place.node, place.incarnation));
@@ -88,8 +88,9 @@ impl Relocation<'_> {
         self.nodes.table().look(place.node, reports).unwrap_or(false)
     }
 
-    /// Whether a silent node keeps its place in a record. One that is not dead yet does, so that a restart undoes no
-    /// move. After a restore the record itself is in doubt, and a copy that can be read takes precedence.
+    /// Returns true if an unresponsive node keeps its place in the record. That is the case until the node is dead, so
+    /// that a restart undoes no move. After a restore the record itself is in doubt, and a readable copy takes
+    /// precedence.
     fn is_awaited(self, place: ChunkPlace) -> bool {
         let is_alive = |member: &Member| {
             member.place() == place && !matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed)
@@ -97,7 +98,7 @@ impl Relocation<'_> {
         !self.nodes.orders().guard().is_older() && self.nodes.table().get(place.node).as_ref().is_some_and(is_alive)
     }
 
-    /// Whether a repair of the segment has no target until `place` is cleared.
+    /// Returns true if a repair of the segment has no target until the garbage at `place` is deleted.
     fn blocks_repair(self, segment: &Segment, garbage: &[ChunkPlace], place: ChunkPlace) -> bool {
         let length_bytes = segment.chunks.iter().map(|chunk| chunk.length_bytes).max().unwrap_or(0);
         let is_taken = |node| places(segment).chain(garbage.iter().copied()).any(|taken| taken.node == node);
@@ -106,7 +107,7 @@ impl Relocation<'_> {
             && targets.iter().all(|target| is_taken(target.node) || target.largest_free_bytes < length_bytes)
     }
 
-    /// Writes the places that `holdings` show. Returns false if the record has them already.
+    /// Updates the segment record with the places found in `holdings`. Returns false if the record is already correct.
     async fn correct(self, segment: &Segment, holdings: &Holdings) -> Result<bool, Failure> {
         let found = holdings.places(segment, |place| self.is_awaited(place));
         if segment.chunks.iter().map(|chunk| chunk.place).eq(found.iter().copied()) {
@@ -124,7 +125,7 @@ fn places(segment: &Segment) -> impl Iterator<Item = ChunkPlace> + '_ {
     segment.chunks.iter().filter_map(|chunk| chunk.place)
 }
 
-/// Gives the chunks of a segment the places `found`, and makes the places that they leave garbage. Writes nothing and
+/// Sets the places of a segment's chunks to `found`, and marks the replaced places as garbage. Writes nothing and
 /// returns false if the segment's places or one of the new nodes changed since `compared` was read.
 fn plan_relocation(
     session: &mut StoreSession,
@@ -148,7 +149,7 @@ fn plan_relocation(
     session.put(keys::segment(id), encode(&wire::Segment::from(&segment)));
     remove_garbage(session, id, &named)?;
     add_garbage(session, id, places(compared).filter(|place| !named.contains(place)))?;
-    // A repair that is given up makes its target garbage.
+    // Delete the repair record, because abandoning that repair later would mark its target as garbage.
     if rebuilt_at(&State(session), id)?.is_some_and(|target| named.contains(&target)) {
         session.delete(keys::repair(id));
     }

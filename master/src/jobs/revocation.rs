@@ -13,20 +13,21 @@ use crate::nodes::{Nodes, OrderError};
 use crate::state::{State, Stored, damaged};
 use crate::store::Command;
 
-/// Ended sessions of one round.
+/// Maximum number of ended sessions processed per round.
 const SESSIONS_PER_ROUND: usize = 64;
-/// Nodes that are told at a time.
+/// Maximum number of nodes contacted concurrently.
 const NODES_AT_ONCE: usize = 16;
-/// Segments listed, and deleted, at a time.
+/// Maximum number of segments per list or delete request.
 const SEGMENTS_PER_PAGE: u32 = 1024;
-/// Marks of aborted segments that one command removes.
+/// Maximum number of aborted-segment markers that one command deletes.
 const MARKS_PER_COMMAND: usize = 1024;
 
-/// Tells nodes of sessions that ended, and clears away what those sessions sealed and never committed. It remembers one
-/// log index for each node, however many sessions wait for a dead one.
+/// Revokes ended sessions on the nodes, and deletes the chunks that those sessions sealed but never committed. It
+/// stores one log index per node, regardless of how many sessions wait for a dead node.
 #[derive(Debug, Default)]
 pub(super) struct Revocation {
-    /// Each node is done with all sessions that ended up to a log index. Lost with an election: it is asked again then.
+    /// For each node, the log index up to which all ended sessions are revoked. Held only in memory, so a new master
+    /// repeats the revocations.
     done_through: HashMap<NodeId, u64>,
     pass: RevocationPass,
 }
@@ -34,27 +35,27 @@ pub(super) struct Revocation {
 /// A pass over all ended sessions.
 #[derive(Debug, Default)]
 struct RevocationPass {
-    /// It comes to every session that had ended at this log index.
+    /// The log index at the start of the pass. The pass visits every session that had ended by then.
     begun_at: u64,
-    /// Nodes that are done with each session that it has come to.
+    /// The nodes that have revoked every session visited so far.
     done: HashSet<NodeId>,
 }
 
-/// Some ended sessions, each with the log index of its end, as they were at one log index.
+/// One page of ended sessions, read at log index `read_at`. Each session comes with the log index of its end.
 struct EndedSessions {
     sessions: Vec<(SessionId, u64)>,
     next: Option<Bytes>,
     read_at: u64,
 }
 
-/// Why a node is not done with a session.
+/// An error in revoking a session on a node.
 #[derive(Debug, thiserror::Error)]
 enum NotDone {
     #[error(transparent)]
     Order(#[from] OrderError),
     #[error(transparent)]
     State(#[from] StateError),
-    #[error("the node lists something that is no segment")]
+    #[error("the node returned an invalid segment listing")]
     Answer,
 }
 
@@ -65,7 +66,8 @@ impl From<crate::store::ReadError> for NotDone {
 }
 
 impl Revocation {
-    /// One page of ended sessions from `start` on. Answers where the next page starts, or `None` at the end.
+    /// Processes one page of ended sessions, beginning at `start`. Returns the cursor for the next page, or `None` at
+    /// the end.
     pub(super) async fn round(
         &mut self,
         ledger: &Ledger,
@@ -103,7 +105,8 @@ fn read(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
     let view = ledger.view()?;
     let page = State(view.as_ref()).page(keys::REVOCATIONS, start, SESSIONS_PER_ROUND)?;
     let session = |(key, found): &(Bytes, Stored<Bytes>)| {
-        let number = keys::number_in(keys::REVOCATIONS, key).ok_or_else(|| damaged(key, &"not a session's key"))?;
+        let number =
+            keys::number_in(keys::REVOCATIONS, key).ok_or_else(|| damaged(key, &"invalid session id in the key"))?;
         Ok((SessionId(number), found.version))
     };
     let sessions = page.iter().map(session).collect::<Result<_, StateError>>()?;
@@ -111,7 +114,8 @@ fn read(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
     Ok(EndedSessions { sessions, next, read_at: view.applied_index() })
 }
 
-/// Tells every node that answers and is not done. One that fails is asked for no other session of the round.
+/// Revokes a session on every responsive node that is not in `done`. A node that fails is added to `failed` and skipped
+/// for the rest of the round.
 async fn tell(
     ledger: &Ledger,
     nodes: &Nodes,
@@ -130,7 +134,7 @@ async fn tell(
         match clear(ledger, nodes, &node, session).await {
             Ok(()) => Ok(node.id),
             Err(error) => {
-                tracing::warn!(node = %node.name, %session, %error, "cannot end sessions on a node");
+                tracing::warn!(node = %node.name, %session, %error, "cannot revoke a session on a node; will retry");
                 Err(node.id)
             }
         }
@@ -144,8 +148,8 @@ async fn tell(
     }
 }
 
-/// Ends the session on one node and deletes what it sealed there without committing. The records are read after the
-/// node has listed: the session is over, so a segment that has no record by then will never have one.
+/// Revokes the session on one node and deletes its uncommitted chunks there. The records are read after the listing:
+/// the session has ended, so a segment without a record by then will never get one.
 async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) -> Result<(), NotDone> {
     nodes.orders().revoke(node, session).await?;
     let mut start_after: Option<SegmentId> = None;
@@ -166,8 +170,9 @@ async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) 
     }
 }
 
-/// Returns the segments that have no record, and the log index of that state. Returns none while orphans are kept: a
-/// restored session may have committed them after the backup. The orphan sweep deletes them later.
+/// Returns the `listed` segments that have no record, and the log index of the view. Returns no segments while orphans
+/// are retained, because a restored session may have committed them after the backup. The orphan sweep deletes them
+/// later.
 fn without_record(ledger: &Ledger, nodes: &Nodes, listed: &[SegmentId]) -> Result<(Vec<SegmentId>, u64), StateError> {
     let view = ledger.view()?;
     let state = State(view.as_ref());
@@ -183,7 +188,7 @@ fn without_record(ledger: &Ledger, nodes: &Nodes, listed: &[SegmentId]) -> Resul
     Ok((orphans, view.applied_index()))
 }
 
-/// Removes what is kept of a session that no node knows any more.
+/// Deletes the remaining records of a session that every node has revoked.
 async fn forget(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
     let prefix = keys::aborted_of(session);
     loop {
@@ -216,7 +221,7 @@ mod tests {
     use crate::ledger::Ledger;
     use crate::store::Epoch;
 
-    /// Comes to every ended session once.
+    /// Runs one complete pass over the ended sessions.
     async fn pass(world: &World, revocation: &mut Revocation) {
         let ledger = Ledger::new(world.store.clone(), Epoch(1));
         let mut next = Some(Bytes::from_static(keys::REVOCATIONS));
@@ -239,7 +244,7 @@ mod tests {
         assert_eq!(world.nodes.with(3, |node| std::mem::take(&mut node.revoked).len()), ended);
         pass(&world, &mut revocation).await;
         assert_eq!((world.nodes.with(3, |node| node.revoked.len()), world.count(keys::REVOCATIONS)), (0, ended));
-        assert_eq!(revocation.done_through.len(), 2, "one entry for each node that was told");
+        assert_eq!(revocation.done_through.len(), 2, "expected one entry per responsive node");
         world.nodes.with(2, |node| node.up = true);
         pass(&world, &mut revocation).await;
         assert_eq!((world.nodes.with(2, |node| node.revoked.len()), world.count(keys::REVOCATIONS)), (ended, 0));

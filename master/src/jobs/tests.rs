@@ -1,4 +1,4 @@
-//! What is collected, when, and what is kept although it looks like garbage.
+//! Tests for garbage collection: which data is deleted, when, and which data must be kept.
 
 mod dead_nodes;
 
@@ -18,7 +18,7 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
     SegmentId::from_wire(&request.sealed.as_ref().unwrap().id).unwrap()
 }
 
-/// Rounds of the job around a passing of the grace period, in which the session keeps reporting nothing open.
+/// Runs garbage collection before and after the grace period, while `session` reports no open segments.
 async fn pass_grace(world: &World, job: &mut Collection, session: SessionId) {
     tokio::time::advance(Duration::from_secs(1)).await;
     job.round().await.unwrap();
@@ -39,7 +39,7 @@ async fn a_deleted_blob_goes_after_the_grace_everywhere() {
     world.heartbeat(session).unwrap();
     job.round().await.unwrap();
     job.round().await.unwrap();
-    assert_eq!(world.nodes.holders(segment(&request)), 6, "the grace is not over");
+    assert_eq!(world.nodes.holders(segment(&request)), 6, "the grace period has not expired yet");
     pass_grace(&world, &mut job, session).await;
     assert_eq!(world.nodes.holders(segment(&request)), 0);
     let left = [keys::BLOBS, keys::SEGMENTS, keys::DELETED, keys::GARBAGE].map(|prefix| world.count(prefix));

@@ -1,5 +1,7 @@
-//! Chunks that records name at nodes which answer and do not have them. Whoever compares records with inventories finds
-//! them; they are made again where they are to be. An election forgets them, and the next comparison finds them again.
+//! Tracks absent chunks: chunks that are recorded on a responsive node but missing there.
+//!
+//! The orphan sweep and `fsck` find them, and the repair job rebuilds them in place. The table is held only in memory,
+//! so after an election the next comparison has to find them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -9,19 +11,19 @@ use cairn_proto::records::ChunkPlace;
 
 use super::DamagedChunk;
 
-/// Segments that are remembered with their absent chunks. Nodes that lack more are looked through again later.
+/// Maximum number of segments in the table. Nodes with further absent chunks are swept again later.
 const SEGMENTS_LIMIT: usize = 65_536;
 
-/// The chunks that are known to be absent, each once.
+/// A bounded set of the chunks known to be absent.
 #[derive(Debug, Clone, Default)]
 pub struct AbsentChunks {
     segments: BTreeMap<SegmentId, Vec<(ChunkPlace, usize)>>,
-    /// Nodes that may lack more than is remembered.
+    /// Nodes that may have absent chunks that are not in the table.
     left_out: BTreeSet<NodeId>,
 }
 
 impl AbsentChunks {
-    /// Remembers a chunk. `true`: it was not known.
+    /// Adds a chunk. Returns false if the chunk was already known or the table is full.
     pub fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk) -> bool {
         if self.segments.len() >= SEGMENTS_LIMIT && !self.segments.contains_key(&damaged.segment) {
             self.left_out.insert(place.node);
@@ -35,17 +37,17 @@ impl AbsentChunks {
         is_new
     }
 
-    /// The nodes that may lack more than is remembered, once there is room for it again.
+    /// Takes the nodes whose absent chunks were not tracked. Returns none until the table is less than half full.
     pub fn take_left_out(&mut self) -> BTreeSet<NodeId> {
         if self.segments.len() < SEGMENTS_LIMIT / 2 { std::mem::take(&mut self.left_out) } else { BTreeSet::new() }
     }
 
-    /// Whether none is known.
+    /// Returns true if no chunk is known to be absent.
     pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// Those of some segments.
+    /// Returns the absent chunks of the segments in a range.
     pub fn damaged_chunks(&self, segments: impl RangeBounds<SegmentId>) -> Vec<(ChunkPlace, DamagedChunk)> {
         let of = |(segment, chunks): (&SegmentId, &Vec<(ChunkPlace, usize)>)| {
             let segment = *segment;
@@ -55,12 +57,12 @@ impl AbsentChunks {
         self.segments.range(segments).flat_map(of).collect()
     }
 
-    /// Whether a chunk of a segment is known to be absent at a place.
+    /// Returns true if the segment's chunk at `place` is known to be absent.
     pub fn has(&self, segment: SegmentId, place: ChunkPlace) -> bool {
         self.segments.get(&segment).is_some_and(|chunks| chunks.iter().any(|(at, _)| *at == place))
     }
 
-    /// What was at a place was made there. `true`: it was known to be absent.
+    /// Removes a chunk that was rebuilt at `place`. Returns true if the chunk was in the table.
     pub fn made(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
         let Some(chunks) = self.segments.get_mut(&segment) else { return false };
         let before = chunks.len();
@@ -72,12 +74,12 @@ impl AbsentChunks {
         was_absent
     }
 
-    /// Nothing of the segment is to be at such a place any more.
+    /// Removes all entries of a segment.
     pub fn forget(&mut self, segment: SegmentId) {
         self.segments.remove(&segment);
     }
 
-    /// Nothing is made at places that are gone. A node that comes back all the same is looked through again.
+    /// Removes the entries of places that are gone. If such a node returns, it is swept again.
     pub fn forget_places(&mut self, is_gone: impl Fn(ChunkPlace) -> bool) {
         self.segments.retain(|_, chunks| {
             let gone = chunks.extract_if(.., |(place, _)| is_gone(*place));
@@ -122,8 +124,8 @@ mod tests {
             assert!(absent.add(place(1), damaged(SegmentId::generate())));
         }
         assert!(!absent.add(place(3), damaged(SegmentId::generate())));
-        assert!(absent.add(place(2), damaged(known)), "its segment is remembered");
-        assert!(absent.take_left_out().is_empty(), "there is no room yet");
+        assert!(absent.add(place(2), damaged(known)), "a full table should accept chunks of a known segment");
+        assert!(absent.take_left_out().is_empty(), "the table is still full");
         absent.forget_places(|at| at == place(1));
         assert_eq!(absent.damaged_chunks(..), [(place(2), damaged(known))]);
         assert!(absent.take_left_out().into_iter().eq([place(1).node, place(3).node]));

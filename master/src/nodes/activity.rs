@@ -7,11 +7,12 @@ use super::{Member, Nodes};
 use crate::failure::Failure;
 use crate::state::State;
 
-/// Most events that one answer has.
+/// Maximum number of events in one response.
 const EVENTS_LIMIT: usize = 64;
 
 impl Nodes {
-    /// What clients read and wrote at each node, and the latest events of all nodes, removed ones among them.
+    /// Returns each node's client traffic, and up to `events` of the latest events of all nodes, including removed
+    /// nodes.
     pub fn activity(&self, events: usize) -> Result<wire::GetActivityResponse, Failure> {
         let traffic = |member: &Member| {
             let stats = member.health.stats().filter(|_| member.node.intended_state != NodeState::Removed)?;
@@ -31,7 +32,7 @@ impl Nodes {
             let named = |event| wire::NamedNodeEvent { node: node.name.clone(), event: Some(event) };
             latest.extend(events.into_iter().map(named));
         }
-        // Stable: of events of one moment, those of one node stay in their order, and the last of them comes first.
+        // The sort is stable, so a node's events with equal timestamps stay in newest-first order.
         latest.reverse();
         latest.sort_by_key(|named| Reverse(named.event.as_ref().map(|event| event.at_ms)));
         latest.truncate(limit);

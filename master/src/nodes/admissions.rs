@@ -3,18 +3,18 @@ use std::collections::{HashMap, HashSet};
 use cairn_proto::ids::{BootId, NodeId, SessionId};
 use parking_lot::Mutex;
 
-/// Which sessions each node has admitted in the current life of its process. After a restart of the node or an
-/// election, sessions are admitted again when they next open a file.
+/// The sessions that each node has admitted since its last restart. After a node restart or an election, a session is
+/// admitted again when it next opens a file.
 #[derive(Debug, Default)]
 pub struct Admissions(Mutex<HashMap<NodeId, (BootId, HashSet<SessionId>)>>);
 
 impl Admissions {
-    /// Whether the session may write on this life of the node's process.
+    /// Returns true if this boot of the node has admitted the session.
     pub fn has(&self, session: SessionId, node: NodeId, boot: BootId) -> bool {
         self.0.lock().get(&node).is_some_and(|(life, sessions)| *life == boot && sessions.contains(&session))
     }
 
-    /// The node admitted the session in this life of its process; what it admitted in another one is void.
+    /// Records that this boot of the node admitted the session. Discards the admissions of any other boot.
     pub fn add(&self, session: SessionId, node: NodeId, boot: BootId) {
         let mut admissions = self.0.lock();
         let (life, sessions) = admissions.entry(node).or_insert_with(|| (boot, HashSet::new()));
@@ -25,7 +25,7 @@ impl Admissions {
         sessions.insert(session);
     }
 
-    /// The session ended.
+    /// Removes an ended session from all nodes.
     pub fn forget(&self, session: SessionId) {
         for (_, sessions) in self.0.lock().values_mut() {
             sessions.remove(&session);

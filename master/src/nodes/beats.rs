@@ -4,40 +4,40 @@ use std::time::Duration;
 use cairn_proto::ids::NodeId;
 use tokio::time::Instant;
 
-/// Nodes that are asked in one go.
+/// Maximum number of nodes polled in one batch.
 const ASKED_AT_ONCE: usize = 64;
-/// From one go to the next. What falls due in between is asked together.
+/// Minimum time between batches. Nodes that become due in between are polled together.
 const SLOT: Duration = Duration::from_millis(10);
 
-/// When each node is asked how it is.
+/// The schedule of heartbeat requests to the nodes.
 ///
 /// ```text
-///   (unknown) --hurry--> waiting, due now --take_due--> asked --answered--> waiting, due at its place in the interval
-///                             ^                          |  hurry: once more at once, when it has answered
-///                             +---------hurry------------+
+///   (new) --poll_now--> waiting, due now --take_due--> in flight --complete--> waiting, due at its offset
+///                             ^                           |
+///                             +--complete after poll_now--+
 /// ```
 ///
-/// Every node has a place of its own in the interval, by its id: so many nodes are asked as evenly as they come, by each
-/// master anew. Nobody is asked again before the answer, or the end of its time.
+/// Each node has a fixed offset within the interval, derived from its id, which spreads the requests evenly. A node is
+/// not polled again until its previous request has completed or timed out.
 #[derive(Debug)]
 pub(super) struct BeatSchedule {
     start: Instant,
     interval: Duration,
     due: BTreeSet<(Instant, NodeId)>,
     waiting: HashMap<NodeId, Instant>,
-    /// Whether each node that is being asked is to be asked once more at once.
+    /// Nodes with a request in flight. The value is true if the node must be polled again as soon as it completes.
     asked: HashMap<NodeId, bool>,
     not_before: Instant,
 }
 
 impl BeatSchedule {
-    /// Nobody is asked yet.
+    /// Creates an empty schedule.
     pub(super) fn new(start: Instant, interval: Duration) -> Self {
         let (due, waiting, asked) = (BTreeSet::new(), HashMap::new(), HashMap::new());
         Self { start, interval, due, waiting, asked, not_before: start }
     }
 
-    /// A node is to be asked now, whether it was on the schedule or not.
+    /// Makes a node due immediately, and adds it to the schedule if it is new.
     pub(super) fn hurry(&mut self, id: NodeId, now: Instant) {
         match self.asked.get_mut(&id) {
             Some(again) => *again = true,
@@ -45,12 +45,12 @@ impl BeatSchedule {
         }
     }
 
-    /// When somebody is to be asked next.
+    /// Returns the time of the next batch, if any node is waiting.
     pub(super) fn next_wake(&self) -> Option<Instant> {
         self.due.first().map(|(at, _)| self.not_before.max(*at))
     }
 
-    /// Whom to ask now, the longest due first; each counts as asked from now on.
+    /// Returns the next batch of due nodes, most overdue first, and marks them as in flight.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<NodeId> {
         let mut taken = Vec::new();
         while taken.len() < ASKED_AT_ONCE
@@ -68,7 +68,7 @@ impl BeatSchedule {
         taken
     }
 
-    /// A node that was asked has answered, or its time is over.
+    /// Reschedules a node whose request has completed or timed out.
     pub(super) fn answered(&mut self, id: NodeId, now: Instant) {
         if let Some(again) = self.asked.remove(&id) {
             let at = if again { now } else { self.place_after(id, now) };
@@ -76,7 +76,7 @@ impl BeatSchedule {
         }
     }
 
-    /// All that were asked count as having answered: it is not known who did not.
+    /// Reschedules all nodes in flight. Used when a task has failed and its node is unknown.
     pub(super) fn all_answered(&mut self, now: Instant) {
         for id in self.asked.keys().copied().collect::<Vec<_>>() {
             self.answered(id, now);
@@ -90,7 +90,7 @@ impl BeatSchedule {
         self.due.insert((at, id));
     }
 
-    /// The next moment after `now` that is the node's.
+    /// Returns the first time after `now` that falls on the node's offset in the interval.
     fn place_after(&self, id: NodeId, now: Instant) -> Instant {
         // The last bytes of an id are random.
         let share = u64::from(id.as_bytes().last_chunk().map_or(0, |last| u32::from_be_bytes(*last)));
@@ -115,7 +115,7 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_millis(500);
 
-    /// The n-th of so many, whose places are as far apart as they can be.
+    /// Returns the id of node `n` of `of` nodes with evenly spaced offsets.
     fn spread(n: u32, of: u32) -> NodeId {
         let mut bytes = [7; 16];
         let share = (u64::from(n) << u32::BITS) / u64::from(of);
@@ -123,8 +123,8 @@ mod tests {
         NodeId::from_bytes(bytes)
     }
 
-    /// Lets the time run from one wake to the next; `answer_after` says how long each node takes. Answers who was asked
-    /// when.
+    /// Simulates the schedule from `from` to `until` and returns each batch with its time. `answer_after` gives each
+    /// node's response time.
     fn run(
         beats: &mut BeatSchedule,
         from: Instant,
@@ -137,7 +137,7 @@ mod tests {
         loop {
             let answer = answers.first().copied();
             let next = [beats.next_wake(), answer.map(|(at, _)| at)].into_iter().flatten().min();
-            now = now.max(next.expect("somebody waits or is asked"));
+            now = now.max(next.expect("a node should be waiting or in flight"));
             if now >= until {
                 return goes;
             }
@@ -162,12 +162,12 @@ mod tests {
         let first = run(&mut beats, start, start + INTERVAL, |_| Duration::from_millis(1));
         let at_first: HashSet<NodeId> =
             first.iter().take_while(|(at, _)| *at < start + SLOT * 16).flat_map(|(_, ids)| ids).copied().collect();
-        assert_eq!(at_first.len(), 1000, "all are asked soon after an election");
+        assert_eq!(at_first.len(), 1000, "all nodes should be polled soon after an election");
         let goes = run(&mut beats, start + INTERVAL, start + 5 * INTERVAL, |_| Duration::from_millis(1));
         let asked: usize = goes.iter().map(|(_, ids)| ids.len()).sum();
-        assert!((3980..=4020).contains(&asked), "{asked} beats in four intervals");
+        assert!((3980..=4020).contains(&asked), "{asked} heartbeats in four intervals");
         let most = goes.iter().map(|(_, ids)| ids.len()).max().unwrap();
-        assert!(most <= 25, "{most} in one go, 20 are due in a slot");
+        assert!(most <= 25, "{most} nodes in one batch, expected about 20");
     }
 
     #[test]
@@ -178,17 +178,17 @@ mod tests {
         beats.hurry(id, start);
         assert_eq!(beats.take_due(start), [id]);
         beats.hurry(id, start);
-        assert_eq!(beats.next_wake(), None, "it is being asked");
+        assert_eq!(beats.next_wake(), None, "a request is still in flight");
         let later = start + Duration::from_millis(40);
         beats.answered(id, later);
         assert_eq!(beats.next_wake(), Some(later));
         beats.take_due(later);
         beats.answered(id, later);
-        assert_eq!(beats.next_wake(), Some(start + INTERVAL / 2), "its place in the interval");
+        assert_eq!(beats.next_wake(), Some(start + INTERVAL / 2), "the node should be due at its offset");
         beats.hurry(id, later);
         assert_eq!(beats.next_wake(), Some(later + SLOT));
         assert_eq!(beats.take_due(later + SLOT), [id]);
-        assert!(beats.take_due(later + INTERVAL).is_empty(), "it is on the schedule once");
+        assert!(beats.take_due(later + INTERVAL).is_empty(), "the node should be scheduled only once");
     }
 
     proptest! {
@@ -214,8 +214,8 @@ mod tests {
                 for id in ids {
                     if let Some(before) = last.insert(id, at) {
                         let apart = at - before;
-                        prop_assert!(apart >= delay(id), "asked again before its answer");
-                        prop_assert!(apart <= delay(id) + INTERVAL + SLOT, "left out for {apart:?}");
+                        prop_assert!(apart >= delay(id), "polled again before the previous response");
+                        prop_assert!(apart <= delay(id) + INTERVAL + SLOT, "not polled for {apart:?}");
                     }
                 }
             }

@@ -2,36 +2,36 @@ use cairn_proto::ids::{BootId, SegmentId, SessionId};
 use cairn_proto::{WireRefusal, wire};
 use tonic::async_trait;
 
-/// Calls to storage nodes. Deadlines are the caller's.
+/// The RPCs that a master sends to storage nodes. The caller enforces timeouts.
 #[async_trait]
 pub trait NodeClient: Send + Sync {
-    /// Devices, boot and health of a node, without what the known version of them says.
+    /// Returns a node's devices, boot id and health. The response omits what is unchanged since `known_version`.
     async fn get_stats(
         &self,
         address: &str,
         request: wire::GetStatsRequest,
     ) -> Result<wire::GetStatsResponse, WireRefusal>;
 
-    /// Lets a session write there; answers for which life of the process.
+    /// Allows a session to write to the node. Returns the boot id for which the admission is valid.
     async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal>;
 
-    /// Ends a session there.
+    /// Revokes a session on the node.
     async fn revoke(&self, address: &str, order: wire::Order, session: SessionId) -> Result<(), WireRefusal>;
 
-    /// Deletes segments there, as far as they are there.
+    /// Deletes the node's chunks of `segments`. Missing chunks are ignored.
     async fn delete(&self, address: &str, order: wire::Order, segments: &[SegmentId]) -> Result<(), WireRefusal>;
 
-    /// Sealed segments, in id order.
+    /// Lists the node's sealed chunks in order of segment id.
     async fn list(
         &self,
         address: &str,
         request: wire::ListBlobsRequest,
     ) -> Result<wire::ListBlobsResponse, WireRefusal>;
 
-    /// Has all that is kept there verified at once.
+    /// Starts an immediate scrub of all chunks on the node.
     async fn start_scrub(&self, address: &str, order: wire::Order, bytes_per_second: u64) -> Result<(), WireRefusal>;
 
-    /// Has a chunk made there, durably; tells how far it is on the way.
+    /// Rebuilds a chunk durably on the node, calling `progress` with each progress report.
     async fn rebuild(
         &self,
         address: &str,

@@ -1,19 +1,19 @@
 use cairn_proto::wire::Device;
 
-/// Room on the devices of one node.
+/// The capacity and free space of one node's devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(clippy::struct_field_names, reason = "names end in their unit")]
 pub(super) struct DeviceRoom {
-    /// What they may hold in all.
+    /// Total capacity of all devices.
     pub(super) limit_bytes: u64,
-    /// What is free on all of them.
+    /// Total free space on all devices.
     pub(super) free_bytes: u64,
-    /// What is free on the one that has most: a chunk lies whole on one device.
+    /// The largest free space on a single device. A chunk must fit on one device.
     pub(super) largest_bytes: u64,
 }
 
 impl DeviceRoom {
-    /// What is not used, and will not be by what is reserved on their node.
+    /// Computes the space on `devices` after subtracting the node's `reserved_bytes`.
     pub(super) fn of(devices: &[Device], reserved_bytes: u64) -> Self {
         let mut room = Self::default();
         for (device, reserved_bytes) in devices.iter().zip(shares(devices, reserved_bytes)) {
@@ -26,7 +26,7 @@ impl DeviceRoom {
     }
 }
 
-/// Names on each device its part of what is reserved on their node.
+/// Sets each device's `reserved_bytes` to its share of the node's reservation.
 pub(super) fn reserve(devices: &mut [Device], reserved_bytes: u64) {
     let shares: Vec<u64> = shares(devices, reserved_bytes).collect();
     for (device, share) in devices.iter_mut().zip(shares) {
@@ -34,13 +34,13 @@ pub(super) fn reserve(devices: &mut [Device], reserved_bytes: u64) {
     }
 }
 
-/// What is reserved on a node, shared out. It is the node that chooses the device of a chunk, by what is free: so each is
-/// taken to give its part of that. What rounding leaves is the first one's.
+/// Splits a node's reservation among its devices in proportion to their free space, because the node chooses a chunk's
+/// device by free space. The rounding remainder goes to the first device.
 fn shares(devices: &[Device], reserved_bytes: u64) -> impl Iterator<Item = u64> {
     let all_free = devices.iter().map(|device| u128::from(free(device))).sum::<u128>().max(1);
     let part = move |device: &Device| {
         let part = u128::from(reserved_bytes) * u128::from(free(device)) / all_free;
-        u64::try_from(part).expect("a part of what is reserved")
+        u64::try_from(part).expect("a share never exceeds the reservation")
     };
     let rest = reserved_bytes - devices.iter().map(part).sum::<u64>();
     let rests = std::iter::once(rest).chain(std::iter::repeat(0));
@@ -94,7 +94,7 @@ mod tests {
             prop_assert_eq!(sum, u128::from(bytes));
             let free_in_all: u128 = all.iter().map(|device| u128::from(free(device))).sum();
             if u128::from(bytes) <= free_in_all {
-                // The first takes what rounding leaves: less than one byte for each device.
+                // The first device gets the rounding remainder, which is less than one byte per device.
                 let over = all.iter().map(|device| device.reserved_bytes.saturating_sub(free(device))).max();
                 prop_assert!(over.unwrap_or(0) <= all.len() as u64);
             }

@@ -1,4 +1,4 @@
-//! What happened to each node, kept on record for people.
+//! The persistent event log of each node, which `cairn node events` shows to operators.
 
 mod conditions;
 mod event_log;

@@ -12,13 +12,13 @@ use tonic::{Status, async_trait};
 
 use super::NodeClient;
 
-/// Addresses whose connections are kept; with more, all are dropped and made anew.
+/// Maximum number of cached connections. When it is reached, the whole cache is cleared.
 const CONNECTIONS_LIMIT: usize = 4096;
 
-/// A node that rebuilds a chunk tells how far it is more often than this.
+/// Timeout between the progress reports of a rebuild. A healthy node reports more often than this.
 const REBUILD_SILENCE: Duration = Duration::from_secs(10);
 
-/// Calls over gRPC, one connection for each node.
+/// The gRPC implementation of [`NodeClient`], with one connection per node.
 #[derive(Debug)]
 pub struct GrpcNodeClient {
     connector: Arc<dyn Connector>,
@@ -26,7 +26,7 @@ pub struct GrpcNodeClient {
 }
 
 impl GrpcNodeClient {
-    /// Nothing is connected before the first call.
+    /// Creates a client. Connections are opened on first use.
     pub fn new(connector: Arc<dyn Connector>) -> Self {
         Self { connector, connections: Mutex::default() }
     }
@@ -95,7 +95,7 @@ impl NodeClient for GrpcNodeClient {
         request: wire::RebuildChunkRequest,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal> {
-        let silent = |_| Status::deadline_exceeded(format!("silent for {} s", REBUILD_SILENCE.as_secs()));
+        let silent = |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_SILENCE.as_secs()));
         let mut client = self.at(address)?;
         let mut answers = timeout(REBUILD_SILENCE, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
         while let Some(answer) = timeout(REBUILD_SILENCE, answers.message()).await.map_err(silent)?? {
@@ -105,6 +105,6 @@ impl NodeClient for GrpcNodeClient {
                 return Ok(chunk);
             }
         }
-        Err(Status::internal("the answer ended before the chunk was there").into())
+        Err(Status::internal("the response ended before the rebuild finished").into())
     }
 }

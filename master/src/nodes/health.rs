@@ -6,88 +6,89 @@ use cairn_proto::late_node;
 use cairn_proto::wire::{self, Device, NodeState};
 use tokio::time::Instant;
 
-/// When silence means what.
+/// The heartbeat interval and failure detection timeouts for nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeTiming {
-    /// Time from one heartbeat to the next.
+    /// Interval between heartbeats.
     pub heartbeat: Duration,
-    /// Silence after which nothing new is placed on a node.
+    /// Time without a response after which no new chunks are placed on a node.
     pub suspect: Duration,
-    /// Silence after which its chunks count as missing.
+    /// Time without a response after which a node's chunks count as missing.
     pub dead: Duration,
 }
 
-/// What heartbeats say of a node.
+/// A node's health, as observed through heartbeats.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Health {
-    /// When it last answered, or the election or its joining if that was later.
+    /// Time of the node's last response, its join, or the election, whichever is latest.
     last_heard: Instant,
-    /// It failed to answer since; nothing new is placed on it until it answers.
+    /// Whether a request has failed since the last response. If so, no new chunks are placed on the node.
     failing: bool,
-    /// It announced a clean stop, and the process that did is still the current one.
+    /// Whether the node's current process has announced a clean shutdown.
     leaving: bool,
-    /// What it said of itself; `None` before its first answer.
+    /// The node's latest stats, or `None` before its first response.
     stats: Option<Stats>,
 }
 
-/// What a node says of itself.
+/// The stats that a node reports in a heartbeat response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stats {
-    /// Version of its program.
+    /// The node's software version.
     pub program: String,
-    /// Its disks.
+    /// The node's storage devices.
     pub devices: Vec<Device>,
-    /// Why it takes no writes; empty when it does.
+    /// The reason why the node refuses writes. Empty if it accepts writes.
     pub refusing_writes: String,
-    /// What changes all the time.
+    /// The stats that every heartbeat response includes.
     pub moving: MovingStats,
-    /// Some of its chunks that have missing or corrupt cells.
+    /// A subset of the node's chunks with missing or corrupt cells.
     pub damaged_chunks: Arc<[DamagedChunk]>,
-    /// By which the node names what it said of devices, writes and damage; 0 once that is not all here any more.
+    /// The node's version number for its devices, write status and damaged chunks. Reset to 0 when this copy is
+    /// modified locally, which requests a full response.
     pub version: u64,
 }
 
-/// What a node says anew with every heartbeat.
+/// Frequently changing stats, which a node sends in every heartbeat response.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MovingStats {
-    /// Sealed chunks there, needed or not.
+    /// Number of sealed chunks on the node, including garbage.
     pub sealed_chunks: u64,
-    /// How it verifies what it keeps.
+    /// Progress and results of the node's scrub.
     pub scrub: wire::ScrubStatus,
-    /// What clients read and wrote there.
+    /// Bytes that clients have read from and written to the node.
     pub traffic: wire::Traffic,
 }
 
-/// A chunk of which its node says that cells are missing or corrupt.
+/// A chunk that has missing or corrupt cells, or is absent from its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DamagedChunk {
-    /// Its segment.
+    /// The segment that the chunk belongs to.
     pub segment: SegmentId,
-    /// Its place in every row.
+    /// Index of the chunk within its segment.
     pub chunk: usize,
 }
 
 impl Health {
-    /// A node that is given the benefit of the doubt from `now` on.
+    /// Creates the health of a node that has not responded yet. Its timeouts start at `now`.
     pub fn new(now: Instant) -> Self {
         Self { last_heard: now, failing: false, leaving: false, stats: None }
     }
 
-    /// The process it was heard from has joined once more.
+    /// Restarts the timeouts when the same process joins again, and keeps its stats.
     #[must_use]
     pub fn joins_again(self, now: Instant) -> Self {
         Self { last_heard: now, ..self }
     }
 
-    /// It answered.
+    /// Records a heartbeat response with full stats.
     pub fn heard(&mut self, now: Instant, stats: Stats) {
         self.last_heard = now;
         self.failing = false;
         self.stats = Some(stats);
     }
 
-    /// It answered that nothing of what it once said under this version has changed. Nothing is heard if that is not
-    /// what is known of it any more.
+    /// Records a heartbeat response that omits the stats that are unchanged since `version`. Ignores the response if
+    /// the cached stats have a different version.
     pub fn heard_unchanged(&mut self, now: Instant, version: u64, moving: MovingStats) {
         if let Some(stats) = self.stats.as_mut().filter(|stats| stats.version == version) {
             stats.moving = moving;
@@ -96,43 +97,44 @@ impl Health {
         }
     }
 
-    /// By what it names all that is known of it; 0 if it has to say everything.
+    /// Returns the version of the cached stats, or 0 if the node must send them in full.
     pub fn known_version(&self) -> u64 {
         self.stats.as_ref().map_or(0, |stats| stats.version)
     }
 
-    /// It did not answer, or not in time.
+    /// Records a request that failed or timed out.
     pub fn missed(&mut self) {
         self.failing = true;
     }
 
-    /// It announced that it stops.
+    /// Records that the node announced its shutdown.
     pub fn leaves(&mut self) {
         self.leaving = true;
     }
 
-    /// Another process answers than the one that announced its stop.
+    /// Clears an announced shutdown, because a new process responds.
     pub fn is_back(&mut self) {
         self.leaving = false;
     }
 
-    /// Whether it has not answered yet, and is not late: what is recorded of it counts as long as nothing worse is known.
+    /// Returns true if the node's first response is still pending and not overdue. Until then, its `recorded` state
+    /// remains valid.
     pub fn is_awaited(&self, recorded: NodeState, now: Instant, timing: &NodeTiming) -> bool {
         let patience = if recorded == NodeState::Dead { timing.dead } else { timing.suspect };
         self.stats.is_none() && !self.leaving && self.silence(now) < patience
     }
 
-    /// Whether it announced that it stops.
+    /// Returns true if the node has announced its shutdown.
     pub fn is_leaving(&self) -> bool {
         self.leaving
     }
 
-    /// What it last said of itself.
+    /// Returns the node's latest stats, or `None` before its first response.
     pub fn stats(&self) -> Option<&Stats> {
         self.stats.as_ref()
     }
 
-    /// A chunk of it was put right since it last answered.
+    /// Removes a repaired chunk from the cached stats, and requests full stats with the next heartbeat.
     pub fn mended(&mut self, segment: SegmentId) {
         if let Some(stats) = &mut self.stats {
             stats.damaged_chunks =
@@ -141,13 +143,13 @@ impl Health {
         }
     }
 
-    /// How long it has not answered.
+    /// Returns the time since the node's last response.
     pub fn silence(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.last_heard)
     }
 
-    /// What it is now, given what an administrator wants it to be. Active only once it has answered: whoever is told
-    /// that a node is active may place chunks on it.
+    /// Returns the node's current state, given its `intended` state. A node is active only after its first response,
+    /// because callers may place chunks on an active node.
     pub fn state(&self, intended: NodeState, now: Instant, timing: &NodeTiming) -> NodeState {
         let silent = self.silence(now);
         if intended == NodeState::Removed {
@@ -163,7 +165,7 @@ impl Health {
         }
     }
 
-    /// Why nothing new is placed on it; `None` when it may be.
+    /// Returns the reason why no new chunks may be placed on the node, or `None` if they may.
     pub fn why_not_placeable(&self, state: NodeState) -> Option<String> {
         if state == NodeState::Suspect && self.stats.is_none() {
             return Some(late_node::NOT_HEARD_YET.to_owned());
@@ -214,7 +216,11 @@ mod tests {
     fn silence_makes_a_node_suspect_and_then_dead() {
         let start = Instant::now();
         let mut health = Health::new(start);
-        assert_eq!(health.state(NodeState::Active, start, &TIMING), NodeState::Suspect, "never heard");
+        assert_eq!(
+            health.state(NodeState::Active, start, &TIMING),
+            NodeState::Suspect,
+            "the node has not responded yet"
+        );
         health.heard(start, stats(""));
         let state =
             |health: &Health, seconds| health.state(NodeState::Active, start + Duration::from_secs(seconds), &TIMING);
@@ -238,7 +244,7 @@ mod tests {
         health.heard_unchanged(later, health.known_version(), moving(7));
         assert_eq!((health.stats().unwrap().moving.sealed_chunks, health.silence(later)), (7, Duration::ZERO));
         health.mended(SegmentId::generate());
-        assert_eq!(health.known_version(), 0, "what was said last is not all there any more");
+        assert_eq!(health.known_version(), 0, "locally modified stats must be requested again");
     }
 
     #[test]

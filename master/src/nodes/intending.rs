@@ -9,13 +9,13 @@ use super::{Intent, Member, decide_intent};
 use crate::failure::Failure;
 
 impl Nodes {
-    /// Sets what a node is to be. When this returns, the record is durable.
+    /// Sets a node's intended state. The record is durable when this returns.
     pub async fn set_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
         let _writing = self.writing.lock().await;
         self.intend(id, intent).await
     }
 
-    /// Takes a maintenance that is over from the record, unless another was asked for meanwhile.
+    /// Returns a node to service if its maintenance has expired and was not renewed in the meantime.
     pub(super) async fn end_maintenance(&self, id: NodeId) -> Result<(), Failure> {
         let _writing = self.writing.lock().await;
         if self.table.get(id).is_some_and(|member| member.maintenance_is_over(self.clock.now())) {
@@ -26,7 +26,7 @@ impl Nodes {
 
     async fn intend(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
         loop {
-            let unknown = || Refusal::InvalidRequest { why: format!("no node {id}") };
+            let unknown = || Refusal::InvalidRequest { why: format!("unknown node {id}") };
             let recorded = self.recorded(id)?.ok_or_else(unknown)?;
             let node = decide_intent(&recorded.record, intent, self.clock.unix_ms())?;
             if node != recorded.record {
@@ -35,29 +35,29 @@ impl Nodes {
                 }
                 fail_point!("node-intent-recorded");
                 let intended = node.intended_state.as_str_name();
-                tracing::info!(node = %node.name, id = %node.id, intended, "a node is to be something else");
+                tracing::info!(node = %node.name, id = %node.id, intended, "changed a node's intended state");
             }
             self.table.intend(node, self.clock.now(), self.clock.unix_ms());
             return Ok(self.info(id).ok_or_else(unknown)?);
         }
     }
 
-    /// Whether an open write has a place on a node.
+    /// Returns true if an open write has space reserved on the node.
     pub fn has_open_writes(&self, id: NodeId) -> bool {
         self.transactions.reserved_bytes(id) > 0
     }
 
-    /// Open writes with a place on a node.
+    /// Returns the number of open writes that target the node.
     pub fn open_writes(&self, id: NodeId) -> usize {
         self.transactions.count_at(id)
     }
 
-    /// What a node is now.
+    /// Returns a node's current state.
     pub fn state_of(&self, member: &Member) -> NodeState {
         member.state(self.clock.now(), &self.timing)
     }
 
-    /// Takes the removal of a node back: its record says again what it said before.
+    /// Reverts the removal of a node by restoring the intended state in `before`.
     pub async fn reinstate(&self, before: &Node) -> Result<(), Failure> {
         let _writing = self.writing.lock().await;
         while let Some(recorded) = self.recorded(before.id)? {
@@ -74,7 +74,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Log index of the last write of a node's record, with the record.
+    /// Returns the log index of the last write to a node's record, and the record.
     pub fn record_of(&self, id: NodeId) -> Result<Option<(u64, Node)>, Failure> {
         Ok(self.recorded(id)?.map(|found| (found.version, found.record)))
     }

@@ -4,32 +4,32 @@ use cairn_proto::records::Node;
 use cairn_proto::wire::{Maintenance, NodeState};
 use cairn_proto::{Refusal, wire};
 
-/// Longest maintenance that is believed.
+/// Maximum duration of a maintenance.
 const MAINTENANCE_LIMIT: Duration = Duration::from_hours(30 * 24);
 
-/// What a node is to be.
+/// A requested change of a node's intended state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
-    /// In service.
+    /// The node serves reads and writes.
     Active,
-    /// Read, and not written to.
+    /// The node serves reads but receives no new chunks.
     ReadOnly,
-    /// Perhaps away, and not missed, for so long.
+    /// The node may be offline for a limited time without triggering repairs.
     Maintenance {
-        /// From now on.
+        /// Length of the maintenance, starting now.
         duration: Duration,
     },
-    /// The same, announced by the node itself as it stops: over when its next process joins.
+    /// A maintenance that the node announces as it shuts down. It ends when the restarted node joins.
     Stop {
-        /// From now on.
+        /// Maximum length of the maintenance, starting now.
         duration: Duration,
     },
-    /// Emptied.
+    /// The node's chunks are moved to other nodes.
     Draining {
-        /// What lies there now.
+        /// Total size of the node's chunks at the start of the drain.
         bytes: u64,
     },
-    /// Out of the cluster for ever.
+    /// The node is permanently removed from the cluster.
     Removed,
 }
 
@@ -45,7 +45,7 @@ impl Intent {
     }
 }
 
-/// The record of a node that is to be something else, when the wall clock says `now_ms`.
+/// Returns the node's record with `intent` applied, or refuses an invalid transition. `now_ms` is the wall-clock time.
 pub fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Result<Node, Refusal> {
     let refused = |why: String| Err(Refusal::NodeRefused { why });
     let name = &recorded.name;
@@ -54,12 +54,12 @@ pub fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Result<Nod
             return Ok(recorded.clone());
         }
         (NodeState::Removed, _) => {
-            return refused(format!("{name} was removed for ever; wipe it to join as a new node"));
+            return refused(format!("{name} was permanently removed; wipe its data so that it can join as a new node"));
         }
         (NodeState::Draining, Intent::Maintenance { .. } | Intent::ReadOnly) => {
-            return refused(format!("{name} is draining; end that first: cairn node undrain {name}"));
+            return refused(format!("{name} is draining; cancel the drain first: cairn node undrain {name}"));
         }
-        // What an administrator wants goes on through a restart.
+        // A state that an administrator has set survives a restart.
         (NodeState::Draining | NodeState::ReadOnly, Intent::Stop { .. }) => return Ok(recorded.clone()),
         (NodeState::Maintenance, Intent::Stop { .. })
             if recorded.maintenance.is_some_and(|maintenance| !maintenance.until_joined) =>
@@ -80,7 +80,8 @@ pub fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Result<Nod
 fn checked(duration: Duration, now_ms: u64) -> Result<wire::Maintenance, Refusal> {
     if duration.is_zero() || duration > MAINTENANCE_LIMIT {
         let days = MAINTENANCE_LIMIT.as_secs() / 86_400;
-        return Err(Refusal::InvalidRequest { why: format!("a maintenance lasts up to {days} days") });
+        let why = format!("the maintenance duration must be greater than zero and at most {days} days");
+        return Err(Refusal::InvalidRequest { why });
     }
     let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     Ok(Maintenance { duration_ms, until_ms: now_ms.saturating_add(duration_ms), until_joined: false })

@@ -3,18 +3,18 @@ use cairn_proto::records::{NODE_LIST_LIMIT, NODE_TEXT_LIMIT_BYTES, Node};
 use cairn_proto::wire::NodeState;
 use cairn_proto::{Refusal, wire};
 
-/// What to do with a node that wants to join.
+/// The action to take for a join request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum JoinDecision {
-    /// Write this record.
+    /// Write this node record.
     Register(Node),
-    /// Write it only if nobody answers for the same node where the record says it is.
+    /// Write this node record only if the node no longer responds at its recorded address.
     RegisterUnlessAlive(Node),
-    /// The record says all of this already.
+    /// The stored record is already up to date.
     Known(Node),
 }
 
-/// Decides about a node that wants to join, given its record if it has one.
+/// Validates a join request against the cluster id and the node's existing record, and returns the action to take.
 pub fn decide_join(
     ours: ClusterId,
     theirs: Option<ClusterId>,
@@ -36,7 +36,10 @@ pub fn decide_join(
     node.devices = Vec::new();
     match recorded {
         Some(recorded) if recorded.intended_state == NodeState::Removed => {
-            let why = format!("node {} was removed from the cluster; wipe it to join as a new one", node.id);
+            let why = format!(
+                "node {} was removed from the cluster; wipe its data so that it can join as a new node",
+                node.id
+            );
             Err(Refusal::NodeRefused { why })
         }
         Some(recorded) if *recorded == node => Ok(JoinDecision::Known(node)),
@@ -50,15 +53,16 @@ fn checked(joining: wire::NodeInfo) -> Result<Node, Refusal> {
     let texts = node.locality.iter().flat_map(|label| [&label.key, &label.value]).chain([&node.name, &node.address]);
     for text in texts {
         if text.is_empty() || text.len() > NODE_TEXT_LIMIT_BYTES {
-            return Err(invalid(format!("a name, address or label of 1 to {NODE_TEXT_LIMIT_BYTES} bytes is needed")));
+            let why = format!("a node's name, address and labels must each be 1 to {NODE_TEXT_LIMIT_BYTES} bytes long");
+            return Err(invalid(why));
         }
     }
     if node.locality.len() > NODE_LIST_LIMIT || node.devices.len() > NODE_LIST_LIMIT {
-        return Err(invalid(format!("at most {NODE_LIST_LIMIT} labels and devices are kept")));
+        return Err(invalid(format!("a node can have at most {NODE_LIST_LIMIT} labels and {NODE_LIST_LIMIT} devices")));
     }
     let port_given = node.address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if !port_given {
-        return Err(invalid(format!("{:?} is no address: write host:port", node.address)));
+        return Err(invalid(format!("invalid node address {:?}; use host:port", node.address)));
     }
     Ok(node)
 }
@@ -123,7 +127,7 @@ mod tests {
         let mut info = joining();
         let recorded = registered(&info);
         info.incarnation = IncarnationId::generate().to_wire();
-        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("it is registered") };
+        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("expected `Register`") };
         assert_ne!(node.incarnation, recorded.incarnation);
     }
 
@@ -133,7 +137,7 @@ mod tests {
         let mut recorded = registered(&info);
         recorded.intended_state = NodeState::Draining;
         info.boot = BootId::generate().to_wire();
-        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("it is registered") };
+        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("expected `Register`") };
         assert_eq!(node.intended_state, NodeState::Draining);
         recorded.intended_state = NodeState::Removed;
         assert!(decide(Some(&recorded), &info).is_err());
@@ -146,13 +150,13 @@ mod tests {
         recorded.intended_state = NodeState::Maintenance;
         recorded.maintenance = Some(wire::Maintenance { duration_ms: 9, until_ms: 9, until_joined: true });
         let same = decide(Some(&recorded), &info).unwrap();
-        let JoinDecision::Register(node) = same else { panic!("its state is not recorded yet: {same:?}") };
+        let JoinDecision::Register(node) = same else { panic!("expected `Register`, got {same:?}") };
         assert_eq!(node.intended_state, NodeState::Maintenance);
         info.boot = BootId::generate().to_wire();
-        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("it is registered") };
+        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("expected `Register`") };
         assert_eq!((node.intended_state, node.maintenance), (NodeState::Active, None));
         recorded.maintenance = Some(wire::Maintenance { duration_ms: 9, until_ms: 9, until_joined: false });
-        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("it is registered") };
+        let Ok(JoinDecision::Register(node)) = decide(Some(&recorded), &info) else { panic!("expected `Register`") };
         assert_eq!((node.intended_state, node.maintenance), (NodeState::Maintenance, recorded.maintenance));
     }
 

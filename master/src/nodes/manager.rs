@@ -23,13 +23,15 @@ use crate::state::{State, Stored, encode};
 use crate::store::StoreSession;
 use crate::transactions::TransactionTable;
 
-/// How long the opening of a file waits, just after an election, until nodes have been heard.
+/// Maximum time that opening a file waits for the first round of heartbeats after an election.
 const FIRST_ROUND_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Why nothing is written to nodes while it is to be decided whether the state counts.
-const OLDER_STATE: &str = "all wait for a decision, since the masters' data is an older copy: cairn status";
+/// The reason given for refusing all placements while the metadata is an older copy.
+const OLDER_STATE: &str = "all nodes, because the masters' metadata is an older copy; see cairn status";
 
-/// Registers nodes and knows how they are.
+/// The elected master's registry of storage nodes and their health.
+///
+/// The operations that poll nodes or write their records are in the `membership` module.
 pub struct Nodes {
     pub(super) ledger: Ledger,
     pub(super) clock: Arc<dyn Clock>,
@@ -37,23 +39,23 @@ pub struct Nodes {
     pub(super) orders: Orders,
     pub(super) table: NodeTable,
     pub(super) first_round_done: watch::Sender<bool>,
-    /// To be asked before their time.
+    /// Nodes that have just joined and must be polled ahead of schedule.
     pub(super) newcomers: Newcomers,
     pub(super) transactions: Arc<TransactionTable>,
     admissions: Admissions,
     absent_chunks: parking_lot::Mutex<AbsentChunks>,
     /// For each node, the boot whose inventory the orphan sweep has compared with the records, or failed to list.
     pub(super) compared: parking_lot::Mutex<HashMap<NodeId, BootId>>,
-    /// The boot that each node had at the election.
+    /// The boot id of each node at the time of the election.
     pub(super) found_boots: HashMap<NodeId, BootId>,
-    /// Counts the segments whose places were corrected outside the repair job, which then scans the records again.
+    /// Number of segments whose places were corrected outside the repair job. A change triggers a new repair survey.
     relocations: AtomicU64,
-    /// Held while a node's record is changed.
+    /// Serializes changes to node records.
     pub(super) writing: Mutex<()>,
 }
 
 impl Nodes {
-    /// The nodes that an election found.
+    /// Creates the registry from the node records `found` at an election.
     pub fn new(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
@@ -83,12 +85,12 @@ impl Nodes {
         }
     }
 
-    /// The registered nodes.
+    /// Returns the table of nodes.
     pub fn table(&self) -> &NodeTable {
         &self.table
     }
 
-    /// Chunks that records name at nodes which do not have them.
+    /// Locks and returns the table of chunks that are recorded on a node but absent there.
     pub fn absent_chunks(&self) -> MutexGuard<'_, AbsentChunks> {
         self.absent_chunks.lock()
     }
@@ -98,23 +100,23 @@ impl Nodes {
         self.relocations.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns the number of such corrections in this election.
+    /// Returns the number of segments whose places were corrected since the election.
     pub fn relocations(&self) -> u64 {
         self.relocations.load(Ordering::SeqCst)
     }
 
-    /// Orders to them.
+    /// Returns the sender of commands to nodes.
     pub fn orders(&self) -> &Orders {
         &self.orders
     }
 
-    /// Which sessions they admitted.
+    /// Returns the sessions that each node has admitted.
     pub fn admissions(&self) -> &Admissions {
         &self.admissions
     }
 
-    /// Takes note that a node stops, perhaps for a planned maintenance; one that another life of it has replaced is a
-    /// success.
+    /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the
+    /// node's current boot.
     pub async fn leave(&self, id: NodeId, boot: BootId, maintenance: Option<Duration>) -> Result<(), Failure> {
         if self.table.get(id).is_none_or(|member| member.boot() != boot) {
             return Ok(());
@@ -126,7 +128,7 @@ impl Nodes {
         self.record_state(id).await
     }
 
-    /// Writes the record of a node whose state is another than it says.
+    /// Writes a node's current state to its record if the two differ.
     pub(super) async fn record_state(&self, id: NodeId) -> Result<(), Failure> {
         let _writing = self.writing.lock().await;
         loop {
@@ -140,14 +142,14 @@ impl Nodes {
             }
             let node = Node { state, ..before.record.clone() };
             if self.write(&node, recorded.as_ref()).await? {
-                tracing::info!(node = %node.name, id = %node.id, state = state.as_str_name(), "node changed");
+                tracing::info!(node = %node.name, id = %node.id, state = state.as_str_name(), "node state changed");
                 self.table.update(id, |member| member.node.state = state);
                 return Ok(());
             }
         }
     }
 
-    /// Every node but the removed.
+    /// Returns the ids of all nodes that are not removed.
     pub(super) fn registered(&self) -> Vec<NodeId> {
         self.pick_registered(|member| member.node.id)
     }
@@ -161,8 +163,8 @@ impl Nodes {
         Ok(State(view.as_ref()).node(id)?)
     }
 
-    /// Writes a record if it is still as it was read, and with it the events that this change is. `false`: it is not, and
-    /// a view from now on shows what it is.
+    /// Writes a node's record and the resulting events if the stored record still equals `read`. Returns false
+    /// otherwise, in which case a new view shows the current record.
     pub(super) async fn write(&self, node: &Node, read: Option<&Stored<Node>>) -> Result<bool, Failure> {
         let heard =
             |member: &Member| Heard { leaving: member.health.is_leaving(), joins_soon: member.boot() != node.boot };
@@ -179,7 +181,7 @@ impl Nodes {
         Ok(self.ledger.transact(plan).await?.result)
     }
 
-    /// Nodes that may be placed on, and the names of the others with the reason.
+    /// Returns the nodes that can receive new chunks, and a `name (reason)` text for each of the other nodes.
     pub fn candidates(&self) -> (Vec<Candidate>, Vec<String>) {
         if self.orders.guard().is_older() {
             return (Vec::new(), vec![OLDER_STATE.to_owned()]);
@@ -197,29 +199,29 @@ impl Nodes {
         (candidates, missing)
     }
 
-    /// Why nothing new is placed on a node, if so.
+    /// Returns the reason why a node receives no new chunks, if any.
     pub fn why_unwritable(&self, member: &Member) -> Option<String> {
         member.health.why_not_placeable(member.state(self.clock.now(), &self.timing))
     }
 
-    /// Nodes that keep chunks of a segment, for the spread of one more.
+    /// Returns `nodes` as candidates without free space, so that placement can account for their failure domains.
     pub fn keepers(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
         nodes.into_iter().filter_map(|node| self.table.get(node)).map(|member| member.keeper()).collect()
     }
 
-    /// A node as clients and people see it.
+    /// Returns a node's information for clients and operators.
     pub fn info(&self, id: NodeId) -> Option<wire::NodeInfo> {
         let member = self.table.get(id)?;
         Some(member.info(self.transactions.reserved_bytes(id), self.clock.now(), &self.timing))
     }
 
-    /// Every node but the removed, as clients and people see it.
+    /// Returns the information of all nodes that are not removed.
     pub fn infos(&self) -> Vec<wire::NodeInfo> {
         let now = self.clock.now();
         self.pick_registered(|member| member.info(self.transactions.reserved_bytes(member.node.id), now, &self.timing))
     }
 
-    /// Every registered node and what it is now.
+    /// Returns all nodes, including removed ones, with their current states.
     pub fn members_with_state(&self) -> Vec<(Member, NodeState)> {
         let now = self.clock.now();
         let with_state = |member: Member| {
@@ -229,19 +231,19 @@ impl Nodes {
         self.table.all().into_iter().map(with_state).collect()
     }
 
-    /// Room for the chunks of new segments: on each node that takes them, what is free and the limit.
+    /// Returns the free space of each writable node and the capacity of each registered node.
     pub fn rooms(&self) -> (Vec<u64>, Vec<u64>) {
         let free = self.candidates().0.iter().map(|candidate| candidate.free_bytes).collect();
         (free, self.pick_registered(|member| member.room().0))
     }
 
-    /// Whether orders may be sent to a node now.
+    /// Returns true if the node is responsive, so that commands may be sent to it.
     pub fn answers(&self, id: NodeId) -> bool {
         let state = self.table.look(id, |member| member.state(self.clock.now(), &self.timing));
         state.is_some_and(can_be_ordered)
     }
 
-    /// Every node that orders may be sent to now.
+    /// Returns all responsive nodes.
     pub fn answering(&self) -> Vec<Node> {
         let (members, now) = (self.table(), self.clock.now());
         members.pick(|member| can_be_ordered(member.state(now, &self.timing)).then(|| member.node.clone()))
@@ -254,15 +256,15 @@ impl Nodes {
         self.table.look(place.node, |member| answers(member).then(|| member.node.clone())).flatten()
     }
 
-    /// Whether a node is registered and not removed.
+    /// Returns true if the node is registered and not removed.
     pub fn is_registered(&self, id: NodeId) -> bool {
         self.table.look(id, |member| member.node.intended_state != NodeState::Removed).unwrap_or(false)
     }
 
-    /// Lets a session write on a node, unless it may already; answers for which life of its process. A node that
-    /// fails is not placed on again before it answers a heartbeat.
+    /// Allows a session to write to a node, unless it is already admitted, and returns the node's boot id. After a
+    /// failure, the node receives no new chunks until it responds to a heartbeat.
     pub async fn admit(&self, session: SessionId, id: NodeId) -> Result<BootId, OrderError> {
-        let gone = || OrderError::Refused(Refusal::InvalidRequest { why: format!("node {id} is gone") }.into());
+        let gone = || OrderError::Refused(Refusal::InvalidRequest { why: format!("unknown node {id}") }.into());
         let member = self.table.get(id).ok_or_else(gone)?;
         if self.admissions.has(session, id, member.boot()) {
             return Ok(member.boot());
@@ -274,35 +276,35 @@ impl Nodes {
                 self.table.update(id, |member| member.answers_as(*boot));
             }
             Err(error) => {
-                tracing::warn!(node = %member.node.name, %session, %error, "node does not admit a session");
+                tracing::warn!(node = %member.node.name, %session, %error, "cannot admit a session on a node");
                 self.table.update(id, |member| member.health.missed());
             }
         }
         admitted
     }
 
-    /// Whether nothing may be deleted, rebuilt or moved: some node found at the election has not been asked yet what it was told of
-    /// the masters' state, or was told of a newer one.
+    /// Returns true if no chunk may be deleted, rebuilt or moved. That is the case until every node has been polled
+    /// once after the election, and while a node has seen newer metadata than this master has.
     pub fn are_held(&self) -> bool {
         !self.is_first_round_done() || self.orders.guard().is_older()
     }
 
-    /// Whether every node found at the election has been polled once.
+    /// Returns true once every node found at the election has been polled.
     pub fn is_first_round_done(&self) -> bool {
         *self.first_round_done.borrow()
     }
 
-    /// Whether a client has reported the transaction as open.
+    /// Returns true if a client has reported the transaction as open.
     pub fn is_open(&self, transaction: TransactionId) -> bool {
         self.transactions.get(transaction).is_some()
     }
 
-    /// Waits until every node found at the election has been asked once.
+    /// Waits until every node found at the election has been polled once, or until a timeout.
     pub async fn first_round(&self) {
         let mut done = self.first_round_done.subscribe();
         let waited = tokio::time::timeout(FIRST_ROUND_DEADLINE, done.wait_for(|done| *done)).await;
         if waited.is_err() {
-            tracing::warn!("nodes have not been heard yet since the election");
+            tracing::warn!("timed out waiting for the first node heartbeats after the election; continuing");
         }
     }
 }

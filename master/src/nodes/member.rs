@@ -10,51 +10,52 @@ use super::events::Conditions;
 use super::health::{Health, NodeTiming};
 use crate::scheduler::Candidate;
 
-/// A node that refuses writes with less room than this is full. Nodes refuse before their last MiB is used.
+/// A node that refuses writes and has less free space than this counts as full. Nodes refuse writes before their last
+/// MiB is used.
 const FULL_BELOW_BYTES: u64 = 2 << 20;
 
-/// A registered node: its record, and what heartbeats say.
+/// A registered node: its record and its health.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Member {
-    /// As it stands in the replicated state, but for the boot, which a heartbeat may know better.
+    /// The node's replicated record. Only `boot` may be newer, if a heartbeat has reported a restart.
     pub node: Node,
-    /// What heartbeats say.
+    /// The node's health, as observed through heartbeats.
     pub health: Health,
-    /// When its maintenance is over, by the monotonic clock of this master.
+    /// The end of the node's maintenance, on this master's monotonic clock.
     pub maintenance_ends: Option<Instant>,
-    /// Which conditions were last compared with its events, and when.
+    /// The conditions last compared with the node's event log, and the time of that comparison.
     pub(super) noted: Option<(Conditions, Instant)>,
 }
 
 impl Member {
-    /// A node as its record is read or written at `now`, when the wall clock says `unix_ms`.
+    /// Creates a member from its record. `now` and `unix_ms` are the current monotonic and wall-clock times.
     pub fn new(node: Node, health: Health, now: Instant, unix_ms: u64) -> Self {
         let maintenance_ends = node.maintenance.map(|maintenance| now + rest(&maintenance, unix_ms));
         Self { node, health, maintenance_ends, noted: None }
     }
 
-    /// What the node is now.
+    /// Returns the node's current state.
     pub fn state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
         self.health.state(self.intended(now), now, timing)
     }
 
-    /// What its record is to say: as before while this master has still to hear of it for the first time, or for the
-    /// first time in its new life.
+    /// Returns the state to store in the node's record. The recorded state is kept while the first response after an
+    /// election or a restart is pending.
     pub fn recordable_state(&self, now: Instant, timing: &NodeTiming) -> NodeState {
         if self.health.is_awaited(self.node.state, now, timing) { self.node.state } else { self.state(now, timing) }
     }
 
-    /// What it is to be now: a maintenance that is over binds nobody, although its record still stands.
+    /// Returns the effective intended state. An expired maintenance counts as active even before the record is updated.
     pub fn intended(&self, now: Instant) -> NodeState {
         if self.maintenance_is_over(now) { NodeState::Active } else { self.node.intended_state }
     }
 
-    /// Whether its record tells of a maintenance that is over.
+    /// Returns true if the record still shows a maintenance that has expired.
     pub fn maintenance_is_over(&self, now: Instant) -> bool {
         self.node.intended_state == NodeState::Maintenance && self.maintenance_ends.is_none_or(|ends| ends <= now)
     }
 
-    /// The node as clients and people see it.
+    /// Returns the node's information for clients and operators.
     pub fn info(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> wire::NodeInfo {
         let mut node = self.node.clone();
         node.state = self.state(now, timing);
@@ -66,7 +67,7 @@ impl Member {
         wire::NodeInfo { program, ..wire::NodeInfo::from(&node) }
     }
 
-    /// The node as the scheduler sees it, or why nothing new may be placed on it.
+    /// Returns the node as a placement candidate, or the reason why it cannot receive new chunks.
     pub fn candidate(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> Result<Candidate, String> {
         let room = DeviceRoom::of(self.devices(), reserved_bytes);
         let (free_bytes, largest_free_bytes) = match self.health.why_not_placeable(self.state(now, timing)) {
@@ -78,35 +79,35 @@ impl Member {
         Ok(Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality: self.locality() })
     }
 
-    /// How a refusal names it as one that nothing new may be placed on.
+    /// Formats the node's name and the reason why it is unwritable, for use in a refusal.
     pub fn missing(&self, why: &str) -> String {
         format!("{} ({why})", self.node.name)
     }
 
-    /// The node as one that keeps a chunk already, for the spread of the next.
+    /// Returns the node as a candidate without free space, so that placement can account for its failure domains.
     pub fn keeper(&self) -> Candidate {
         let (node, locality) = (self.node.id, self.locality());
         Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality }
     }
 
-    /// Its labels, widest failure domain first.
+    /// Returns the node's locality labels, widest failure domain first.
     pub fn locality(&self) -> Vec<(String, String)> {
         self.node.locality.iter().map(|label| (label.key.clone(), label.value.clone())).collect()
     }
 
-    /// Whether it would take writes if it had room: it serves, but not more than it holds.
+    /// Returns true if the node is active and refuses writes only because it lacks free space.
     fn is_full(&self, now: Instant, timing: &NodeTiming) -> bool {
         let refuses = self.health.stats().is_some_and(|stats| !stats.refusing_writes.is_empty());
         refuses && self.state(now, timing) == NodeState::Active && self.device_room().largest_bytes < FULL_BELOW_BYTES
     }
 
-    /// Room in all and room not used, over its devices.
+    /// Returns the capacity and the free space, summed over the node's devices.
     pub fn room(&self) -> (u64, u64) {
         let room = self.device_room();
         (room.limit_bytes, room.free_bytes)
     }
 
-    /// The same, and on one of them, before anything is reserved.
+    /// Returns the space on the node's devices, ignoring reservations.
     fn device_room(&self) -> DeviceRoom {
         DeviceRoom::of(self.devices(), 0)
     }
@@ -115,23 +116,24 @@ impl Member {
         self.health.stats().map_or(&[], |stats| &stats.devices)
     }
 
-    /// Where a chunk put on it now would lie.
+    /// Returns the node's id and current incarnation.
     pub fn place(&self) -> ChunkPlace {
         ChunkPlace { node: self.node.id, incarnation: self.node.incarnation }
     }
 
-    /// Whether a node that joins is the process, on the data and at the address, that this is.
+    /// Returns true if `joining` has the same boot id, incarnation and address as this member.
     pub fn is_same_life(&self, joining: &Node) -> bool {
         let known = &self.node;
         known.boot == joining.boot && known.incarnation == joining.incarnation && known.address == joining.address
     }
 
-    /// The life of its process.
+    /// Returns the boot id of the node's current process.
     pub fn boot(&self) -> BootId {
         self.node.boot
     }
 
-    /// This process answers for it now, perhaps before it has joined. That an earlier one stopped says nothing of it.
+    /// Records the boot id of the responding process, which may not have joined yet. A new boot clears the shutdown
+    /// that the previous process announced.
     pub fn answers_as(&mut self, boot: BootId) {
         if self.node.boot != boot {
             self.node.boot = boot;
@@ -140,8 +142,8 @@ impl Member {
     }
 }
 
-/// What is left of a maintenance for a master that learns of it now. A wall clock that is wrong ends it early, or has it
-/// last as long again at most.
+/// Returns the remaining time of a maintenance at the wall-clock time `unix_ms`. A wrong clock can end the maintenance
+/// early, or extend it by at most its original duration.
 fn rest(maintenance: &wire::Maintenance, unix_ms: u64) -> Duration {
     Duration::from_millis(maintenance.until_ms.saturating_sub(unix_ms).min(maintenance.duration_ms))
 }

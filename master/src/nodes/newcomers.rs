@@ -4,7 +4,7 @@ use cairn_proto::ids::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Nodes that have joined and are to be asked at once: at most as many as are registered.
+/// Nodes that have just joined and must be polled immediately. Bounded by the number of registered nodes.
 #[derive(Debug, Default)]
 pub(super) struct Newcomers {
     ids: Mutex<BTreeSet<NodeId>>,
@@ -12,13 +12,13 @@ pub(super) struct Newcomers {
 }
 
 impl Newcomers {
-    /// A node has joined.
+    /// Adds a node that has joined, and wakes the heartbeat loop.
     pub(super) fn add(&self, id: NodeId) {
         self.ids.lock().insert(id);
         self.arrival.notify_one();
     }
 
-    /// Those that have joined since the last call, once there are any.
+    /// Waits for a join, and returns the nodes that have joined since the last call.
     pub(super) async fn next(&self) -> BTreeSet<NodeId> {
         self.arrival.notified().await;
         std::mem::take(&mut *self.ids.lock())

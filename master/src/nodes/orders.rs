@@ -10,26 +10,26 @@ use super::{NodeClient, SegmentTokens};
 use crate::lineage::StateGuard;
 use crate::store::Epoch;
 
-/// How long a node has to admit a session: an open file waits for it.
+/// Timeout for admitting a session. It is short because a client is waiting to open a file.
 const ADMIT_DEADLINE: Duration = Duration::from_secs(1);
-/// A session that no client has: asks for the chunks of all.
+/// A reserved session id that selects the chunks of all sessions in a listing.
 pub const EVERY_SESSION: SessionId = SessionId(0);
-/// How long a node has to carry out an order of a background job.
+/// Timeout for the commands of background jobs.
 const JOB_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Why an order was not carried out, or is not known to have been.
+/// An error from a command to a node. Unless the node refused, the command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
 pub enum OrderError {
-    /// The node refused, or the call failed.
+    /// The node refused the command, or the RPC failed.
     #[error(transparent)]
     Refused(#[from] WireRefusal),
-    /// No answer in time.
-    #[error("no answer within {0:?}")]
+    /// The node did not respond in time.
+    #[error("no response within {0:?}")]
     Silent(Duration),
 }
 
-/// Orders of one elected master. Each carries who orders, so that nodes refuse the orders of its predecessors, and the
-/// life of the node's data that it is meant for.
+/// Sends the elected master's commands to nodes. Each command carries the master's epochs, so that nodes can refuse
+/// commands from earlier masters, and the node incarnation that it is meant for.
 #[derive(Clone)]
 pub struct Orders {
     client: Arc<dyn NodeClient>,
@@ -44,7 +44,7 @@ async fn within<T>(deadline: Duration, call: impl Future<Output = Result<T, Wire
 }
 
 impl Orders {
-    /// Orders under an epoch, and the cluster epoch of the state.
+    /// Creates a sender that uses `lease_epoch` and the cluster epoch from `guard`.
     pub fn new(
         client: Arc<dyn NodeClient>,
         cluster: ClusterId,
@@ -55,17 +55,17 @@ impl Orders {
         Self { client, cluster, lease_epoch, guard, tokens }
     }
 
-    /// What compares the state with what nodes were told.
+    /// Returns the guard that detects whether nodes have seen newer metadata than this master has.
     pub fn guard(&self) -> &Arc<StateGuard> {
         &self.guard
     }
 
-    /// What nodes let readers in by.
+    /// Returns the signer of the tokens that authorize reads on nodes.
     pub fn tokens(&self) -> &Arc<SegmentTokens> {
         &self.tokens
     }
 
-    /// The cluster.
+    /// Returns the cluster id.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -81,13 +81,15 @@ impl Orders {
         }
     }
 
-    /// An order that rests on the state at a log index.
+    /// Builds the header of a command that is based on the metadata at log index `record_version`.
     fn order_of(&self, node: &Node, record_version: u64) -> wire::Order {
         wire::Order { record_version, ..self.order(node) }
     }
 
-    /// Devices, boot and health of a node, without what this version of them says. A node of which nothing is known tells what
-    /// it was told of the masters' state; only then does it hear of this one's.
+    /// Requests a node's devices, boot id and health, omitting what is unchanged since `known_version`.
+    ///
+    /// With version 0, the node reports the last state mark that it received. This master sends its own mark only in
+    /// later requests, so that the old mark is read before it is overwritten.
     pub async fn get_stats(
         &self,
         node: &Node,
@@ -100,23 +102,23 @@ impl Orders {
         within(deadline, self.client.get_stats(&node.address, request)).await
     }
 
-    /// Lets a session write on a node; answers for which life of its process.
+    /// Allows a session to write to a node. Returns the boot id for which the admission is valid.
     pub async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, OrderError> {
         within(ADMIT_DEADLINE, self.client.admit(&node.address, self.order(node), session)).await
     }
 
-    /// Ends a session on a node.
+    /// Revokes a session on a node.
     pub async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), OrderError> {
         within(JOB_DEADLINE, self.client.revoke(&node.address, self.order(node), session)).await
     }
 
-    /// Deletes segments on a node, as the state at log index `decided_at` says. What was rebuilt there on the order of a
-    /// later state stays.
+    /// Deletes a node's chunks of `segments`, based on the metadata at log index `decided_at`. The node keeps chunks
+    /// that were rebuilt for a later log index.
     pub async fn delete(&self, node: &Node, segments: &[SegmentId], decided_at: u64) -> Result<(), OrderError> {
         within(JOB_DEADLINE, self.client.delete(&node.address, self.order_of(node, decided_at), segments)).await
     }
 
-    /// Sealed segments of a session on a node, or of [`EVERY_SESSION`].
+    /// Lists a node's sealed chunks of one session, or of [`EVERY_SESSION`].
     pub async fn list(
         &self,
         node: &Node,
@@ -127,7 +129,7 @@ impl Orders {
         self.list_as(node, session, start_after, limit, false).await
     }
 
-    /// Sealed segments of all sessions on a node, with the commits that their writers were about to send.
+    /// Lists a node's sealed chunks of all sessions, with the commits that their writers were about to send.
     pub async fn list_with_commits(
         &self,
         node: &Node,
@@ -155,13 +157,12 @@ impl Orders {
         within(JOB_DEADLINE, self.client.list(&node.address, request)).await
     }
 
-    /// Has a node verify all that it keeps.
+    /// Starts a scrub of all chunks on a node.
     pub async fn start_scrub(&self, node: &Node, bytes_per_second: u64, deadline: Duration) -> Result<(), OrderError> {
         within(deadline, self.client.start_scrub(&node.address, self.order(node), bytes_per_second)).await
     }
 
-    /// Has a node make a chunk of a segment from others, as the state at log index `decided_at` says; answers the chunk as
-    /// it is there.
+    /// Rebuilds a chunk on a node, based on the metadata at log index `decided_at`. Returns the chunk as stored.
     pub async fn rebuild(
         &self,
         node: &Node,

@@ -6,40 +6,41 @@ use cairn_proto::wire::NodeState;
 
 use super::{Member, Nodes};
 
-/// What has become of a place where a chunk lies.
+/// The availability of the chunks stored on one incarnation of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PlaceState {
-    /// It can be read, or soon again.
+    /// The chunks are readable, or are expected to be readable again soon.
     Present,
-    /// It can be read, and its node is to be emptied.
+    /// The chunks are readable, and the node is draining.
     Leaving,
-    /// Its node is dead, and may come back.
+    /// The node is dead but may return.
     Away,
-    /// Its node is dead for longer than the grace or replaced, removed, or has lost that life of its data.
+    /// The node was removed, replaced or wiped, died while draining, or has been dead beyond the grace period.
     Gone,
 }
 
 impl PlaceState {
-    /// Whether what lies there can be read.
+    /// Returns true if the chunks at this place can be read.
     pub fn is_readable(self) -> bool {
         matches!(self, Self::Present | Self::Leaving)
     }
 }
 
-/// How the data of every registered node stands: whoever sees it change looks at what lies there.
+/// A snapshot of the place states of all nodes. The repair job surveys the segments whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PlaceStates {
-    /// Of each, in one order.
+    /// The place and state of each node, sorted by node id.
     pub places: Vec<(ChunkPlace, PlaceState)>,
-    /// How often it was changed what a node is to be. One that was emptied, used again and is emptied once more stands as
-    /// before, and has other chunks.
+    /// Number of changes to any node's intended state. It reveals a node that was drained, used again and is draining
+    /// once more: such a node has the same state as before, but different chunks.
     pub intents: u64,
 }
 
 impl Nodes {
-    /// What has become of a place, when a dead node may be away for `grace`. Nobody waits for a node that was to be
-    /// emptied, nor for one in whose stead another serves, under its name at its address; a maintenance stands for the grace
-    /// as long as it lasts.
+    /// Returns the state of a place, where a dead node may stay away for `grace`.
+    ///
+    /// A dead node is gone immediately if it was draining, or if another node serves under its name and address. A
+    /// maintenance extends the grace period until the maintenance ends.
     pub fn place_state(&self, place: ChunkPlace, grace: Duration) -> PlaceState {
         let look = |member: &Member| {
             let place_state = self.state_of_data(member, grace);
@@ -53,7 +54,7 @@ impl Nodes {
         }
     }
 
-    /// The state of what lies on a node now, whoever else serves.
+    /// Returns the state of a node's current place, without checking whether another node has replaced it.
     fn state_of_data(&self, member: &Member, grace: Duration) -> PlaceState {
         let now = self.clock.now();
         match member.state(now, &self.timing) {
@@ -66,7 +67,7 @@ impl Nodes {
         }
     }
 
-    /// For how long a silent node is waited for yet.
+    /// Returns how much longer to wait for an unresponsive node before its chunks are rebuilt.
     fn patience(&self, member: &Member, grace: Duration) -> Duration {
         let now = self.clock.now();
         let grace = (self.timing.dead + grace).saturating_sub(member.health.silence(now));
@@ -76,16 +77,16 @@ impl Nodes {
         grace.max(maintenance.unwrap_or_default())
     }
 
-    /// Where nodes serve.
+    /// Returns the names and addresses of all nodes that are neither dead nor removed.
     fn taken_seats(&self) -> HashSet<Seat> {
         let now = self.clock.now();
         let serves = |member: &Member| !matches!(member.state(now, &self.timing), NodeState::Dead | NodeState::Removed);
         self.table.pick(|member| serves(member).then(|| Seat::of(member)))
     }
 
-    /// The state of every registered node's data.
+    /// Returns the place states of all nodes.
     pub fn place_states(&self, grace: Duration) -> PlaceStates {
-        // Counted first: what is changed meanwhile is a change that the next look sees.
+        // Read the counter first, so that a concurrent change is detected by the next call.
         let intents = self.table.intents();
         let looked_at: Vec<_> = self.table.pick(|member| {
             let place_state = self.state_of_data(member, grace);
@@ -100,7 +101,7 @@ impl Nodes {
         PlaceStates { places: places.collect(), intents }
     }
 
-    /// How long the first of the dead nodes that may come back is waited for yet.
+    /// Returns the time until the grace period of the first dead node expires, if any node is away.
     pub fn shortest_patience(&self, grace: Duration) -> Option<Duration> {
         let is_away = |member: &Member| self.state_of_data(member, grace) == PlaceState::Away;
         let patience: Vec<Duration> = self.table.pick(|member| is_away(member).then(|| self.patience(member, grace)));
@@ -108,7 +109,7 @@ impl Nodes {
     }
 }
 
-/// What a node that is set up anew on an empty disk has in common with the one before.
+/// A node's name and address, which a replacement node on an empty disk shares with its predecessor.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Seat {
     name: String,

@@ -14,13 +14,13 @@ use super::health::{DamagedChunk, MovingStats, Stats};
 use super::manager::Nodes;
 use super::{Member, OrderError};
 
-/// Damaged chunks that are kept of one answer; a node names the others once these are repaired.
+/// Maximum number of damaged chunks kept from one response. A node reports the rest once these are repaired.
 const DAMAGED_CHUNKS_LIMIT: usize = 256;
 
-/// What a node answered.
+/// A validated heartbeat response.
 enum HeartbeatReply {
     Anew(BootId, Stats),
-    /// Nothing has changed but what changes all the time.
+    /// Only the frequently changing stats were sent. The rest is unchanged since `version`.
     Unchanged {
         version: u64,
         moving: MovingStats,
@@ -28,8 +28,8 @@ enum HeartbeatReply {
 }
 
 impl Nodes {
-    /// Asks every node how it is, over and over, until told to stop. A node that is slow to answer is not asked again
-    /// before it has answered or its time is over, and holds up no other.
+    /// Polls every node with heartbeat requests until `stop` is cancelled. Each node has at most one request in flight,
+    /// and a slow node does not delay the others.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut asking: JoinSet<NodeId> = JoinSet::new();
         let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
@@ -49,7 +49,7 @@ impl Nodes {
                         first_round.remove(&id);
                     }
                     Err(error) => {
-                        tracing::error!(%error, "a heartbeat ended early");
+                        tracing::error!(%error, "heartbeat task failed");
                         beats.all_answered(self.clock.now());
                         first_round.clear();
                     }
@@ -71,14 +71,14 @@ impl Nodes {
                     id
                 });
             } else {
-                // Its removal may still be taken back.
+                // Keep a removed node on the schedule, because the removal may still be reverted.
                 beats.answered(id, now);
             }
         }
     }
 
-    /// Keeps the records of the nodes in step with what heartbeats say, until told to stop. Apart from the heartbeats,
-    /// so that a slow commit makes no node look silent.
+    /// Updates the node records from the heartbeat results until `stop` is cancelled. Runs separately from the
+    /// heartbeats, so that a slow commit does not make a node appear unresponsive.
     pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,7 +90,7 @@ impl Nodes {
         }
     }
 
-    /// Asks every node once and records what that changes.
+    /// Polls every node once and records the resulting changes.
     #[cfg(test)]
     pub(crate) async fn round(&self) {
         let ids: Vec<NodeId> = self.table.pick(|member| Some(member.node.id));
@@ -99,13 +99,14 @@ impl Nodes {
         self.record_changes().await;
     }
 
-    /// Asks one node how it is. An answer of another node, or of another life of its data, is none: it has to join.
+    /// Sends one heartbeat request to a node. A response from a different node or incarnation counts as a miss, because
+    /// that process has to join first.
     pub(super) async fn ask(&self, id: NodeId) {
         let Some(Member { node, health, .. }) = self.table.get(id) else { return };
         let answer = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
         match &answer {
             Ok(answer) => self.orders.guard().compare(&node.name, answer.told.as_ref()),
-            // An older program refuses to say more.
+            // A format 1 node refuses a stale epoch instead of reporting its state mark.
             Err(OrderError::Refused(WireRefusal::Refused(Refusal::StaleOrder { .. }))) => {
                 self.orders.guard().notice(&node.name, 0);
             }
@@ -120,13 +121,13 @@ impl Nodes {
                 }
             }),
             Err(error) => {
-                tracing::debug!(node = %node.name, %error, "no heartbeat");
+                tracing::debug!(node = %node.name, %error, "heartbeat failed");
                 self.table.update(id, |member| member.health.missed());
             }
         }
     }
 
-    /// Writes the record of every node whose state has changed, and what nodes say of themselves into their events.
+    /// Writes changed node states to the node records, and changed conditions to the event logs.
     pub(super) async fn record_changes(&self) {
         self.record_states().await;
         self.note_conditions().await;
@@ -175,9 +176,9 @@ fn checked(node: &Node, answer: wire::GetStatsResponse) -> Result<HeartbeatReply
     if answer.unchanged {
         return Ok(HeartbeatReply::Unchanged { version, moving });
     }
-    let info = answer.node.ok_or("an answer without a node")?;
+    let info = answer.node.ok_or("the heartbeat response has no node information")?;
     if info.id != node.id.as_bytes().as_slice() || info.incarnation != node.incarnation.as_bytes().as_slice() {
-        return Err("another node, or another life of its data, answers there".to_owned());
+        return Err("a different node or incarnation responded at this address".to_owned());
     }
     let boot = BootId::from_wire(&info.boot).map_err(|error| error.to_string())?;
     let damaged = |damaged: wire::DamagedChunk| {

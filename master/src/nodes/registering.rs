@@ -8,19 +8,19 @@ use super::manager::Nodes;
 use super::{JoinDecision, decide_join};
 use crate::failure::Failure;
 
-/// Nodes that may be registered.
+/// Maximum number of registered nodes.
 const NODES_LIMIT: usize = 4096;
-/// How long the old address of a moved node has to answer before the node counts as gone from there.
+/// Timeout for checking whether a moved node still responds at its old address.
 const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 
 impl Nodes {
-    /// Registers a node, or takes note of its new life. When this returns, the record is durable.
+    /// Registers a new node or records a node's restart. The record is durable when this returns.
     pub async fn join(&self, cluster: Option<ClusterId>, joining: wire::NodeInfo) -> Result<ClusterId, Failure> {
         let _writing = self.writing.lock().await;
         let id = NodeId::from_wire(&joining.id).map_err(Refusal::from)?;
         let address = joining.address.clone();
         let joined = self.let_in(id, cluster, joining).await;
-        // One that only has to wait tries again by itself.
+        // `NotReady` is not logged, because the node retries automatically.
         if let Err(Failure::Refused(refusal)) = &joined
             && !matches!(refusal, Refusal::NotReady { .. })
         {
@@ -38,7 +38,7 @@ impl Nodes {
         loop {
             let recorded = self.recorded(id)?;
             if recorded.is_none() && self.registered().len() >= NODES_LIMIT {
-                let why = format!("{NODES_LIMIT} nodes are registered, which is the limit");
+                let why = format!("the limit of {NODES_LIMIT} registered nodes is reached; remove a node first");
                 return Err(Refusal::NotReady { why }.into());
             }
             let before = recorded.as_ref().map(|recorded| &recorded.record);
@@ -64,13 +64,16 @@ impl Nodes {
         self.orders.cluster()
     }
 
-    /// Refuses when the same node answers at the address in its record: its data was copied.
+    /// Fails if the same node still responds at its recorded address, which means that its data was copied.
     async fn refuse_if_alive(&self, recorded: Option<&Node>, joining: &Node) -> Result<(), Failure> {
         let Some(recorded) = recorded else { return Ok(()) };
         let Ok(answer) = self.orders.get_stats(recorded, 0, PROBE_DEADLINE).await else { return Ok(()) };
         let found = answer.node.unwrap_or_default();
         if found.id == recorded.id.as_bytes().as_slice() && found.boot != joining.boot.as_bytes().as_slice() {
-            let why = format!("node {} is alive at {}; data copied?", recorded.id, recorded.address);
+            let why = format!(
+                "node {} is already running at {}; check whether its data directory was copied",
+                recorded.id, recorded.address
+            );
             return Err(Refusal::InvalidRequest { why }.into());
         }
         Ok(())

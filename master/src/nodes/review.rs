@@ -10,18 +10,18 @@ use crate::failure::StateError;
 use crate::lineage::reviewed_nodes;
 use crate::state::State;
 
-/// The progress of a recovery, for the status.
+/// The progress of a recovery, as shown in the cluster status.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ReviewStatus {
-    /// Responding nodes whose inventories are still being compared with the records.
+    /// Number of responsive nodes whose inventories are still being compared with the records.
     pub comparing: u64,
-    /// Names of the nodes that keep orphans from being deleted until an administrator acts.
+    /// Names of the unreviewed nodes that block the deletion of orphans until an administrator acts.
     pub unreviewed: Vec<String>,
 }
 
 impl Nodes {
-    /// Returns the nodes that may have chunks. That excludes removed nodes, and silent ones whose name and address a
-    /// responding node has taken over.
+    /// Returns the nodes that may hold chunks. Excludes removed nodes, and unresponsive nodes whose name and address a
+    /// responsive node has taken over.
     pub fn expected(&self) -> Vec<Node> {
         let answering = self.answering();
         let ids: HashSet<_> = answering.iter().map(|node| node.id).collect();
@@ -38,23 +38,24 @@ impl Nodes {
         Ok(self.expected().into_iter().filter(|node| !reviewed.contains(&node.id)).collect())
     }
 
-    /// Whether chunks of unrecorded segments must be kept, on every node. A file's chunks are spread over several
-    /// nodes, so those of an unreviewed node may only be readable together with the others.
+    /// Returns true if chunks of unrecorded segments must be kept on every node. A file's chunks are spread over
+    /// several nodes, so the chunks on an unreviewed node may be readable only together with the others.
     pub fn keeps_orphans(&self, state: &State<'_>) -> Result<bool, StateError> {
         Ok(self.orders.guard().is_older() || !self.unreviewed(state)?.is_empty())
     }
 
-    /// Notes that the orphan sweep is finished with the current boot of `node`.
+    /// Records that the orphan sweep has finished with the current boot of `node`.
     pub fn note_compared(&self, node: &Node) {
         self.compared.lock().insert(node.id, node.boot);
     }
 
-    /// Notes that the orphan sweep starts again for all nodes.
+    /// Marks all nodes as not compared, because the orphan sweep is restarting.
     pub fn forget_compared(&self) {
         self.compared.lock().clear();
     }
 
-    /// Whether a node has started since the election and its inventory is not compared yet. It may have lost chunks.
+    /// Returns true if a node has restarted since the election and its inventory has not been compared yet. Such a node
+    /// may have lost chunks.
     pub fn has_unchecked_boot(&self) -> bool {
         let answering = self.answering();
         let compared = self.compared.lock();
@@ -63,7 +64,7 @@ impl Nodes {
             .any(|node| ![&self.found_boots, &*compared].iter().any(|boots| boots.get(&node.id) == Some(&node.boot)))
     }
 
-    /// Returns the progress of a recovery; all zero if there is none.
+    /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
     pub fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
         let is_older = self.orders.guard().is_older();
         let pending = if is_older { self.expected() } else { self.unreviewed(state)? };

@@ -7,11 +7,11 @@ use cairn_proto::wire::{self, NodeState};
 
 use super::{DamagedChunk, Member, Nodes};
 
-/// How long a node has to begin.
+/// Timeout for a request to start a scrub.
 const START_DEADLINE: Duration = Duration::from_secs(5);
 
 impl Nodes {
-    /// The chunks of which their nodes say that they are damaged, as far as told.
+    /// Returns the damaged chunks that the nodes reported in their latest heartbeats.
     pub fn damaged_chunks(&self) -> Vec<(ChunkPlace, DamagedChunk)> {
         let of = |member: &Member| {
             let place = member.place();
@@ -29,12 +29,12 @@ impl Nodes {
             .collect()
     }
 
-    /// A damaged chunk was put right at its node.
+    /// Records that a damaged chunk was repaired in place.
     pub fn mended(&self, node: NodeId, segment: SegmentId) {
         self.table.update(node, |member| member.health.mended(segment));
     }
 
-    /// How each node verifies what it keeps.
+    /// Returns the scrub status of every node that is not removed.
     pub fn scrubs(&self) -> Vec<wire::NodeScrub> {
         let members = self.members_with_state().into_iter();
         let members = members.filter(|(_, state)| *state != NodeState::Removed);
@@ -47,7 +47,7 @@ impl Nodes {
         members.map(scrub).collect()
     }
 
-    /// Has nodes verify all that they keep: those named, or all that answer.
+    /// Starts a scrub on the requested nodes, or on all responsive nodes if the request lists none.
     pub async fn start_scrubs(&self, request: wire::StartScrubsRequest) -> wire::StartScrubsResponse {
         let members = self.table.all();
         let is_named =

@@ -15,17 +15,17 @@ use crate::ledger::Ledger;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// From one new key to the next. A token is good for one to two of these, less after elections.
+/// Key rotation interval. A token is valid for one to two intervals, or less after an election.
 const PERIOD: Duration = Duration::from_hours(1);
-/// How soon a key that was not recorded is tried again.
+/// Delay before retrying a key rotation that could not be recorded.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// Until all nodes that serve have heard of a new key.
+/// Time allowed for a new key to reach all responsive nodes.
 const HEARD_AFTER: Duration = Duration::from_secs(10);
-/// Revocations until no key is left that there was: the first leaves the one that signs after it.
+/// Number of revocations needed to replace all keys. The first revocation keeps the next signing key.
 const REVOCATIONS: u32 = 2;
 
-/// Signs what storage nodes let readers in by, where they ask who reads. Its keys are on record, so that elections change
-/// nothing for readers.
+/// Signs the tokens that authorize reads on storage nodes, if the nodes require tokens. The keys are stored in the
+/// metadata, so tokens stay valid across an election.
 pub struct SegmentTokens {
     ledger: Ledger,
     are_wanted: bool,
@@ -35,7 +35,7 @@ pub struct SegmentTokens {
 }
 
 impl SegmentTokens {
-    /// With the keys that an election found.
+    /// Loads the recorded keys. If `are_wanted` is false, tokens are disabled and no keys are used.
     pub fn load(ledger: Ledger, are_wanted: bool) -> Result<Self, StateError> {
         let keys = if are_wanted { recorded(&State(ledger.view()?.as_ref()))? } else { TokenKeys::default() };
         Ok(Self {
@@ -47,35 +47,35 @@ impl SegmentTokens {
         })
     }
 
-    /// What nodes check tokens with.
+    /// Returns the keys that nodes use to verify tokens, or `None` if tokens are disabled.
     pub fn for_nodes(&self) -> Option<TokenKeys> {
         self.are_wanted.then(|| TokenKeys::clone(&self.keys.load()))
     }
 
-    /// The token of a segment; empty where none is needed.
+    /// Returns the token for a segment, or empty bytes if tokens are disabled.
     pub fn token(&self, segment: SegmentId) -> Bytes {
         self.keys.load().sign(segment).unwrap_or_default()
     }
 
-    /// The token of each segment, or none at all.
+    /// Returns one token per segment, or an empty list if tokens are disabled.
     pub fn of(&self, segments: &[Segment]) -> Vec<Bytes> {
         let keys = self.keys.load();
         segments.iter().filter_map(|segment| keys.sign(segment.id)).collect()
     }
 
-    /// Has no token count any more that was given out until now. On record when this returns; nodes hear of it with their next
-    /// heartbeat.
+    /// Invalidates all tokens issued so far. The change is durable when this returns, and reaches the nodes with their
+    /// next heartbeat.
     pub async fn revoke(&self) -> Result<(), Failure> {
         self.change(TokenKeys::revoked).await
     }
 
-    /// A node that belongs to the cluster no more knows all keys, the next one too. They are replaced within seconds: the last
-    /// only when the other nodes have heard of the one behind it, so that readers go on.
+    /// Schedules the replacement of all keys, because a removed node knows them all, including the next signing key.
+    /// The last old key is replaced only after its successor has reached the other nodes, so that reads continue.
     pub fn replace_all(&self) {
         self.known_outside.notify_one();
     }
 
-    /// Makes a new key at once and in each period, and replaces all when that is asked for, until told to stop.
+    /// Rotates the key immediately and then periodically, and replaces all keys on request, until `stop` is cancelled.
     pub async fn keep_renewed(self: Arc<Self>, stop: CancellationToken) {
         let mut revocations = 0_u32;
         loop {
@@ -86,7 +86,7 @@ impl SegmentTokens {
                     if revocations > 0 { HEARD_AFTER } else { PERIOD }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "readers' tokens keep their key for now");
+                    tracing::warn!(%error, "cannot rotate the read token key; will retry");
                     RETRY_AFTER
                 }
             };
@@ -102,7 +102,7 @@ impl SegmentTokens {
         if !self.are_wanted {
             return Ok(());
         }
-        // What is in memory at the end is what was recorded last.
+        // The lock keeps the keys in memory in the same order as the recorded keys.
         let _changing = self.changing.lock().await;
         let secret = rand::random();
         let plan = |session: &mut StoreSession| {
@@ -144,7 +144,10 @@ mod tests {
 
         let segment = SegmentId::generate();
         let now = tokens.for_nodes().unwrap();
-        assert!(others.accept(segment, &tokens.token(segment)), "the others have heard of the key that signs now");
+        assert!(
+            others.accept(segment, &tokens.token(segment)),
+            "the remaining nodes should already have the new signing key"
+        );
         let forged = [known.clone(), known.renewed([1; 32])].map(|keys| keys.sign(segment).unwrap());
         assert!(forged.iter().all(|token| known.accept(segment, token)));
         assert!(!forged.iter().any(|token| now.accept(segment, token)));

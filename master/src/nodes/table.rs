@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::health::Health;
 use super::member::Member;
 
-/// The registered nodes of one election. As large as the `node/` records.
+/// The elected master's in-memory table of nodes, with one entry per `node/` record.
 #[derive(Debug, Default)]
 pub struct NodeTable {
     members: Mutex<BTreeMap<NodeId, Member>>,
@@ -17,14 +17,15 @@ pub struct NodeTable {
 }
 
 impl NodeTable {
-    /// The nodes found at an election, each with the benefit of the doubt from now on. The wall clock says `unix_ms`.
+    /// Creates the table from the node records found at an election. Each node's timeouts start at `now`, and `unix_ms`
+    /// is the wall-clock time.
     pub fn new(nodes: impl IntoIterator<Item = Node>, now: Instant, unix_ms: u64) -> Self {
         let member = |node: Node| (node.id, Member::new(node, Health::new(now), now, unix_ms));
         Self { members: Mutex::new(nodes.into_iter().map(member).collect()), intents: AtomicU64::new(0) }
     }
 
-    /// A node that has just joined: what is known of an earlier life of it is forgotten. One that was heard in this life
-    /// already stays what it is, for writes are placed on it.
+    /// Inserts a node that has joined, discarding the health of any earlier boot. If the same boot joins again, its
+    /// health is kept, so that it stays writable.
     pub fn join(&self, node: Node, now: Instant, unix_ms: u64) {
         let mut members = self.members.lock();
         let known = members.get(&node.id);
@@ -37,7 +38,7 @@ impl NodeTable {
         members.insert(member.node.id, member);
     }
 
-    /// What a node is to be from now on is as this record says.
+    /// Applies the intended state in the record `node`, keeping the member's boot id, state and health.
     pub fn intend(&self, node: Node, now: Instant, unix_ms: u64) {
         self.update(node.id, |member| {
             let node = Node { boot: member.node.boot, state: member.node.state, ..node };
@@ -46,44 +47,44 @@ impl NodeTable {
         self.intents.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How often it was changed what a node is to be, in this election.
+    /// Returns the number of changes to intended states since the election.
     pub fn intents(&self) -> u64 {
         self.intents.load(Ordering::SeqCst)
     }
 
-    /// A registered node.
+    /// Returns a copy of a node's entry.
     pub fn get(&self, id: NodeId) -> Option<Member> {
         self.members.lock().get(&id).cloned()
     }
 
-    /// What a look at a registered node shows.
+    /// Calls `look` on a node's entry without copying it. Returns `None` for an unknown node.
     pub fn look<T>(&self, id: NodeId, look: impl FnOnce(&Member) -> T) -> Option<T> {
         self.members.lock().get(&id).map(look)
     }
 
-    /// Every registered node.
+    /// Returns copies of all entries, including removed nodes.
     pub fn all(&self) -> Vec<Member> {
         self.members.lock().values().cloned().collect()
     }
 
-    /// What is picked of the registered nodes, by a look at each: no node is copied. To be short, for others wait.
+    /// Filters and maps all entries without copying them. `pick` runs under the table's lock, so it must be fast.
     pub fn pick<T, C: FromIterator<T>>(&self, pick: impl FnMut(&Member) -> Option<T>) -> C {
         self.members.lock().values().filter_map(pick).collect()
     }
 
-    /// Changes what is known of a node.
+    /// Applies `change` to a node's entry, if the node is known.
     pub fn update(&self, id: NodeId, change: impl FnOnce(&mut Member)) {
         if let Some(member) = self.members.lock().get_mut(&id) {
             change(member);
         }
     }
 
-    /// Registered nodes, and those that were removed.
+    /// Returns the number of nodes, including removed nodes.
     pub fn len(&self) -> usize {
         self.members.lock().len()
     }
 
-    /// Whether there is none.
+    /// Returns true if the table has no nodes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,4 @@
-//! Joining, leaving, silence and what the record says of it.
+//! Tests for joins, shutdowns and missed heartbeats, and their effect on node records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,7 +57,7 @@ async fn a_node_that_leaves_is_suspect_until_its_next_life_joins() {
     world.hear_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
-    assert_eq!(recorded(&world, 1).0, NodeState::Active, "an earlier life cannot leave for it");
+    assert_eq!(recorded(&world, 1).0, NodeState::Active, "a shutdown notice from an earlier boot must be ignored");
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,7 +82,11 @@ async fn a_node_that_joins_once_more_in_the_same_life_is_written_to_all_the_time
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
     let (candidates, missing) = world.leader.nodes().candidates();
-    assert_eq!((candidates.len(), missing.len()), (0, 1), "a new life has not been heard");
+    assert_eq!(
+        (candidates.len(), missing.len()),
+        (0, 1),
+        "a restarted node is not writable before its first heartbeat"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,7 +134,7 @@ async fn a_new_master_gives_every_node_its_full_time() {
         members.into_iter().find(|(member, _)| member.node.id == id(1)).unwrap().1
     };
     tokio::time::advance(Duration::from_secs(4)).await;
-    assert_eq!(state(), NodeState::Suspect, "four seconds of silence here, eight in all");
+    assert_eq!(state(), NodeState::Suspect, "only the 4 s since the election should count");
     tokio::time::advance(Duration::from_secs(1)).await;
     assert_eq!(state(), NodeState::Dead);
 }
@@ -194,7 +198,7 @@ async fn a_node_says_only_once_what_stays_the_same() {
     assert_eq!(beats(), (4, 2));
     assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
     let world = world.elect_again().await;
-    assert_eq!(world.nodes.with(1, |node| node.unchanged_beats), 2, "the next master knows nothing yet");
+    assert_eq!(world.nodes.with(1, |node| node.unchanged_beats), 2, "a new master should request full stats");
     assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
 }
 
@@ -210,7 +214,7 @@ async fn a_node_that_joins_has_no_other_asked() {
         world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(15)).await;
     }
-    assert!(beats(1) >= before[0] + 15, "it is asked each time");
-    assert!(beats(2) <= before[1] + 1, "300 ms are less than an interval");
+    assert!(beats(1) >= before[0] + 15, "each join should trigger a heartbeat");
+    assert!(beats(2) <= before[1] + 1, "300 ms is less than one heartbeat interval");
     stop.cancel();
 }

@@ -2,54 +2,55 @@ use cairn_proto::ids::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A node that serves writes, as the scheduler sees it.
+/// A writable node that the scheduler may place chunks on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Room that is neither used nor reserved.
+    /// Space that is neither used nor reserved.
     pub free_bytes: u64,
-    /// The same on the one of its devices that has most: a chunk lies on one.
+    /// The largest free space on a single device. A chunk must fit on one device.
     pub largest_free_bytes: u64,
-    /// Room in all.
+    /// Total capacity.
     pub limit_bytes: u64,
-    /// Labels, widest failure domain first.
+    /// Locality labels, widest failure domain first.
     pub locality: Vec<(String, String)>,
 }
 
 impl Candidate {
-    /// Whether a chunk of so many bytes has room there.
+    /// Returns true if a chunk of `bytes` fits on one of the node's devices.
     pub fn has_room(&self, bytes: u64) -> bool {
         self.largest_free_bytes >= bytes
     }
 
-    /// Counts a chunk that is to go there.
+    /// Subtracts a planned chunk from the free space.
     pub fn fill(&mut self, bytes: u64) {
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
         self.largest_free_bytes = self.largest_free_bytes.min(self.free_bytes);
     }
 }
 
-/// Which of several equally spread nodes is taken first.
+/// The policy for choosing among nodes that give an equal spread over failure domains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Score {
-    /// The fullest that still has room: leaves whole nodes empty.
+    /// Prefers the fullest node with enough free space, which leaves other nodes empty.
     BestFit,
-    /// The emptiest: evens out at once, and so sends every write to a node just added.
+    /// Prefers the emptiest node. This balances quickly, but sends every write to a newly added node.
     WorstFit,
-    /// The emptier eighth of its limit first, and any node within it: evens out in the long run without a rush.
+    /// Prefers emptier nodes in steps of one eighth of their capacity, and picks randomly within a step. This balances
+    /// gradually.
     #[default]
     Hybrid,
 }
 
-/// Steps that [`Score::Hybrid`] tells apart.
+/// Number of fill levels that [`Score::Hybrid`] distinguishes.
 const HYBRID_STEPS: u128 = 8;
-/// Steps that the other scores tell apart.
+/// Number of fill levels that the other policies distinguish.
 const FINE_STEPS: u128 = 1 << 20;
 
 impl Score {
-    /// The rank of a candidate: lower is taken first.
+    /// Returns a candidate's rank. Lower ranks are preferred.
     pub(super) fn rank(self, candidate: &Candidate) -> u64 {
         let free = |steps: u128| {
             let part = u128::from(candidate.free_bytes) * steps / u128::from(candidate.limit_bytes.max(1));

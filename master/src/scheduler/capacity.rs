@@ -1,11 +1,11 @@
 use cairn_codec::Layout;
 
-/// User bytes that fit on nodes with this much room each, when every segment takes as many distinct nodes as it has
-/// chunks (or all there are, if segments may open with so many holes).
+/// Returns the user bytes that fit on nodes with the given free space. Each segment uses one distinct node per chunk,
+/// or all nodes if the layout allows the resulting holes.
 ///
-/// Each chunk of each segment lies on another node, so with `t` bytes per chunk a node gives at most `t`: the answer is
-/// the largest `t` with `sum(min(room, t)) >= chunks * t`, times N. It is reached when placement evens nodes out; an
-/// uneven set of failure domains can strand room that is counted here.
+/// With `t` bytes stored per chunk index, one node contributes at most `t`. The result is therefore the largest `t`
+/// with `sum(min(free, t)) >= chunks * t`, times the number of data chunks. Balanced placement reaches this value;
+/// uneven failure domains can strand some of the space.
 pub fn placeable_bytes(rooms: &[u64], layout: &Layout) -> u64 {
     let chunks = layout.chunks().min(rooms.len());
     if chunks < layout.chunks() - layout.most_holes() {
@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(placeable_bytes(&[], &layout(1, 0)), 0);
     }
 
-    /// Places one byte per chunk at a time on the emptiest nodes.
+    /// Computes the reference result by placing one byte per chunk at a time on the emptiest nodes.
     fn placed_one_by_one(rooms: &[u64], layout: &Layout) -> u64 {
         let chunks = layout.chunks().min(rooms.len());
         let mut rooms = rooms.to_vec();

@@ -2,8 +2,7 @@ use std::collections::BTreeMap;
 
 use super::candidate::Candidate;
 
-/// For each level of failure domains, how many of the nodes lie in each domain. A label that is missing counts as a domain
-/// that all nodes without it share.
+/// Counts the nodes in each failure domain, for each level. Nodes that lack a level's label share one domain.
 fn shares(nodes: &[&Candidate], depth: usize) -> Vec<Vec<usize>> {
     let of_level = |level: usize| {
         let mut shares: BTreeMap<&[(String, String)], usize> = BTreeMap::new();
@@ -19,7 +18,8 @@ fn depth(nodes: &[&Candidate]) -> usize {
     nodes.iter().map(|node| node.locality.len()).max().unwrap_or(0)
 }
 
-/// The widest level at which the loss of any one domain costs at most `spare` chunks `before` and more `after`.
+/// Returns the widest level at which losing one domain costs at most `spare` chunks with the nodes `before`, but more
+/// with the nodes `after`.
 pub fn first_level_broken(before: &[&Candidate], after: &[&Candidate], spare: usize) -> Option<usize> {
     let largest = |nodes: &[&Candidate]| -> Vec<usize> {
         shares(nodes, depth(nodes)).into_iter().map(|shares| shares.into_iter().max().unwrap_or(0)).collect()
@@ -28,7 +28,7 @@ pub fn first_level_broken(before: &[&Candidate], after: &[&Candidate], spare: us
     before.iter().zip(&after).position(|(before, after)| *before <= spare && *after > spare)
 }
 
-/// Whether the chunks of a segment lie at least as evenly over the domains of each level `after` as `before`.
+/// Returns true if the nodes `after` are spread at least as evenly as the nodes `before` at every failure domain level.
 pub fn is_spread_as_well(before: &[&Candidate], after: &[&Candidate]) -> bool {
     let depth = depth(before).max(depth(after));
     let unevenness = |nodes: &[&Candidate]| -> Vec<usize> {

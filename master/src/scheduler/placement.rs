@@ -10,28 +10,28 @@ use super::spread::choose;
 /// The node of each chunk, in chunk order; `None` is a hole.
 pub type Placement = Vec<Option<NodeId>>;
 
-/// So many nodes that do not serve are named.
+/// Maximum number of unwritable nodes that an error message lists by name.
 const NAMED_NODES: usize = 8;
 
-/// Why a segment cannot be placed.
+/// The reason why a segment cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CannotPlace {
-    /// Fewer nodes serve writes than a segment may start with.
-    #[error("{serving} nodes serve writes, {needed} are needed")]
+    /// Fewer nodes are writable than a new segment needs.
+    #[error("too few writable nodes: {serving} available, {needed} needed")]
     TooFewNodes {
-        /// Nodes that a segment needs at least.
+        /// Minimum number of nodes for a segment.
         needed: usize,
-        /// Nodes that serve.
+        /// Number of writable nodes.
         serving: usize,
-        /// Names of those that do not.
+        /// The name of each unwritable node, with the reason.
         missing: Vec<String>,
     },
-    /// Enough nodes serve, too few of them have room.
-    #[error("{with_room} nodes have room, {needed} are needed")]
+    /// Enough nodes are writable, but too few have enough free space.
+    #[error("too few nodes have enough free space: {with_room} available, {needed} needed")]
     NoSpace {
-        /// Nodes that a segment needs at least.
+        /// Minimum number of nodes for a segment.
         needed: usize,
-        /// Nodes that serve and have room.
+        /// Number of writable nodes with enough free space.
         with_room: usize,
     },
 }
@@ -49,15 +49,15 @@ impl From<CannotPlace> for Refusal {
 
 fn named(missing: &[String]) -> String {
     match missing.split_at_checked(NAMED_NODES) {
-        Some((first, others)) if !others.is_empty() => format!("{} and {} others", first.join(", "), others.len()),
+        Some((first, others)) if !others.is_empty() => format!("{} and {} more", first.join(", "), others.len()),
         _ if missing.is_empty() => "no others are registered".to_owned(),
         _ => missing.join(", "),
     }
 }
 
-/// Places the chunks of a new segment on distinct candidates, each with room for `room_bytes`, spread over failure
-/// domains, in random order. With fewer candidates than chunks, the rest are holes. `missing` names the nodes that do
-/// not serve, for the message.
+/// Places the chunks of a new segment on distinct candidates with at least `room_bytes` free, spread over failure
+/// domains and in random order. With fewer candidates than chunks, the remaining chunks are holes. `missing` lists the
+/// unwritable nodes for the error message.
 pub fn place<R: Rng + ?Sized>(
     candidates: &[Candidate],
     missing: &[String],
@@ -83,7 +83,8 @@ pub fn place<R: Rng + ?Sized>(
     Ok(chunks_with_holes(layout, holes).map(|hole| if hole { None } else { nodes.pop() }).collect())
 }
 
-/// Places one more chunk of a segment beside those that `kept` nodes keep: on one of the candidates, which are others.
+/// Chooses a node for one more chunk of a segment whose other chunks are on the `kept` nodes. `candidates` must not
+/// include those nodes.
 pub fn place_beside<R: Rng + ?Sized>(
     kept: &[Candidate],
     candidates: &[Candidate],
@@ -103,8 +104,9 @@ pub fn place_beside<R: Rng + ?Sized>(
     })
 }
 
-/// Which chunks are holes: data chunks from the highest down to the second, so that a blob of one cell (data chunk 0
-/// and the code chunks) keeps all of its copies; only then code chunks, from the highest.
+/// Returns, for each chunk, whether it is a hole. Holes are assigned to data chunks from the last down to the second,
+/// and then to code chunks from the last. So a one-cell blob (data chunk 0 and the code chunks) keeps all of its copies
+/// as long as possible.
 fn chunks_with_holes(layout: &Layout, holes: usize) -> impl Iterator<Item = bool> {
     let data = layout.data();
     let data_holes = holes.min(data - 1);
@@ -176,7 +178,7 @@ mod tests {
         assert_eq!(told(0), "no others are registered");
         assert_eq!(told(2), "node-1, node-2");
         assert!(told(8).ends_with(", node-8"));
-        assert!(told(300).ends_with(", node-8 and 292 others"), "{}", told(300));
+        assert!(told(300).ends_with(", node-8 and 292 more"), "{}", told(300));
     }
 
     #[test]

@@ -5,11 +5,11 @@ use rand::seq::SliceRandom;
 
 use super::candidate::{Candidate, Score};
 
-/// Chooses `count` of the candidates, spread as evenly as their numbers allow over the widest failure domains, within
-/// that over the next, and so on; among equals by score, then at random. What `kept` nodes hold already counts.
+/// Chooses `count` candidates, spread as evenly as possible over the widest failure domains, then over the next level,
+/// and so on. The `kept` nodes count as already chosen. Ties are broken by score, then randomly.
 ///
-/// Taking, one after the other, a node whose domains hold the fewest so far is exact here: domains are nested, and the
-/// cost of a domain grows with each node taken from it.
+/// Greedily choosing the node with the least-loaded domains is optimal, because domains are nested and a domain's cost
+/// grows with each node chosen from it.
 pub(super) fn choose<'a, R: Rng + ?Sized>(
     kept: &[&'a Candidate],
     candidates: &[&'a Candidate],
@@ -32,7 +32,9 @@ pub(super) fn choose<'a, R: Rng + ?Sized>(
         let loads = |domains: &[usize]| -> Vec<usize> {
             domains.iter().map(|domain| taken_from.get(domain).copied().unwrap_or(0)).collect()
         };
-        let next = (0..left.len()).min_by_key(|&index| loads(&left[index].0)).expect("some candidate is left");
+        let next = (0..left.len())
+            .min_by_key(|&index| loads(&left[index].0))
+            .expect("the loop condition ensures that a candidate is left");
         let (domains, candidate) = left.remove(next);
         for domain in domains {
             *taken_from.entry(domain).or_default() += 1;
@@ -42,8 +44,8 @@ pub(super) fn choose<'a, R: Rng + ?Sized>(
     chosen
 }
 
-/// Each candidate with the numbers of its domains, widest first. A label that is missing counts as a domain that all
-/// nodes without it share.
+/// Pairs each candidate with the ids of its failure domains, widest first. Nodes that lack a level's label share one
+/// domain.
 fn with_domains<'a>(candidates: &[&'a Candidate], depth: usize) -> Vec<(Vec<usize>, &'a Candidate)> {
     type Prefix<'a> = &'a [(String, String)];
     let mut numbers: HashMap<(usize, Prefix<'a>), usize> = HashMap::new();
@@ -71,7 +73,8 @@ mod tests {
     use rand::rngs::StdRng;
     use std::collections::{BTreeMap, HashSet};
 
-    /// For each level, the sum over its domains of the square of the nodes in it: least when most even.
+    /// Returns, for each level, the sum of the squared node counts of its domains. The most even spread has the lowest
+    /// sum.
     fn unevenness(chosen: &[&Candidate], depth: usize) -> Vec<usize> {
         (1..=depth)
             .map(|level| {

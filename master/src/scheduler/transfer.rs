@@ -1,18 +1,20 @@
-/// A chunk whose cells reach its node by way of another's.
+/// A chunk whose cells are relayed through the node of another chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Relayed {
-    /// The chunk.
+    /// Index of the relayed chunk.
     pub chunk: usize,
-    /// The chunk whose node passes them on. It is sent to itself.
+    /// Index of the chunk whose node relays the cells. The client sends to that node directly.
     pub via: usize,
 }
 
-/// Labels, widest failure domain first.
+/// Locality labels, widest failure domain first.
 type Locality = [(String, String)];
 
-/// Plans how the copies of a segment reach their nodes: into each datacenter but the client's they go once, to the node
-/// of the first chunk there, which passes them on to the others. A datacenter is what the labels say up to the first whose
-/// key is one of `datacenter_keys`. Whoever has no such label, node or client, is sent to, or sends, directly.
+/// Plans which chunks are relayed. The client sends into each remote datacenter only once, to the node of the first
+/// chunk there, and that node relays to the others.
+///
+/// A datacenter is identified by the labels up to and including the first whose key is in `datacenter_keys`. If the
+/// client or a node has no such label, the transfer is direct.
 pub fn plan_transfer(
     client: &Locality,
     targets: &[Option<Vec<(String, String)>>],
@@ -101,14 +103,14 @@ mod tests {
             let chunks: HashSet<usize> = relayed.iter().map(|relayed| relayed.chunk).collect();
             let datacenter = |chunk: usize| targets[chunk].as_ref().map(|labels| labels[0].1.clone());
             for Relayed { chunk, via } in &relayed {
-                prop_assert!(!chunks.contains(via), "an entry is sent to");
+                prop_assert!(!chunks.contains(via), "a relay must receive its data directly");
                 prop_assert!(datacenter(*chunk).is_some());
                 prop_assert_eq!(datacenter(*chunk), datacenter(*via));
             }
             let mut entered = HashSet::new();
             for chunk in (0..targets.len()).filter(|chunk| !chunks.contains(chunk)) {
                 let into = datacenter(chunk).filter(|into| *into != home);
-                prop_assert!(into.is_none_or(|into| entered.insert(into)), "entered once");
+                prop_assert!(into.is_none_or(|into| entered.insert(into)), "each remote datacenter should be entered only once");
             }
         }
     }

@@ -9,31 +9,31 @@ use crate::nodes::AbsentChunks;
 use crate::records::RepairRecord;
 use crate::state::{State, decode, decode_blob};
 
-/// Blobs that cannot be read and are named.
+/// Maximum number of lost blobs that are listed by key.
 const LOST_KEYS_LIMIT: usize = 100;
 
-/// Counts over every record of one view.
+/// Statistics computed from all records of one metadata view.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Census {
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Bytes of live blobs.
+    /// Total size of all live blobs.
     pub stored_bytes: u64,
-    /// Live blobs by the number of chunks that each of their segments can still lose.
+    /// Number of live blobs, by the number of chunks that their weakest segment can still lose.
     pub redundancy: BTreeMap<u32, u64>,
-    /// Live blobs that cannot be read now.
+    /// Number of live blobs that are currently unreadable.
     pub lost_blobs: u64,
-    /// The keys that the first of them were committed under.
+    /// The keys under which the first lost blobs were committed.
     pub lost_keys: Vec<String>,
-    /// For each level of failure domains, live blobs that can be read now, and could not without one whole domain.
+    /// For each failure domain level, the number of readable blobs that the loss of one domain would make unreadable.
     pub levels: Vec<(Level, u64)>,
-    /// Segments queued for repair.
+    /// Number of segments whose repair record lists a missing chunk.
     pub pending_repairs: u64,
-    /// What lies where.
+    /// The chunks recorded on each node.
     pub holdings: Holdings,
 }
 
-/// Counts everything in a view. An empty blob can lose as many chunks as a blob of the cluster's layout.
+/// Computes the statistics of a view. An empty blob counts as having the full redundancy of the cluster's layout.
 pub fn take_census(state: &State<'_>, domains: &Domains, absent: &AbsentChunks) -> Result<Census, StateError> {
     let code = state.cluster_settings()?.layout.code();
     let spare_when_empty = u32::try_from(code).expect("a layout has at most 255 chunks");
@@ -44,7 +44,7 @@ pub fn take_census(state: &State<'_>, domains: &Domains, absent: &AbsentChunks) 
         Ok(())
     })?;
     state.each(keys::REPAIRS, |key, found| {
-        // One that names no missing chunk is of a chunk being moved.
+        // A repair record without missing chunks describes a move.
         let record: RepairRecord = decode(key, &found.record)?;
         census.pending_repairs += u64::from(!record.chunks.is_empty());
         Ok(())
@@ -80,17 +80,17 @@ impl Census {
     }
 }
 
-/// How a blob is.
+/// The redundancy of one blob.
 enum BlobHealth {
-    /// Too few chunks of a segment are left.
+    /// A segment has too few chunks left to be read.
     Lost,
-    /// It has no bytes.
+    /// The blob has no data.
     Empty,
-    /// It can be read.
+    /// The blob is readable.
     There {
-        /// Chunks that its weakest segment can lose.
+        /// Number of chunks that the blob's weakest segment can still lose.
         spare: u32,
-        /// Whether the loss of one whole domain would be too much, for each level.
+        /// For each level, whether the loss of one domain would make the blob unreadable.
         endangered: Vec<bool>,
     },
 }
@@ -123,8 +123,8 @@ fn health_of(
     Ok(health)
 }
 
-/// Chunks that a segment can lose, and for each level whether it cannot lose a whole domain. A chunk without cells is
-/// never missing.
+/// Returns the number of chunks that a segment can still lose and, for each level, whether the loss of one domain would
+/// make it unreadable. Returns `None` if the segment is unreadable. An empty chunk never counts as missing.
 fn spare_of_segment(segment: &Segment, domains: &Domains, absent: &AbsentChunks) -> Option<(u32, Vec<bool>)> {
     let is_there = |place: &ChunkPlace| domains.has(place) && !absent.has(segment.id, *place);
     let there = segment.chunks.iter().filter(|chunk| chunk.cells == 0 || chunk.place.as_ref().is_some_and(is_there));

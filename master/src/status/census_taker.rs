@@ -16,21 +16,22 @@ use crate::ledger::Ledger;
 use crate::nodes::Nodes;
 use crate::state::State;
 
-/// Time between censuses, in times of what one costs: at most a fifth of one thread counts.
+/// Minimum pause between censuses, as a multiple of the last one's duration. Counting thus uses at most a fifth of one
+/// thread.
 const PAUSE_PER_COST: u32 = 4;
-/// A census that takes longer than this is taken behind the answers.
+/// If the last census took longer than this, requests get the cached result while a new census runs in the background.
 const WAITED_FOR: Duration = Duration::from_millis(250);
-/// How long somebody waits for the first census of a term, before being told to ask again. Clients wait 2 s for an answer.
+/// Maximum time that a request waits for a census before it fails with `NotReady`. Clients time out after 2 s.
 const FIRST_LIMIT: Duration = Duration::from_millis(1500);
 
-/// A census, when it was taken, and how long it took.
+/// A census with its completion time and duration.
 struct TimedCensus {
     census: Census,
     at: Instant,
     cost: Duration,
 }
 
-/// Takes a census when somebody asks, but not more often than its cost allows.
+/// Computes a census on demand and caches it for a time proportional to its cost.
 pub struct CensusTaker {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
@@ -46,12 +47,12 @@ enum Last {
 }
 
 impl CensusTaker {
-    /// With no census yet.
+    /// Creates an empty cache.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
         Self { ledger, clock, nodes, last: Mutex::default(), taking: Arc::default() }
     }
 
-    /// A census that is older than a new one only in proportion to what it costs.
+    /// Returns a recent census. Its maximum age is proportional to the time that a census takes.
     pub async fn census(self: &Arc<Self>) -> Result<Census, Failure> {
         match self.last() {
             Last::Good(census) => return Ok(census),
@@ -64,7 +65,8 @@ impl CensusTaker {
             Last::Useless => {}
         }
         timeout(FIRST_LIMIT, self.first()).await.unwrap_or_else(|_| {
-            let why = "its files are still being counted, as after each election; ask again".to_owned();
+            let why =
+                "the master is still counting files, as it does after each election; try again shortly".to_owned();
             Err(Refusal::NotReady { why }.into())
         })
     }
@@ -77,12 +79,13 @@ impl CensusTaker {
         }
     }
 
-    /// Takes a census. That goes on when whoever asked for it has gone, so that the next one finds it.
+    /// Starts a census in its own task. The task continues if the request is cancelled, so that the next request can
+    /// use the result.
     fn begin(self: &Arc<Self>, taking: OwnedMutexGuard<()>) -> JoinHandle<Result<Census, Failure>> {
         let taker = Arc::clone(self);
         tokio::spawn(async move {
             let _taking = taking;
-            taker.take().await.inspect_err(|error| tracing::warn!(%error, "no census"))
+            taker.take().await.inspect_err(|error| tracing::warn!(%error, "cannot compute cluster statistics"))
         })
     }
 
@@ -107,7 +110,7 @@ impl CensusTaker {
         Ok(census)
     }
 
-    /// Where the nodes are whose chunks count: all but the dead and the removed.
+    /// Returns the failure domains of all nodes that are neither dead nor removed.
     fn domains(&self) -> Domains {
         let members = self.nodes.members_with_state();
         let counted = members.into_iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));

@@ -3,13 +3,13 @@ use std::collections::HashMap;
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records::{ChunkPlace, Segment};
 
-/// Labels of a node, widest failure domain first.
+/// A node's locality labels, widest failure domain first.
 pub type Locality = Vec<(String, String)>;
 
-/// What tells a domain of a level apart: its labels, and the node if that has no label of the level.
+/// The identity of a failure domain: its label prefix, plus the node id if the node has no label for the level.
 type DomainKey<'a> = (Option<NodeId>, &'a [(String, String)]);
 
-/// Where the nodes are whose chunks count, and which failure domains that makes.
+/// The failure domains of the nodes whose chunks are available.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Domains {
     nodes: HashMap<NodeId, (IncarnationId, Vec<usize>)>,
@@ -19,15 +19,15 @@ pub struct Domains {
 /// One level of failure domains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Level {
-    /// Key of the label that tells its domains apart.
+    /// The label key that defines this level, such as `rack`.
     pub label: String,
-    /// How many there are.
+    /// Number of domains at this level.
     pub domains: usize,
 }
 
 impl Domains {
-    /// Of nodes with the current lives of their data. A domain is a prefix of the labels; a node with fewer labels than
-    /// others is a domain of its own on the levels it does not name.
+    /// Builds the domains from each node's current place and locality. A domain is a prefix of the labels. A node forms
+    /// a domain of its own at each level for which it has no label.
     pub fn of(nodes: impl IntoIterator<Item = (ChunkPlace, Locality)>) -> Self {
         let nodes: Vec<(ChunkPlace, Locality)> = nodes.into_iter().collect();
         let depth = nodes.iter().map(|(_, locality)| locality.len()).max().unwrap_or(0);
@@ -53,17 +53,17 @@ impl Domains {
         Self { nodes: places, levels }
     }
 
-    /// The levels, widest first.
+    /// Returns the levels, widest first.
     pub fn levels(&self) -> &[Level] {
         &self.levels
     }
 
-    /// Whether a place counts.
+    /// Returns true if `place` is the current incarnation of an available node.
     pub fn has(&self, place: &ChunkPlace) -> bool {
         self.nodes.get(&place.node).is_some_and(|(incarnation, _)| *incarnation == place.incarnation)
     }
 
-    /// How many chunks of a segment the fullest domain of each level keeps.
+    /// Returns, for each level, the largest number of the segment's chunks in a single domain.
     pub fn most_in_one(&self, segment: &Segment) -> Vec<usize> {
         let mut counts: Vec<HashMap<usize, usize>> = vec![HashMap::new(); self.levels.len()];
         let places = segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place);

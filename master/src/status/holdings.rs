@@ -6,21 +6,21 @@ use crate::failure::StateError;
 use crate::keys;
 use crate::state::{State, decode_segment};
 
-/// Chunks with cells that records name at each place.
+/// The number and size of the non-empty chunks recorded at each place.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Holdings(HashMap<ChunkPlace, Held>);
 
-/// What lies at one place.
+/// A number of chunks and their total size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Held {
-    /// Chunks.
+    /// Number of chunks.
     pub chunks: u64,
-    /// Their bytes.
+    /// Total size of the chunks.
     pub bytes: u64,
 }
 
 impl Holdings {
-    /// Counts the chunks of every segment of a view.
+    /// Scans all segment records and sums their chunks by place.
     pub fn read(state: &State<'_>) -> Result<Self, StateError> {
         let mut holdings = Self::default();
         state.each(keys::SEGMENTS, |key, found| {
@@ -40,7 +40,7 @@ impl Holdings {
         }
     }
 
-    /// What lies at a place.
+    /// Returns the totals for one place.
     pub fn at(&self, place: ChunkPlace) -> Held {
         self.0.get(&place).copied().unwrap_or_default()
     }

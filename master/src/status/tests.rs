@@ -1,4 +1,4 @@
-//! What people are told of the cluster.
+//! Tests for the cluster status.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn bytes_are_those_that_users_stored_and_can_still_store() {
     for number in 1..=2 {
         lose(&world, number).await;
     }
-    assert_eq!(world.leader.status().await.unwrap().free_bytes, 0, "four nodes take no 4+2 write");
+    assert_eq!(world.leader.status().await.unwrap().free_bytes, 0, "four nodes are too few for a 4+2 write");
 }
 
 #[tokio::test(start_paused = true)]
@@ -117,7 +117,7 @@ async fn a_blob_that_the_masters_keep_is_as_safe_as_the_metadata() {
     assert_eq!(redundancy(&world).await, (vec![(2, 1)], 0));
 }
 
-/// A cluster whose nodes are spread over datacenters, with one blob.
+/// Returns a cluster with one blob, whose nodes are spread over `datacenters`.
 async fn spread(nodes: u8, datacenters: u8) -> World {
     let world = World::new(nodes).await;
     for number in 1..=nodes {
@@ -177,17 +177,20 @@ fn files_are_counted_to_the_end_though_nobody_waits_so_long() {
         let busy = |thread: std::sync::mpsc::Receiver<()>| spawn_blocking(move || thread.recv().is_ok());
         let (release, held) = std::sync::mpsc::channel();
         let first = busy(held);
-        assert!(world.leader.status().now_or_never().is_none(), "the only thread that counts is busy");
+        assert!(
+            world.leader.status().now_or_never().is_none(),
+            "the census should be waiting for the only blocking thread"
+        );
         yield_now().await;
         tokio::time::advance(Duration::from_secs(3)).await;
         release.send(()).unwrap();
         assert!(first.await.unwrap());
-        // This one waits until the files are counted.
+        // This task queues behind the census, so awaiting it waits for the census to finish.
         spawn_blocking(|| ()).await.unwrap();
         yield_now().await;
         let (release, held) = std::sync::mpsc::channel();
         let second = busy(held);
-        assert!(world.leader.status().now_or_never().is_some(), "nothing is counted again");
+        assert!(world.leader.status().now_or_never().is_some(), "the cached census should be reused");
         release.send(()).unwrap();
         assert!(second.await.unwrap());
     });

@@ -1,4 +1,4 @@
-//! The other side of an inventory: what records name at a node and the node does not list.
+//! Finds absent chunks: chunks that the metadata records on a node but that the node does not list.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,12 +15,14 @@ use crate::nodes::DamagedChunk;
 use crate::state::{State, decode_segment};
 use crate::store::View;
 
-/// Records that are read at once.
+/// Number of segment records read per page.
 const RECORDS_PER_PAGE: usize = 1024;
 
 impl OrphanSweep {
-    /// Has made what the nodes lack of a range. What was committed after they listed is not in their lists, so whatever
-    /// seems to be missing is listed once more: a record names only what its node had sealed before.
+    /// Reports the absent chunks in `range` to the repair job.
+    ///
+    /// A chunk committed after the listing only appears to be absent, so the range is listed again to confirm. That is
+    /// sufficient because a node seals a chunk before any record references it.
     pub(super) async fn look_for_absent(&self, range: SegmentRange, listed: &[NodeChunks]) -> Result<(), Failure> {
         let segments = listed.iter().map(|listed| (listed.place(), ids(&listed.chunks))).collect();
         let view = self.ledger.view()?;
@@ -42,7 +44,9 @@ impl OrphanSweep {
                     self.reconstruction.note_absent(place, damaged);
                 }
             }
-            Err(error) => tracing::warn!(node = %node.name, %error, "what a node lacks is looked for later"),
+            Err(error) => {
+                tracing::warn!(node = %node.name, %error, "cannot confirm a node's absent chunks; leaving them for a later sweep")
+            }
         }
     }
 }
@@ -51,7 +55,7 @@ fn ids(chunks: &[ListedChunk]) -> HashSet<SegmentId> {
     chunks.iter().map(|chunk| chunk.segment).collect()
 }
 
-/// For each place that has listed, the chunks that records of the range name there and that it did not list.
+/// Returns, for each place in `listed`, the chunks in `range` that are recorded there but were not listed.
 fn unlisted(
     view: &dyn View,
     range: SegmentRange,

@@ -1,4 +1,4 @@
-//! Sorts the chunks that nodes have listed by what the records say of them.
+//! Classifies listed chunks by comparing them with the metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use crate::keys;
 use crate::nodes::Nodes;
 use crate::state::State;
 
-/// The chunks of one node that the records do not name there.
+/// The chunks on one node that the metadata does not record there.
 pub(super) struct Findings {
     place: ChunkPlace,
     /// Recorded segments whose records may have to point at this node.
     misplaced: Vec<SegmentId>,
-    /// Chunks to condemn.
+    /// Chunks to mark as garbage.
     pub(super) orphans: Vec<ListedChunk>,
     /// Whether a chunk may belong to a file that can be adopted.
     pub(super) has_unknown: bool,
 }
 
 impl OrphanSweep {
-    /// Returns the findings for each node of `listed`, in a state that is opened now.
+    /// Returns the findings for each node of `listed`, using a view of the metadata opened after the listing.
     pub(super) async fn examine(&self, listed: &[NodeChunks]) -> Result<Vec<Findings>, Failure> {
         let (view, nodes, is_older) = (self.ledger.view()?, Arc::clone(&self.nodes), self.was_older);
         let listed: Vec<_> = listed.iter().map(|listed| (listed.place(), listed.chunks.clone())).collect();
@@ -74,7 +74,8 @@ impl Findings {
             if !state.exists(&keys::segment(chunk.segment))? {
                 found.has_unknown = found.has_unknown || is_unknown(state, nodes, place, chunk)?;
             } else if is_older || matches!(claim, Claim::Orphan | Claim::Mismatched) {
-                // Repair and garbage collection own the other chunks, but they pause while the state is older.
+                // Repair and garbage collection normally handle the other chunks, but both pause while the metadata is
+                // an older copy.
                 found.misplaced.push(chunk.segment);
             }
         }

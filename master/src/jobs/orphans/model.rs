@@ -1,4 +1,5 @@
-//! Any order of writes, ends and sweeps: what a segment names is there at every moment, and in the end nothing else is.
+//! Property test of the orphan sweep. In any order of writes, session ends and sweeps, every referenced chunk exists at
+//! all times, and all other chunks are eventually deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::state::{State, decode_segment};
 use crate::store::Store;
 
 const NODES: u8 = 7;
-/// Each is a cluster with up to 59 steps.
+/// Number of test cases. Each runs up to 59 steps on a new cluster.
 const CASES: u32 = 96;
 
 #[derive(Debug, Clone)]
@@ -28,9 +29,9 @@ enum Step {
     Commit(usize),
     Abort(usize),
     Delete(usize),
-    /// A node has a chunk that nobody knows of.
+    /// Adds a chunk of an unknown segment to a node.
     Plant(u8),
-    /// A node has a chunk of a segment that is kept elsewhere.
+    /// Adds a chunk of a recorded segment to a node that should not have one.
     Misplace(usize),
     Sweep,
     Collect,
@@ -53,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A world, and what its clients are about.
+/// A test cluster and the state of its clients.
 struct Model {
     world: World,
     sessions: Vec<SessionId>,
@@ -74,7 +75,7 @@ impl Model {
             Step::Write(which) => self.write(*which).await,
             Step::Commit(which) if !self.written.is_empty() => {
                 let (_, _, request) = self.written.remove(which % self.written.len());
-                // The session may be over.
+                // The commit fails if the session has ended.
                 if self.world.leader.blobs().commit(request.clone()).await.is_ok() {
                     self.keys.push(request.key);
                 }
@@ -112,19 +113,21 @@ impl Model {
             segment: request.sealed.unwrap().id,
             nodes: Vec::new(),
         };
-        // The session may be over.
+        // The abort fails if the session has ended.
         drop(self.world.leader.abort_transaction(abort.try_into().unwrap()).await);
     }
 
-    /// A node that does not keep a segment has a chunk of it, as after a restart on older data.
+    /// Adds a chunk to a node that the segment record does not reference, as after a node restart on older data.
     fn misplace(&self, which: usize) {
         let named: Vec<(SegmentId, BTreeSet<u8>)> = named(&self.world).into_iter().collect();
         let Some((segment, nodes)) = named.get(which % named.len().max(1)) else { return };
-        let other = (1..=NODES).find(|number| !nodes.contains(number)).expect("more nodes than chunks");
+        let other = (1..=NODES)
+            .find(|number| !nodes.contains(number))
+            .expect("the cluster has more nodes than a segment has chunks");
         self.world.nodes.with(other, |node| node.sealed.insert(*segment, SessionId(u64::MAX)));
     }
 
-    /// A page, or a few.
+    /// Runs a few rounds of the sweep.
     async fn sweep(&self) {
         let mut sweep = self.world.leader.orphan_sweep().unwrap();
         for _ in 0..NODES {
@@ -141,7 +144,7 @@ impl Model {
         self.world.leader.collection().round().await.unwrap();
     }
 
-    /// Ends every session and lets all jobs come to rest.
+    /// Ends every session and runs all jobs until they are idle.
     async fn rest(&mut self) {
         for session in std::mem::take(&mut self.sessions) {
             self.world.leader.close_session(session).await.unwrap();
@@ -157,7 +160,7 @@ impl Model {
     }
 }
 
-/// The nodes that records name for each segment.
+/// Returns the nodes that each segment record references.
 fn named(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
     let mut named = BTreeMap::new();
     let view = world.store.view().unwrap();
@@ -171,7 +174,7 @@ fn named(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
     named
 }
 
-/// The nodes that have a chunk of each segment.
+/// Returns the nodes that store a chunk of each segment.
 fn held(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
     let mut held: BTreeMap<SegmentId, BTreeSet<u8>> = BTreeMap::new();
     for number in 1..=NODES {
@@ -191,11 +194,14 @@ async fn check(steps: &[Step]) {
         let held = held(&model.world);
         for (segment, nodes) in named(&model.world) {
             let there = held.get(&segment).cloned().unwrap_or_default();
-            assert!(nodes.is_subset(&there), "{segment} is at {there:?} and named at {nodes:?} after {step:?}");
+            assert!(
+                nodes.is_subset(&there),
+                "{segment} is stored on {there:?} but recorded on {nodes:?} after {step:?}"
+            );
         }
     }
     model.rest().await;
-    assert_eq!(held(&model.world), named(&model.world), "what is left");
+    assert_eq!(held(&model.world), named(&model.world), "only referenced chunks should remain");
     let left = [keys::GARBAGE, keys::REVOCATIONS, keys::DELETED, b"job/"].map(|prefix| model.world.count(prefix));
     assert_eq!(left, [0; 4]);
 }

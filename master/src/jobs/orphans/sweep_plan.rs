@@ -5,13 +5,13 @@ use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::Node;
 use tokio::time::Instant;
 
-/// How long a node that does not list what it has is left alone.
+/// Delay before retrying a node whose listing failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Nodes of one pass. More would leave each a page too short for its request.
+/// Maximum number of nodes per pass. With more, each node's page would be too small to justify a request.
 const PASS_NODES_LIMIT: usize = 32;
 
-/// Whose inventories are looked through next. Each node is due once in a period, and at once in a new life of its process,
-/// whose data may have been brought back from elsewhere.
+/// Decides which nodes to sweep next. Each node is due once per period, and immediately after a restart, because its
+/// data may have been restored from elsewhere.
 #[derive(Debug)]
 pub(super) struct SweepPlan {
     period: Duration,
@@ -20,11 +20,11 @@ pub(super) struct SweepPlan {
     begun: Pass,
 }
 
-/// Nodes that are looked through together, from the first segment to the last.
+/// A group of nodes that are swept together, from the first segment to the last.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Pass {
     pub(super) nodes: Vec<Node>,
-    /// The segment up to which they were.
+    /// The last segment swept so far, or `None` at the start.
     pub(super) after: Option<SegmentId>,
 }
 
@@ -39,8 +39,8 @@ impl SweepPlan {
         Self { period, swept: HashMap::new(), put_off: HashMap::new(), begun: Pass::default() }
     }
 
-    /// The pass that was begun, with those of its nodes that are still due in the same life; else a new one, of the first
-    /// nodes that are due. It has at least one.
+    /// Returns the current pass, limited to the nodes that are still due and have not restarted. If none remain,
+    /// returns a new pass of the first due nodes, or `None` if no node is due.
     pub(super) fn next(&self, nodes: &[Node], now: Instant) -> Option<Pass> {
         let due = || nodes.iter().filter(|node| self.is_due(node, now));
         let is_begun =
@@ -59,12 +59,12 @@ impl SweepPlan {
         !is_put_off && !is_swept
     }
 
-    /// A pass has come so far, and is not over.
+    /// Records the position of an unfinished pass.
     pub(super) fn reached(&mut self, pass: Pass) {
         self.begun = pass;
     }
 
-    /// All of the node's inventory was looked through.
+    /// Records that the node's whole inventory has been swept.
     pub(super) fn done(&mut self, node: &Node, now: Instant) {
         self.swept.insert(node.id, Swept { life: life(node), due: now + self.period });
         self.put_off.remove(&node.id);
@@ -78,18 +78,18 @@ impl SweepPlan {
         }
     }
 
-    /// The node does not list what it has.
+    /// Postpones a node whose listing failed.
     pub(super) fn failed(&mut self, node: NodeId, now: Instant) {
         self.put_off.insert(node, now + RETRY_AFTER);
     }
 
-    /// The node is due at once, from its first segment on.
+    /// Makes a node due immediately, starting from its first segment.
     pub(super) fn again(&mut self, node: NodeId) {
         self.swept.remove(&node);
         self.leave_pass(node);
     }
 
-    /// Every node is due at once, from its first segment on.
+    /// Makes every node due immediately, starting from its first segment.
     pub(super) fn begin_anew(&mut self) {
         *self = Self::new(self.period);
     }

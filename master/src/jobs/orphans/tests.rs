@@ -1,4 +1,4 @@
-//! What is swept, and what is kept although no segment names it yet.
+//! Tests for which unreferenced chunks the sweep deletes and which it keeps.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::records::{RepairRecord, SweepRecord};
 use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
-/// Puts a sealed chunk on a node that no master knows of.
+/// Adds a sealed chunk of an unknown segment to a node.
 fn plant(world: &World, number: u8, session: SessionId) -> SegmentId {
     let id = SegmentId::generate();
     world.nodes.with(number, |node| node.sealed.insert(id, session));
     id
 }
 
-/// The same, at a known place in the order of segments.
+/// Like [`plant`], with a fixed segment id so that the listing order is known.
 fn plant_at(world: &World, number: u8, id: u8) -> SegmentId {
     let id = SegmentId::from_bytes([id; 16]);
     world.nodes.with(number, |node| node.sealed.insert(id, SessionId(999)));
@@ -40,7 +40,7 @@ async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
     world.sweep().await;
     assert!(orphans.iter().all(|orphan| world.nodes.holders(*orphan) == 0));
     assert_eq!((world.nodes.holders(named), world.count(keys::GARBAGE)), (6, 0));
-    assert_eq!(world.count(b"job/"), 0, "the round is over");
+    assert_eq!(world.count(b"a finished sweep should leave no position record"), 0, "the round is over");
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +69,7 @@ async fn the_status_is_provisional_until_a_restarted_node_is_compared_and_refill
         world.leader.reconstruction().round().await.unwrap();
         world.leader.status().await.unwrap().counting_repairs
     };
-    assert!(!is_counting().await, "an election alone waits for no sweep");
+    assert!(!is_counting().await, "an election by itself should not make the status provisional");
     world.nodes.with(2, |node| {
         node.sealed.clear();
         node.boot = cairn_proto::ids::BootId::generate();
@@ -160,14 +160,18 @@ async fn a_node_that_has_lost_its_last_chunks_stays_in_the_pass() {
 async fn the_next_master_goes_on_where_the_sweep_was() {
     let world = World::new(3).await;
     let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| plant_at(&world, node, id));
-    // Nodes list two chunks a page, so the first range ends at 20.
+    // Fake nodes list two chunks per page, so the first range ends at 20.
     assert!(world.leader.orphan_sweep().unwrap().round().await.unwrap());
     assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 3));
     let world = world.elect_again().await;
     let passed = [1, 2, 3].map(|node| plant_at(&world, node, node));
     world.sweep().await;
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [0; 5]);
-    assert_eq!(passed.map(|orphan| world.nodes.holders(orphan)), [1; 3], "no node began anew");
+    assert_eq!(
+        passed.map(|orphan| world.nodes.holders(orphan)),
+        [1; 3],
+        "no node should restart from its first segment"
+    );
     assert_eq!(world.count(b"job/"), 0);
 }
 

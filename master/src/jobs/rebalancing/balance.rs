@@ -5,20 +5,21 @@ use cairn_proto::records::{ChunkPlace, Segment};
 
 use crate::scheduler::{Candidate, is_spread_as_well};
 
-/// Fill levels are told apart in millionths.
+/// The fill level of a full node. Fill levels are measured in parts per million.
 const WHOLE: u128 = 1_000_000;
-/// Between the fullest and the emptiest node: above this, chunks begin to move.
+/// Rebalancing starts when the fill levels of the fullest and the emptiest node differ by more than this.
 const START_GAP: u64 = 50_000;
-/// Down to this, they go on. The difference keeps what comes and goes from starting it again.
+/// Rebalancing stops at this difference. The hysteresis keeps normal writes and deletions from restarting it.
 const STOP_GAP: u64 = 25_000;
-/// A smaller change of the fill that a node reports is no reason to count its chunks again.
+/// A reported fill level must change by more than this to trigger a new scan.
 const REPORTED_STEP: u64 = 5_000;
 
 fn fill_level(bytes: u64, limit_bytes: u64) -> u64 {
     u64::try_from(u128::from(bytes) * WHOLE / u128::from(limit_bytes.max(1))).unwrap_or(u64::MAX)
 }
 
-/// How full the nodes say they are. It lags behind deletions, so it only tells when the records are worth counting.
+/// The fill levels that the nodes report. Reports lag behind deletions, so they are only used to decide when to scan
+/// the records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReportedFills(BTreeMap<NodeId, u64>);
 
@@ -28,26 +29,26 @@ impl ReportedFills {
         Self(candidates.iter().map(|candidate| (candidate.node, fill(candidate))).collect())
     }
 
-    /// Whether a node came or went, or got noticeably fuller or emptier.
+    /// Returns true if the set of nodes changed or a node's fill level changed noticeably.
     pub(super) fn differ_from(&self, earlier: &Self) -> bool {
         let mut pairs = self.0.values().zip(earlier.0.values());
         !self.0.keys().eq(earlier.0.keys()) || pairs.any(|(now, then)| now.abs_diff(*then) > REPORTED_STEP)
     }
 }
 
-/// A node that chunks may come to or go from.
+/// A node that takes part in rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BalancedNode {
-    /// Where its chunks lie.
+    /// The node's id and incarnation.
     pub(super) place: ChunkPlace,
-    /// Bytes of the chunks that records name there.
+    /// Total size of the chunks recorded on the node.
     pub(super) held_bytes: u64,
-    /// As the scheduler sees it.
+    /// The node's free space and locality.
     pub(super) candidate: Candidate,
 }
 
 impl BalancedNode {
-    /// How full it is with so many bytes, in millionths.
+    /// Returns the fill level that the node would have with `bytes` stored, in parts per million.
     fn fill_with(&self, bytes: u64) -> u64 {
         fill_level(bytes, self.candidate.limit_bytes)
     }
@@ -57,7 +58,7 @@ impl BalancedNode {
     }
 }
 
-/// One chunk that goes from a fuller node to an emptier one.
+/// A planned move of one chunk from a fuller node to an emptier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::jobs) struct Move {
     pub(in crate::jobs) chunk: usize,
@@ -66,10 +67,10 @@ pub(in crate::jobs) struct Move {
     pub(in crate::jobs) length_bytes: u64,
 }
 
-/// What the nodes hold, as it will be once the moves that were decided are done.
+/// The nodes' fill levels as they will be after all planned moves.
 ///
-/// A move never makes the emptier node the fuller one, so the sum of the squares of all fill levels falls with each: moves
-/// end, and none is taken back.
+/// A move never leaves the target fuller than the source, so each move lowers the sum of the squared fill levels.
+/// Therefore rebalancing terminates and never reverses a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Balance(BTreeMap<NodeId, BalancedNode>);
 
@@ -78,24 +79,24 @@ impl Balance {
         Self(nodes.into_iter().map(|node| (node.place.node, node)).collect())
     }
 
-    /// Between the fullest and the emptiest node, in millionths of their limits.
+    /// Returns the difference between the highest and the lowest fill level, in parts per million.
     fn gap(&self) -> u64 {
         let fills = || self.0.values().map(BalancedNode::fill);
         fills().max().unwrap_or(0) - fills().min().unwrap_or(0)
     }
 
-    /// Whether chunks should begin to move.
+    /// Returns true if rebalancing should start.
     pub(super) fn is_uneven(&self) -> bool {
         self.gap() > START_GAP
     }
 
-    /// Whether chunks that move may stop.
+    /// Returns true if rebalancing may stop.
     pub(super) fn is_even(&self) -> bool {
         self.gap() <= STOP_GAP
     }
 
-    /// The chunk of a whole segment that is best moved, and where to: from its fullest node to the emptiest that has none of
-    /// it, if that evens them out and leaves the segment spread as well as it was.
+    /// Chooses the best move for a healthy segment: from its fullest node to the emptiest node that has no chunk of it.
+    /// The move must improve the balance and must not worsen the spread over failure domains.
     pub(super) fn choose(&self, segment: &Segment) -> Option<Move> {
         let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
         let with_cells = segment.chunks.iter().enumerate().filter(|(_, chunk)| chunk.cells > 0);
@@ -117,7 +118,7 @@ impl Balance {
         })
     }
 
-    /// Counts a move as done.
+    /// Updates the fill levels as if the move had completed.
     pub(super) fn note(&mut self, moved: &Move) {
         if let Some(from) = self.0.get_mut(&moved.from.node) {
             from.held_bytes = from.held_bytes.saturating_sub(moved.length_bytes);
@@ -132,7 +133,8 @@ impl Balance {
         self.0.get(&place.node).filter(|node| node.place == place)
     }
 
-    /// A place that is not known here may lie anywhere: then nothing is moved.
+    /// Returns true if the move does not worsen the spread over failure domains. Returns false if another chunk is on a
+    /// node outside this balance, because that node's locality is unknown here.
     fn keeps_spread(&self, named: &[ChunkPlace], from: ChunkPlace, target: &BalancedNode) -> bool {
         let others = named.iter().filter(|place| **place != from);
         let others: Option<Vec<&Candidate>> =
@@ -143,7 +145,7 @@ impl Balance {
     }
 }
 
-/// Whether the source is clearly fuller, is not the emptier one afterwards, and the chunk fits.
+/// Returns true if the source is clearly fuller than the target, is not emptier after the move, and the chunk fits.
 fn evens_out(source: &BalancedNode, target: &BalancedNode, length_bytes: u64) -> bool {
     let is_clear = source.fill() > target.fill().saturating_add(STOP_GAP);
     let (left, filled) =
@@ -164,7 +166,7 @@ mod tests {
     use super::{Balance, BalancedNode, START_GAP, STOP_GAP};
     use crate::scheduler::Candidate;
 
-    /// Chunks of one segment in the model.
+    /// Number of chunks per segment in these tests.
     const WIDTH: usize = 3;
 
     fn place(number: usize) -> ChunkPlace {
@@ -186,7 +188,7 @@ mod tests {
         }
     }
 
-    /// Nodes with these limits and datacenters that hold the chunks of these segments.
+    /// Builds a balance from each node's limit and datacenter and the chunks of `segments`.
     fn balance(nodes: &[(u64, Option<u8>)], segments: &[Segment]) -> Balance {
         Balance::new(nodes.iter().enumerate().map(|(number, (limit_bytes, datacenter))| {
             let chunks = segments.iter().flat_map(|segment| &segment.chunks);
@@ -201,7 +203,7 @@ mod tests {
         }))
     }
 
-    /// Moves what the decisions say until a whole pass moves nothing; answers how many moves that took.
+    /// Applies the chosen moves until a whole pass moves nothing. Returns the number of moves.
     fn run(balance: &mut Balance, segments: &mut [Segment]) -> usize {
         let mut moves = 0;
         loop {
@@ -213,7 +215,7 @@ mod tests {
                     moves += 1;
                 }
             }
-            assert!(moves < 1_000_000, "it does not end");
+            assert!(moves < 1_000_000, "rebalancing does not terminate");
             if moves == before {
                 return moves;
             }
@@ -225,7 +227,7 @@ mod tests {
         segment.chunks.iter().map(of).collect::<HashSet<_>>().len()
     }
 
-    /// Between 4 and 8 nodes of different size, two of them empty, and segments on the others.
+    /// Generates 4 to 7 nodes of different sizes, with segments on all but the last node.
     fn cluster() -> impl Strategy<Value = (Vec<(u64, Option<u8>)>, Vec<Segment>)> {
         (4usize..8).prop_flat_map(|count| {
             let nodes = proptest::collection::vec((2_000_000u64..4_000_000, proptest::option::of(0u8..3)), count);
@@ -243,7 +245,7 @@ mod tests {
             let before: Vec<usize> = segments.iter().map(|segment| datacenters(segment, &nodes)).collect();
             let moves = run(&mut balance, &mut segments);
             prop_assert!(moves <= WIDTH * segments.len() * nodes.len());
-            prop_assert!(run(&mut balance.clone(), &mut segments) == 0, "it stays still");
+            prop_assert!(run(&mut balance.clone(), &mut segments) == 0, "a second run should move nothing");
             for (segment, before) in segments.iter().zip(before) {
                 let distinct: HashSet<_> = segment.chunks.iter().map(|chunk| chunk.place.unwrap().node).collect();
                 prop_assert!(distinct.len() == WIDTH);

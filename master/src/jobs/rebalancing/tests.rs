@@ -1,4 +1,4 @@
-//! Nodes are evened out when others are added, and not when that is stopped.
+//! Tests for rebalancing after nodes are added, and for stopping and resuming it.
 
 use std::time::Duration;
 
@@ -6,20 +6,20 @@ use super::{LOOK_INTERVAL, QUIET_LOOK_INTERVAL};
 use crate::fakes::World;
 use crate::keys;
 
-/// Room on each node: some sixty blobs of six chunks fill six of them about half.
+/// Capacity of each node. The 60 test blobs fill six nodes about halfway.
 const LIMIT_BYTES: u64 = 600_000;
 const BLOBS: u64 = 60;
-/// In percent of the limit.
+/// Tolerated difference between fill levels, in percent.
 const WITHIN: u64 = 5;
 
-/// Adds a node with little room.
+/// Adds a node with a capacity of `LIMIT_BYTES`.
 async fn add(world: &World, number: u8) {
     let info = world.nodes.add(number);
     world.nodes.with(number, |node| node.limit_bytes = LIMIT_BYTES);
     world.leader.nodes().join(None, info).await.unwrap();
 }
 
-/// Six nodes with blobs on them, and two without.
+/// Returns a cluster of six nodes with blobs and two empty nodes.
 async fn uneven() -> World {
     let world = World::new(6).await;
     for number in 1..=6 {
@@ -37,7 +37,8 @@ async fn uneven() -> World {
     world
 }
 
-/// Nodes that were even at the last look. Their records now call for moves, and they report the same fill as then.
+/// Returns a cluster that was balanced at the last scan. By the records it is now unbalanced, but the reported fill
+/// levels have not changed.
 async fn uneven_since_the_last_look() -> World {
     let world = uneven().await;
     for limit_bytes in [1000 * LIMIT_BYTES, LIMIT_BYTES] {
@@ -49,17 +50,17 @@ async fn uneven_since_the_last_look() -> World {
     world
 }
 
-/// Chunks that the next round moves, after some time.
+/// Advances the clock, runs one round, and returns the number of chunks moved.
 async fn moved_after(world: &World, time: Duration) -> usize {
     tokio::time::advance(time).await;
     world.hear_nodes().await;
     world.leader.rebalancing().round().await.unwrap()
 }
 
-/// Moves what is to be moved; answers how many chunks that were.
+/// Runs rebalancing to completion and returns the number of chunks moved.
 async fn even_out(world: &World) -> usize {
     let mut moved = 0;
-    // A pass that finds nothing ends it.
+    // Rebalancing ends with the first pass that moves nothing.
     for _ in 0..20 {
         moved += world.leader.rebalancing().round().await.unwrap();
         tokio::time::advance(Duration::from_secs(11)).await;
@@ -69,7 +70,7 @@ async fn even_out(world: &World) -> usize {
     moved
 }
 
-/// How far the fullest and the emptiest node are apart, in percent of the limit.
+/// Returns the difference between the highest and the lowest fill level, in percent.
 async fn gap(world: &World) -> u64 {
     let listed = world.leader.administration().list().await.unwrap();
     let held = || listed.iter().map(|status| status.chunk_bytes);
@@ -85,7 +86,7 @@ async fn nodes_that_are_added_are_filled_from_the_others_and_then_all_stays_stil
     assert_eq!(even_out(&world).await, 0);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
     let listed = world.leader.administration().list().await.unwrap();
-    assert!(listed.iter().all(|status| status.chunks == status.stored_chunks), "the old chunks are cleared");
+    assert!(listed.iter().all(|status| status.chunks == status.stored_chunks), "the source chunks should be deleted");
     assert_eq!(world.leader.status().await.unwrap().redundancy[0].spare_chunks, 2);
 }
 

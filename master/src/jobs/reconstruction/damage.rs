@@ -2,31 +2,32 @@ use cairn_proto::records::{Chunk, ChunkPlace, Segment};
 
 use crate::nodes::PlaceState;
 
-/// Chunks that may still be lost, at or below which a dead node is not waited for.
+/// With this many spare chunks or fewer, a repair does not wait for a dead node to return.
 const URGENT_SPARE: i64 = 0;
 
-/// What is missing of a segment, and what is to be moved.
+/// The chunks of a segment that have to be rebuilt or moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Damage {
-    /// Chunks that may still be lost before it cannot be read; negative when it cannot be read already.
+    /// Number of further chunks that the segment can lose. Negative if the segment is already unreadable.
     pub(super) spare: i64,
-    /// The chunks to rebuild now, in order.
+    /// Indexes of the chunks to rebuild now, in ascending order.
     pub(super) due: Vec<usize>,
-    /// Their bytes.
+    /// Total size of the chunks in `due`.
     pub(super) due_bytes: u64,
-    /// The chunks that can be read and whose nodes are to be emptied, in order.
+    /// Indexes of the readable chunks on draining nodes, in ascending order.
     pub(super) leaving: Vec<usize>,
-    /// Their bytes.
+    /// Total size of the chunks in `leaving`.
     pub(super) leaving_bytes: u64,
-    /// Whether such a node is named for a chunk without cells.
+    /// Whether an empty chunk is recorded on a draining node.
     pub(super) is_named_idly: bool,
 }
 
 impl Damage {
-    /// Looks at a segment; `None` if nothing is missing or leaving. Nothing may be due of what is missing.
+    /// Assesses a segment. Returns `None` if no chunk is missing or on a draining node.
     ///
-    /// A chunk is due when it is at no node or its place is gone. One at a dead node that may come back is due only with none
-    /// to spare: most nodes do come back, and then nothing is to be done.
+    /// A missing chunk is due if it has no node or its place is gone. A chunk on a dead node that may return is due
+    /// only if the segment has no spare chunk, because most nodes do return. So `due` can be empty although chunks are
+    /// missing.
     pub(super) fn of(segment: &Segment, place_state: impl Fn(ChunkPlace) -> PlaceState) -> Option<Self> {
         let place_states: Vec<Option<PlaceState>> = segment
             .chunks
@@ -52,29 +53,30 @@ impl Damage {
         Some(Self { spare, due, due_bytes, leaving, leaving_bytes, is_named_idly })
     }
 
-    /// Whether there is anything to do but to wait for nodes that may come back.
+    /// Returns true if there is work to do, other than waiting for a node to return.
     pub(super) fn has_work(&self) -> bool {
         !self.due.is_empty() || !self.leaving.is_empty() || self.is_named_idly
     }
 
-    /// The chunk to make next, if one can be: what is missing first, as long as the others suffice for it.
+    /// Returns the next chunk to rebuild or move. Missing chunks come first, provided that enough chunks remain to
+    /// rebuild them.
     pub(super) fn next(&self) -> Option<usize> {
         let missing = if self.spare >= 0 { self.due.first() } else { None };
         missing.or_else(|| self.leaving.first()).copied()
     }
 
-    /// Whether a chunk is still to be made, and can be.
+    /// Returns true if `chunk` still has to be rebuilt or moved, and that is possible.
     pub(super) fn wants(&self, chunk: usize) -> bool {
         (self.spare >= 0 && self.due.contains(&chunk)) || self.leaving.contains(&chunk)
     }
 
-    /// Whether nothing is due, so that what is to be done has time.
+    /// Returns true if the only work is for a drain, which is not urgent.
     pub(super) fn is_move(&self) -> bool {
         self.due.is_empty() && (!self.leaving.is_empty() || self.is_named_idly)
     }
 }
 
-/// The chunks without cells for which a node is named that is to be emptied.
+/// Returns the indexes of the empty chunks that are recorded on draining nodes.
 pub(super) fn idle_places<'a>(
     segment: &'a Segment,
     place_state: &'a impl Fn(ChunkPlace) -> PlaceState,
@@ -93,7 +95,7 @@ mod tests {
     use super::Damage;
     use crate::nodes::PlaceState::{Away, Gone, Leaving, Present};
 
-    /// A segment of layout 4+2 whose chunk i is at node i + 1; `None` is a hole, and a chunk without cells has `false`.
+    /// Builds a 4+2 segment from `(node, has_cells)` pairs. A node of `None` is a hole.
     fn segment(chunks: [(Option<u8>, bool); 6]) -> Segment {
         let chunk = |(node, has_cells): (Option<u8>, bool)| Chunk {
             place: node.map(|number| ChunkPlace {
@@ -120,7 +122,7 @@ mod tests {
         segment([1, 2, 3, 4, 5, 6].map(|number| (Some(number), true)))
     }
 
-    /// So much to spare, and these chunks of ten bytes due.
+    /// Returns the expected damage for `spare` spare chunks and the 10-byte chunks in `due`.
     fn missing(spare: i64, due: &[usize]) -> Damage {
         Damage { spare, due: due.to_vec(), due_bytes: 10 * due.len() as u64, ..Damage::default() }
     }
@@ -163,7 +165,11 @@ mod tests {
         assert_eq!(damage(&whole(), &[2], &[5]), Some(missing(0, &[1, 4])));
         let mut wide = whole();
         wide.layout.data = 3;
-        assert_eq!(damage(&wide, &[2], &[6]), Some(missing(1, &[5])), "what is gone does not wait");
+        assert_eq!(
+            damage(&wide, &[2], &[6]),
+            Some(missing(1, &[5])),
+            "a chunk whose place is gone should be due immediately"
+        );
     }
 
     #[test]
@@ -188,7 +194,11 @@ mod tests {
         assert_eq!((both.spare, both.next(), both.is_move()), (1, Some(4), false));
         assert!(both.wants(2) && both.wants(4) && !both.wants(0));
         let lost = leaving(&whole(), &[3], &[1, 2, 5]).unwrap();
-        assert_eq!((lost.spare, lost.next(), lost.wants(0)), (-1, Some(2), false), "it is copied");
+        assert_eq!(
+            (lost.spare, lost.next(), lost.wants(0)),
+            (-1, Some(2), false),
+            "a draining chunk can be copied although the segment is unreadable"
+        );
     }
 
     #[test]

@@ -1,7 +1,3 @@
-//! Chunks that are damaged where they are: their nodes say that cells are missing or corrupt, or do not have them at all.
-//! Nothing of them is on record: a node says so until they are repaired, to whoever is elected, and what a node does not
-//! have is found again.
-
 use std::collections::HashMap;
 use std::ops::RangeBounds;
 
@@ -16,16 +12,16 @@ use crate::nodes::{DamagedChunk, PlaceState};
 use crate::state::State;
 
 impl Reconstruction {
-    /// A record names a chunk at a node that answers and does not have it: it is made there again.
+    /// Schedules a repair in place for a chunk that is recorded on a responsive node but absent there.
     pub fn note_absent(&self, place: ChunkPlace, damaged: DamagedChunk) {
         if self.nodes.absent_chunks().add(place, damaged) {
             let (segment, chunk, node) = (damaged.segment, damaged.chunk, place.node);
-            tracing::error!(%segment, chunk, %node, "a node does not have a chunk that is on record there");
+            tracing::error!(%segment, chunk, %node, "a recorded chunk is absent from its node; scheduling a repair");
             self.wanted.notify_one();
         }
     }
 
-    /// What is damaged of some segments at nodes that answer.
+    /// Returns the damaged and absent chunks of `segments` whose places are readable.
     fn damaged_chunks(
         &self,
         segments: impl RangeBounds<SegmentId>,
@@ -38,7 +34,7 @@ impl Reconstruction {
         damaged_chunks
     }
 
-    /// Queues the segments that are damaged where they are.
+    /// Queues the segments that have a damaged or absent chunk.
     pub(super) fn look_at_damaged_chunks(&self) -> Result<(), StateError> {
         let places: HashMap<_, _> = self.nodes.place_states(self.grace()).places.into_iter().collect();
         let place_state = |place: ChunkPlace| places.get(&place).copied().unwrap_or(PlaceState::Gone);
@@ -66,7 +62,7 @@ impl Reconstruction {
         Ok(())
     }
 
-    /// Has a damaged chunk of a segment put right at its node; `None` if there is none.
+    /// Repairs one damaged or absent chunk of the segment in place. Returns `None` if the segment has no such chunk.
     pub(super) async fn mend_damaged(&self, id: SegmentId) -> Result<Option<Next>, Failure> {
         let (found, read_at) = {
             let view = self.ledger.view()?;
@@ -84,26 +80,26 @@ impl Reconstruction {
                 if self.nodes.absent_chunks().made(id, target) {
                     self.status.rebuilt_one(mending.segment.chunks[chunk].length_bytes, read_bytes);
                 }
-                // Looked at once more: further chunks may be damaged.
+                // Check the segment again, because more chunks may be damaged.
                 Ok(Some(Next::Soon(damage)))
             }
             Err(why) => {
-                tracing::warn!(segment = %id, chunk, node = %target.node, why, "a damaged chunk was not put right");
+                tracing::warn!(segment = %id, chunk, node = %target.node, why, "cannot repair a chunk in place; will retry");
                 Ok(Some(Next::Later(damage, RETRY_AFTER)))
             }
         }
     }
 
-    /// What is missing beside damaged chunks, which are not to spare either.
+    /// Assesses a segment, without counting `damaged_chunks` as spare chunks.
     fn damage(&self, segment: &Segment, damaged_chunks: &[(ChunkPlace, DamagedChunk)]) -> Damage {
         let whole = || Damage { spare: i64::from(segment.layout.code), ..Damage::default() };
         let damage = Damage::of(segment, |place| self.place_state(place)).unwrap_or_else(whole);
         let damaged = recorded(segment, damaged_chunks).count();
-        Damage { spare: damage.spare - i64::try_from(damaged).expect("no segment has so many chunks"), ..damage }
+        Damage { spare: damage.spare - i64::try_from(damaged).expect("a layout has at most 255 chunks"), ..damage }
     }
 }
 
-/// The chunks of a segment that their nodes say are damaged, and that lie there by the record.
+/// Returns the indexes of the `damaged_chunks` that the segment record references at the reported place.
 fn recorded(segment: &Segment, damaged_chunks: &[(ChunkPlace, DamagedChunk)]) -> impl Iterator<Item = usize> {
     let is_recorded = |place: ChunkPlace, damaged: DamagedChunk| {
         damaged.segment == segment.id

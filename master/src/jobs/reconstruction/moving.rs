@@ -8,13 +8,14 @@ use crate::jobs::rebalancing::Move;
 use crate::store::StoreSession;
 
 impl Reconstruction {
-    /// Whether nothing is missing or waits to be moved, and nobody works on anything.
+    /// Returns true if no chunk is missing, no work is queued or in flight, and background jobs are not paused.
     pub fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
         queue.is_idle() && queue.awaited() == 0 && !self.nodes.are_held()
     }
 
-    /// Moves a chunk of a whole segment to another node. `false`: it was changed meanwhile, or the move failed.
+    /// Moves a chunk of a healthy segment to another node. Returns false if the segment is busy or has changed, or if
+    /// the move failed.
     pub(in crate::jobs) async fn move_chunk(&self, id: SegmentId, wanted: Move) -> Result<bool, Failure> {
         if !self.queue.lock().claim(id) {
             return Ok(false);

@@ -1,4 +1,5 @@
-//! What a repair writes: where it rebuilds before anything lies there, and the chunk's new place afterwards.
+//! The metadata changes of a repair: recording the target before any data is written there, and recording the chunk's
+//! new place afterwards.
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::{ChunkPlace, Segment};
@@ -15,26 +16,26 @@ use crate::records::RepairRecord;
 use crate::state::{State, damaged, encode};
 use crate::store::StoreSession;
 
-/// One chunk being rebuilt.
+/// A planned rebuild or move of one chunk.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Rebuilding {
-    /// As it is on record.
+    /// The segment's record at the time of planning.
     pub(super) segment: Segment,
-    /// The missing chunk.
+    /// Index of the chunk to rebuild or move.
     pub(super) chunk: usize,
-    /// Where it is rebuilt.
+    /// The place that receives the chunk.
     pub(super) target: ChunkPlace,
-    /// All that is missing.
+    /// The damage of the whole segment.
     pub(super) damage: Damage,
 }
 
 impl Rebuilding {
-    /// Whether the chunk is at its old place still, and to be moved.
+    /// Returns true if the chunk is still readable at its old place and is only being moved.
     pub(super) fn is_move(&self) -> bool {
         self.damage.leaving.contains(&self.chunk)
     }
 
-    /// What is to be done for the segment once this is done.
+    /// Returns the damage that remains after this rebuild succeeds.
     pub(super) fn left(&self) -> Damage {
         let (mut left, length_bytes) = (self.damage.clone(), self.segment.chunks[self.chunk].length_bytes);
         if self.is_move() {
@@ -49,22 +50,23 @@ impl Rebuilding {
     }
 }
 
-/// What a segment needs.
+/// The outcome of planning a segment's repair.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Need {
-    /// Nothing: it is whole, not there any more, or misses only what may come back.
+    /// The segment is healthy, was deleted, or lacks only chunks whose nodes may return.
     Nothing,
-    /// Nodes: the survey after the next change of them looks again.
+    /// Too few source nodes or no target node is available. The survey after the next node change retries.
     Nodes(Damage),
-    /// A node to be cleared of what lies there of the segment.
+    /// A target becomes available once garbage collection deletes the segment's old chunk there.
     Clearing(Damage),
-    /// This.
+    /// A chunk can be rebuilt or moved now.
     Rebuild(Box<Rebuilding>),
 }
 
-/// Settles where the next missing chunk of a segment is rebuilt: where it was begun, or at the node that `choose` names
-/// for it, given those that keep its chunks and those where none may go. The place is on record before anything is
-/// written there, so that it is cleared whatever happens.
+/// Plans the rebuild of a segment's next chunk. Reuses the recorded target if it is still valid. Otherwise calls
+/// `choose` with the segment, the chunk index and the places to exclude.
+///
+/// The target is recorded before any data is written there, so that it is cleaned up after any failure.
 pub(super) fn plan_rebuilding(
     session: &mut StoreSession,
     id: SegmentId,
@@ -89,7 +91,7 @@ pub(super) fn plan_rebuilding(
     {
         return Ok(Need::Rebuild(Box::new(Rebuilding { segment, chunk, target, damage })));
     }
-    // What is to be deleted at a node might be deleted after it was made there.
+    // Exclude places with pending garbage: the deletion could otherwise remove the newly rebuilt chunk.
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
     let to_clear = garbage_of(&State(session), id)?.into_iter().chain(begun.map(|(_, place)| place));
     let barred: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
@@ -103,8 +105,10 @@ pub(super) fn plan_rebuilding(
     Ok(Need::Rebuild(Box::new(Rebuilding { segment, chunk, target, damage })))
 }
 
-/// Points the segment at the chunk that was rebuilt or moved, unless it is gone, whole again, or rebuilt elsewhere by
-/// now, or the chunk may not count where it is; then what was made is garbage. `true`: it points there.
+/// Points the segment record at a rebuilt or moved chunk, and returns true.
+///
+/// Returns false if the segment was deleted, the old node has returned, the repair has a different target by now, or
+/// the target is no longer eligible. The new chunk then becomes garbage.
 pub(super) fn plan_repointing(
     session: &mut StoreSession,
     rebuilt: &Rebuilding,
@@ -112,7 +116,7 @@ pub(super) fn plan_repointing(
 ) -> Result<bool, Failure> {
     let (id, key) = (rebuilt.segment.id, keys::repair(rebuilt.segment.id));
     let record = State(session).message::<RepairRecord>(&key)?.map(|found| found.record);
-    // Who ended this repair, be it a deletion, has ordered the chunk to be cleared.
+    // The command that ended this repair, such as a deletion, has already marked the target as garbage.
     if begun(&key, record.as_ref())? != Some((rebuilt.chunk, rebuilt.target)) {
         return Ok(false);
     }
@@ -135,8 +139,8 @@ pub(super) fn plan_repointing(
     Ok(true)
 }
 
-/// Whether a chunk that was made may count where it is: on a registered node, in that life of its data. On one that is
-/// to be emptied it does only if it cannot be read at its old place.
+/// Returns true if a new chunk may be recorded at `target`: the node must be registered with the same incarnation. A
+/// draining node is eligible only if the chunk is unreadable at its old place.
 fn may_count(state: &State<'_>, target: ChunkPlace, old_state: PlaceState) -> Result<bool, StateError> {
     let node = state.node(target.node)?.map(|found| found.record);
     let node = node.filter(|node| node.incarnation == target.incarnation);
@@ -147,8 +151,8 @@ fn may_count(state: &State<'_>, target: ChunkPlace, old_state: PlaceState) -> Re
     }))
 }
 
-/// Settles that a chunk of a whole segment goes to another node to even them out, as long as nothing else is to be done
-/// for the segment. `None`: it is not as it was.
+/// Records the target of a rebalancing move. Returns `None` if the segment has changed or needs other work, or if the
+/// target is no longer eligible.
 pub(super) fn plan_move(
     session: &mut StoreSession,
     id: SegmentId,
@@ -176,8 +180,8 @@ pub(super) fn plan_move(
     Ok(Some(Rebuilding { segment, chunk, target: to, damage }))
 }
 
-/// Takes the names of nodes that are to be emptied from chunks without cells. Nothing has to be made elsewhere for them,
-/// but the node may keep an empty chunk.
+/// Removes draining nodes from the segment's empty chunks. An empty chunk needs no replacement, but its place becomes
+/// garbage because the node may store an empty chunk.
 fn let_idle_places_go(
     session: &mut StoreSession,
     segment: &mut Segment,
@@ -193,7 +197,7 @@ fn let_idle_places_go(
     add_garbage(session, segment.id, places)
 }
 
-/// Has the place of a rebuilding that failed cleared, so that the next attempt takes another.
+/// Marks the target of a failed rebuild as garbage, so that the next attempt chooses another node.
 pub(super) fn plan_giving_up(session: &mut StoreSession, failed: &Rebuilding) -> Result<(), Failure> {
     let (id, key) = (failed.segment.id, keys::repair(failed.segment.id));
     let record = State(session).message::<RepairRecord>(&key)?.map(|found| found.record);
@@ -204,7 +208,7 @@ pub(super) fn plan_giving_up(session: &mut StoreSession, failed: &Rebuilding) ->
     Ok(())
 }
 
-/// The chunk that a record says is being rebuilt, and where.
+/// Returns the chunk index and target of the rebuild in a repair record, if a rebuild has started.
 pub(in crate::jobs) fn begun(
     key: &[u8],
     record: Option<&RepairRecord>,
@@ -216,7 +220,7 @@ pub(in crate::jobs) fn begun(
     Ok(Some((record.target_chunk as usize, place)))
 }
 
-/// Where a chunk of a segment is being rebuilt, if one is.
+/// Returns the target of the segment's current rebuild, if any.
 pub(crate) fn rebuilt_at(state: &State<'_>, segment: SegmentId) -> Result<Option<ChunkPlace>, StateError> {
     let key = keys::repair(segment);
     let record = state.message::<RepairRecord>(&key)?.map(|found| found.record);
@@ -236,7 +240,7 @@ fn give_up(
     Ok(())
 }
 
-/// Without a rebuilding; gone once nothing is due.
+/// Rewrites the repair record without a target, or deletes the record if no chunk is due.
 fn settle_record(session: &mut StoreSession, id: SegmentId, damage: Option<&Damage>, before: Option<&RepairRecord>) {
     match damage.filter(|damage| !damage.due.is_empty()) {
         None => session.delete(keys::repair(id)),

@@ -5,23 +5,23 @@ use tokio::time::Instant;
 
 use super::Damage;
 
-/// Segments that wait; more are found again by the survey that comes when these are done.
+/// Maximum number of queued segments. After an overflow, a new survey runs once the queue is empty.
 const QUEUE_LIMIT: usize = 100_000;
 
-/// Segments that wait to be repaired, the most endangered first, and behind them those with chunks to move. Each is in
-/// one pair of hands at a time.
+/// Segments waiting for repair, most endangered first, followed by segments that only have chunks to move. At most one
+/// task works on a segment at a time.
 #[derive(Debug, Default)]
 pub(super) struct RepairQueue {
     order: BTreeSet<(Urgency, SegmentId)>,
     waiting: HashMap<SegmentId, QueuedRepair>,
-    /// Taken, and not yet done with; whether only to be moved.
+    /// Segments in flight. The value is true for a move.
     taken: HashMap<SegmentId, bool>,
-    /// Segments of which nothing is to be done unless a node stays away.
+    /// Number of segments that need a repair only if a dead node does not return.
     awaited: u64,
     overflowed: bool,
 }
 
-/// Lower is taken first.
+/// The sort key of the queue. Lower values are repaired first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Urgency {
     is_move: bool,
@@ -44,8 +44,8 @@ impl QueuedRepair {
 }
 
 impl RepairQueue {
-    /// Adds a segment, or notes how endangered it is now. One that is put off stays so, and one that is being repaired
-    /// is looked at again afterwards anyway.
+    /// Queues a segment or updates its urgency. A postponed segment keeps its delay. A segment in flight is ignored,
+    /// because it is checked again when its repair ends.
     pub(super) fn push(&mut self, segment: SegmentId, damage: &Damage, now: Instant) {
         if self.taken.contains_key(&segment) {
             return;
@@ -54,13 +54,13 @@ impl RepairQueue {
         self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
-    /// Adds a segment that is not to be tried before a time.
+    /// Queues a segment that must not be retried before `not_before`.
     pub(super) fn put_off(&mut self, segment: SegmentId, damage: &Damage, not_before: Instant) {
         self.remove(segment);
         self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
-    /// Takes the most endangered segment that may be tried. No more than `moves_limit` are taken to be moved alone.
+    /// Takes the most endangered segment that is ready. Skips moves if `moves_limit` moves are already in flight.
     pub(super) fn take(&mut self, now: Instant, moves_limit: usize) -> Option<SegmentId> {
         let may_move = self.taken.values().filter(|is_move| **is_move).count() < moves_limit;
         let is_ready = |segment: &SegmentId| self.waiting[segment].not_before <= now;
@@ -71,7 +71,8 @@ impl RepairQueue {
         Some(segment)
     }
 
-    /// Takes a segment that nothing is known of, to move a chunk of it. `false`: it waits, or is in other hands.
+    /// Marks a segment as in flight for a rebalancing move. Returns false if the segment is already queued or in
+    /// flight.
     pub(super) fn claim(&mut self, segment: SegmentId) -> bool {
         let is_free = !self.has(segment) && !self.taken.contains_key(&segment);
         if is_free {
@@ -80,69 +81,70 @@ impl RepairQueue {
         is_free
     }
 
-    /// Nobody works on a segment any more.
+    /// Marks a segment as no longer in flight.
     pub(super) fn done(&mut self, segment: SegmentId) {
         self.taken.remove(&segment);
     }
 
-    /// Forgets what waits, for what a survey has found; it also says how many segments only wait for nodes.
+    /// Drops all queued segments before a survey's results are added. `awaited` is the number of segments that only
+    /// wait for a node to return.
     pub(super) fn clear(&mut self, awaited: u64) {
         *self = Self { taken: std::mem::take(&mut self.taken), awaited, ..Self::default() };
     }
 
-    /// Segments that miss only chunks of nodes that may come back, as the last survey found them.
+    /// Returns the number of segments that only wait for a node to return, as of the last survey.
     pub(super) fn awaited(&self) -> u64 {
         self.awaited
     }
 
-    /// Whether some were left out, and are to be looked for once the queue is empty.
+    /// Returns true if segments were dropped because the queue was full.
     pub(super) fn overflowed(&self) -> bool {
         self.overflowed
     }
 
-    /// Whether a segment waits.
+    /// Returns true if the segment is queued.
     pub(super) fn has(&self, segment: SegmentId) -> bool {
         self.waiting.contains_key(&segment)
     }
 
-    /// Segments that miss a chunk and wait or are being repaired.
+    /// Returns the number of queued and in-flight segments, excluding moves.
     pub(super) fn pending(&self) -> usize {
         self.waiting.len() + self.taken.len() - self.moves()
     }
 
-    /// Of those that wait, segments with too few chunks left to make the others.
+    /// Returns the number of queued segments with too few chunks left for a rebuild.
     pub(super) fn unreadable(&self) -> usize {
         self.waiting.values().filter(|waiting| !waiting.urgency.is_move && waiting.urgency.spare < 0).count()
     }
 
-    /// Segments that miss nothing, and have a chunk to be moved.
+    /// Returns the number of queued and in-flight segments that only need a chunk moved.
     pub(super) fn moves(&self) -> usize {
         let waiting = self.waiting.values().filter(|waiting| waiting.urgency.is_move).count();
         waiting + self.taken.values().filter(|is_move| **is_move).count()
     }
 
-    /// Bytes to be rebuilt of those that wait.
+    /// Returns the bytes to rebuild for all queued segments.
     pub(super) fn due_bytes(&self) -> u64 {
         self.waiting.values().map(|waiting| waiting.due_bytes).sum()
     }
 
-    /// Bytes to be moved of those that wait.
+    /// Returns the bytes to move for all queued segments.
     pub(super) fn leaving_bytes(&self) -> u64 {
         self.waiting.values().map(|waiting| waiting.leaving_bytes).sum()
     }
 
-    /// How many of so many hands have something to do, at least one.
+    /// Returns the number of repairs that are in flight or ready to start, clamped to `1..=slots`.
     pub(super) fn busy(&self, now: Instant, hands: usize) -> usize {
         let ready = self.waiting.values().filter(|waiting| waiting.not_before <= now).take(hands).count();
         (self.taken.len() + ready).clamp(1, hands)
     }
 
-    /// Whether none waits.
+    /// Returns true if no segment is queued.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Whether none waits, and nobody works on any.
+    /// Returns true if no segment is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.taken.is_empty()
     }
@@ -212,7 +214,7 @@ mod tests {
         assert_eq!(taken, [lost, endangered, safe]);
         assert_eq!((queue.is_empty(), queue.pending()), (true, 3));
         queue.push(safe, &damage(0), now);
-        assert_eq!(queue.take(now, 1), None, "it is being repaired");
+        assert_eq!(queue.take(now, 1), None, "a segment in flight must not be taken twice");
         queue.done(safe);
         queue.push(safe, &damage(0), now);
         assert_eq!(queue.take(now, 1), Some(safe));

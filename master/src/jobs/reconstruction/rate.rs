@@ -3,17 +3,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The time over which work is counted.
+/// Length of the sliding window.
 const WINDOW: Duration = Duration::from_secs(10);
-/// Pieces of work that are remembered; beyond them the oldest are forgotten before their time.
+/// Maximum number of samples. At the limit, the oldest sample is dropped early.
 const PIECES_LIMIT: usize = 4096;
 
-/// How much is done in a second, lately.
+/// Throughput over a sliding window.
 #[derive(Debug, Default)]
 pub(super) struct Rate(VecDeque<(Instant, u64)>);
 
 impl Rate {
-    /// So much was done just now.
+    /// Records that `bytes` were processed at `now`.
     pub(super) fn add(&mut self, bytes: u64, now: Instant) {
         self.forget(now);
         if self.0.len() == PIECES_LIMIT {
@@ -22,7 +22,7 @@ impl Rate {
         self.0.push_back((now, bytes));
     }
 
-    /// Bytes in a second.
+    /// Returns the average rate over the window that ends at `now`.
     pub(super) fn bytes_per_second(&mut self, now: Instant) -> u64 {
         self.forget(now);
         self.0.iter().map(|(_, bytes)| bytes).sum::<u64>() / WINDOW.as_secs()

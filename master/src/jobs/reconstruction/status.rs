@@ -8,37 +8,35 @@ use tokio::time::Instant;
 
 use super::rate::Rate;
 
-/// One chunk that is being rebuilt.
+/// The progress of one chunk's rebuild.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RepairItem {
-    /// The segment.
     pub(super) segment: SegmentId,
-    /// The chunk.
+    /// Index of the chunk within its segment.
     pub(super) chunk: usize,
-    /// Name of the node that makes it.
+    /// Name of the target node.
     pub(super) node: String,
-    /// Cells made so far.
+    /// Number of cells rebuilt so far.
     pub(super) cells: u64,
-    /// Cells in all.
     pub(super) total_cells: u64,
-    /// Bytes in all.
+    /// Size of the complete chunk.
     pub(super) length_bytes: u64,
-    /// Chunks of the segment that may still be lost.
+    /// Number of further chunks that the segment can lose.
     pub(super) spare: i64,
-    /// Whether it is moved, and not missing.
+    /// Whether the chunk is only being moved.
     pub(super) is_move: bool,
-    /// It is there, and cells of it are damaged.
+    /// Whether the chunk exists on the target but has damaged cells.
     pub(super) corrupt: bool,
 }
 
 impl RepairItem {
-    /// Bytes that are still to be made.
+    /// Estimates the bytes that remain to be rebuilt.
     pub(super) fn left_bytes(&self) -> u64 {
         self.length_bytes / self.total_cells.max(1) * self.total_cells.saturating_sub(self.cells)
     }
 }
 
-/// What repairs of one election have done and are doing.
+/// The rebuilds in flight and the repair counters since this master was elected.
 #[derive(Debug, Default)]
 pub(super) struct RepairStatus {
     under_way: Mutex<BTreeMap<SegmentId, RepairItem>>,
@@ -50,39 +48,39 @@ pub(super) struct RepairStatus {
 }
 
 impl RepairStatus {
-    /// What is being rebuilt.
+    /// Returns the rebuilds in flight.
     pub(super) fn items(&self) -> Vec<RepairItem> {
         self.under_way.lock().values().cloned().collect()
     }
 
-    /// Chunks that were rebuilt since the election, and their bytes.
+    /// Returns the number and total size of the chunks rebuilt since the election.
     pub(super) fn rebuilt(&self) -> (u64, u64) {
         (self.rebuilt_chunks.load(Ordering::Relaxed), self.rebuilt_bytes.load(Ordering::Relaxed))
     }
 
-    /// Bytes read from nodes for what was rebuilt since the election.
+    /// Returns the bytes read from nodes for rebuilds since the election.
     pub(super) fn read_bytes(&self) -> u64 {
         self.read_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes rebuilt in a second, lately.
+    /// Returns the recent rebuild rate.
     pub(super) fn bytes_per_second(&self, now: Instant) -> u64 {
         self.rate.lock().bytes_per_second(now)
     }
 
-    /// A chunk is being rebuilt until the guard goes.
+    /// Lists `item` as in flight until the returned guard is dropped.
     pub(super) fn begin(&self, item: RepairItem) -> UnderWay<'_> {
         let segment = item.segment;
         self.under_way.lock().insert(segment, item);
         UnderWay { status: self, segment }
     }
 
-    /// Chunks that were moved since the election.
+    /// Returns the number of chunks moved since the election.
     pub(super) fn moved(&self) -> u64 {
         self.moved_chunks.load(Ordering::Relaxed)
     }
 
-    /// A chunk was moved.
+    /// Counts a completed move.
     pub(super) fn moved_one(&self) {
         self.moved_chunks.fetch_add(1, Ordering::Relaxed);
     }
@@ -94,7 +92,7 @@ impl RepairStatus {
     }
 }
 
-/// A chunk that is being rebuilt.
+/// A guard that lists a rebuild as in flight until it is dropped.
 #[derive(Debug)]
 pub(super) struct UnderWay<'a> {
     status: &'a RepairStatus,
@@ -102,7 +100,7 @@ pub(super) struct UnderWay<'a> {
 }
 
 impl UnderWay<'_> {
-    /// So many cells are made in all.
+    /// Updates the total number of cells rebuilt so far.
     pub(super) fn advance(&self, cells: u64, now: Instant) {
         let mut under_way = self.status.under_way.lock();
         let Some(item) = under_way.get_mut(&self.segment).filter(|item| item.cells < cells) else { return };

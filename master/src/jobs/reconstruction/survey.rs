@@ -13,27 +13,27 @@ use crate::nodes::{PlaceState, PlaceStates};
 use crate::state::{State, decode_segment};
 use crate::store::View;
 
-/// Shortest time from one survey to the next that looks for what was committed on leaving nodes.
+/// Minimum pause between repeated surveys, which look for chunks newly committed on draining nodes.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
-/// The same in times of what a survey costs.
+/// Minimum pause between repeated surveys, as a multiple of the last survey's duration.
 const PAUSE_PER_COST: u32 = 4;
 
-/// What the last survey saw.
+/// The inputs and results of the last survey of all segment records.
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
-    /// As they were then; `None` before the first.
+    /// The place states that the survey used, or `None` before the first survey.
     place_states: Option<PlaceStates>,
-    /// The earliest time at which it is repeated because of leaving nodes or relocated segments.
+    /// The earliest time to repeat the survey because of draining nodes or relocated segments.
     repeat_at: Option<Instant>,
-    /// The leaving nodes that no record named any more.
+    /// The draining nodes that no segment record references any more.
     unnamed: HashSet<ChunkPlace>,
-    /// The count of relocated segments when it started.
+    /// The number of relocated segments when the survey started.
     relocations: u64,
 }
 
 impl Surveys {
-    /// Whether every segment is to be looked at: when a node has changed or what it is to be, and over and over as long
-    /// as a leaving node was named when nothing was left to do: writes that were open then may still be committed there.
+    /// Returns true if a node's current or intended state has changed. Also returns true periodically while the queue
+    /// is idle and a draining node is not yet known to be empty, because open writes may still commit chunks there.
     fn is_due(&self, place_states: &PlaceStates, is_idle: bool, now: Instant) -> bool {
         if self.place_states.as_ref() != Some(place_states) {
             return true;
@@ -48,18 +48,18 @@ impl Surveys {
     }
 }
 
-/// What one look at all segments found.
+/// The findings of one survey.
 struct SurveyFindings {
     damaged: Vec<(SegmentId, Damage)>,
-    /// Segments that miss only chunks of nodes that may come back.
+    /// Number of segments that lack only chunks on nodes that may return.
     awaited: u64,
-    /// Leaving places that are named.
+    /// The draining places that segment records still reference.
     named: HashSet<ChunkPlace>,
 }
 
 impl Reconstruction {
     pub(super) fn survey_is_due(&self, place_states: &PlaceStates) -> bool {
-        // What was opened before the node was leaving may be in the table only now.
+        // A write that was opened before the drain began may have been reported only now.
         self.surveys.lock().unnamed.retain(|place| !self.nodes.has_open_writes(place.node));
         let (overflowed, is_idle) = {
             let queue = self.queue.lock();
@@ -70,13 +70,14 @@ impl Reconstruction {
         overflowed || is_outdated || surveys.is_due(place_states, is_idle, now)
     }
 
-    /// Looks at every segment, apart from the threads that serve requests.
+    /// Scans every segment record on the blocking pool, and refills the queue.
     pub(super) async fn survey(&self, place_states: PlaceStates) -> Result<(), Failure> {
         let (start, relocations) = (self.clock.now(), self.nodes.relocations());
         self.nodes_changed.send_replace(());
         let leaving = place_states.places.iter().filter(|(_, place_state)| *place_state == PlaceState::Leaving);
         let mut unnamed: HashSet<ChunkPlace> = leaving.map(|(place, _)| *place).collect();
-        // Asked before the state is read: what is open no more by now is committed in it, or never will be.
+        // Check before opening the view: a write that is no longer open is either committed in the view or will never
+        // be committed.
         unnamed.retain(|place| !self.nodes.has_open_writes(place.node));
         let view = self.ledger.view()?;
         let by_place = place_states.places.iter().copied().collect();
@@ -97,21 +98,21 @@ impl Reconstruction {
         Ok(())
     }
 
-    /// Whether [`Self::pending`] may still rise because of something that has already happened to a node.
+    /// Returns true if [`Self::pending`] may still rise because of a node change that has already happened.
     pub fn is_counting(&self) -> bool {
         let place_states = self.nodes.place_states(self.grace());
-        // In this order: the sweep notes a node's absent chunks before it marks the node as compared.
+        // The order matters: the sweep records a node's absent chunks before it marks the node as compared.
         self.nodes.has_unchecked_boot()
             || !self.nodes.absent_chunks().is_empty()
             || self.surveys.lock().place_states.as_ref() != Some(&place_states)
     }
 
-    /// Whether the last survey found that no record names a leaving place.
+    /// Returns true if the last survey found no record that references the draining `place`.
     pub fn is_unnamed(&self, place: ChunkPlace) -> bool {
         self.surveys.lock().unnamed.contains(&place)
     }
 
-    /// Something was found at a place that the last survey did not find.
+    /// Discards the last survey's finding that `place` is empty, so that the survey is repeated.
     pub fn look_again_at(&self, place: ChunkPlace) {
         self.surveys.lock().unnamed.remove(&place);
     }
@@ -156,13 +157,13 @@ mod tests {
         let later = now + Duration::from_secs(1);
         let mut surveys = Surveys { place_states: Some(here.clone()), repeat_at: Some(later), ..Surveys::default() };
         assert!(!surveys.is_due(&here, true, later), "nothing has changed");
-        assert!(surveys.is_due(&leaving, false, now), "a place has changed");
+        assert!(surveys.is_due(&leaving, false, now), "a place state has changed");
         surveys.place_states = Some(leaving.clone());
         let due = [(true, now), (false, later), (true, later)].map(|(idle, at)| surveys.is_due(&leaving, idle, at));
         assert_eq!(due, [false, false, true]);
         surveys.unnamed.insert(place);
         assert!(!surveys.is_due(&leaving, true, later));
         let once_more = PlaceStates { intents: 2, ..leaving };
-        assert!(surveys.is_due(&once_more, false, now), "it was used again since it was empty");
+        assert!(surveys.is_due(&once_more, false, now), "the node was in service between the two drains");
     }
 }

@@ -1,4 +1,4 @@
-//! What is rebuilt where, what is waited for, and what becomes of chunks that nobody needs any more.
+//! Tests for repair: target selection, waiting for dead nodes, and cleanup of surplus chunks.
 
 mod absent;
 mod repointing;
@@ -15,10 +15,10 @@ use crate::keys;
 use crate::store::Epoch;
 
 const DEAD: Duration = Duration::from_secs(6);
-/// From the last answer of a node until it is waited for no more.
+/// Time from a node's last response until its repair grace period has expired.
 const GIVEN_UP: Duration = Duration::from_secs(66);
 
-/// Waits, hears the nodes, and repairs what can be repaired.
+/// Advances the clock, polls the nodes, and runs all repairs that are ready.
 async fn after(world: &World, time: Duration) {
     tokio::time::advance(time).await;
     world.hear_nodes().await;
@@ -39,7 +39,7 @@ fn id_of(segment: &wire::Segment) -> SegmentId {
     SegmentId::from_wire(&segment.id).unwrap()
 }
 
-/// Commits a blob whose chunk 1 is a hole; what may lie at the node it was meant for is cleared.
+/// Commits a blob whose chunk 1 is a hole, and collects any garbage on the node intended for that chunk.
 async fn put_with_hole(world: &World, session: SessionId, key: &str) {
     let mut opened = world.open(session, 1, key, false).await.unwrap();
     opened.targets[1] = wire::NodeInfo::default();
@@ -71,7 +71,11 @@ async fn chunks_of_a_dead_node_are_made_elsewhere_and_its_own_cleared_when_it_is
     let (dead, spare) = (before[2], (1..=7).find(|number| !before.contains(number)).unwrap());
     world.nodes.with(dead, |node| node.up = false);
     after(&world, Duration::from_secs(3)).await;
-    assert_eq!(nodes_of(&segment_of(&world, "a").await), before, "it is not dead yet");
+    assert_eq!(
+        nodes_of(&segment_of(&world, "a suspect node should not trigger a repair").await),
+        before,
+        "it is not dead yet"
+    );
     after(&world, GIVEN_UP).await;
     let segment = segment_of(&world, "a").await;
     assert!(nodes_of(&segment).contains(&spare) && !nodes_of(&segment).contains(&dead));
@@ -125,7 +129,7 @@ async fn a_node_that_cannot_make_it_is_given_up_and_cleared() {
     for number in &free[1..] {
         world.nodes.with(*number, |node| node.fails_rebuilds = true);
     }
-    // Of those that are free, one is drawn for each attempt, and not the one that failed just before.
+    // Each attempt picks a random free node, other than the node that just failed.
     for _ in 0..20 {
         after(&world, Duration::from_secs(6)).await;
         world.heartbeat(session).unwrap();
@@ -137,7 +141,7 @@ async fn a_node_that_cannot_make_it_is_given_up_and_cleared() {
     assert!(nodes_of(&segment).contains(&free[0]), "{:?} of {free:?}", nodes_of(&segment));
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    assert_eq!(world.nodes.holders(id_of(&segment)), 6, "nothing is left where it failed");
+    assert_eq!(world.nodes.holders(id_of(&segment)), 6, "failed targets should hold no chunk");
 }
 
 #[tokio::test(start_paused = true)]
@@ -180,12 +184,12 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
         assert!(healed.contains(&before[0]), "{healed:?}");
         before[1..3].iter().filter(|number| healed.contains(number)).count()
     };
-    assert_eq!(left().await, 1, "one is made elsewhere, and one may be lost again");
+    assert_eq!(left().await, 1, "only one chunk should be rebuilt, which restores one spare chunk");
     after(&world, GIVEN_UP).await;
     assert_eq!(left().await, 0);
 }
 
-/// Has nodes say that their chunk of a key's segment is damaged; answers the nodes.
+/// Makes nodes report the given chunks of `key` as damaged, and returns the node numbers.
 async fn damage_chunks(world: &World, key: &str, chunks: &[usize]) -> Vec<u8> {
     let segment = segment_of(world, key).await;
     let node = |chunk: &usize| segment.chunks[*chunk].node[0];
@@ -205,9 +209,13 @@ async fn damaged_chunks_are_put_right_where_they_are() {
     let damaged = damage_chunks(&world, "a", &[1, 4]).await;
     after(&world, Duration::from_secs(1)).await;
     for number in damaged {
-        assert!(world.nodes.with(number, |node| node.damaged.is_empty()), "node {number} still has it");
+        assert!(world.nodes.with(number, |node| node.damaged.is_empty()), "node {number} still has a damaged chunk");
     }
-    assert_eq!(segment_of(&world, "a").await, before, "nothing of it is on record");
+    assert_eq!(
+        segment_of(&world, "a repair in place must not change the segment record").await,
+        before,
+        "nothing of it is on record"
+    );
     assert_eq!((world.count(keys::REPAIRS), world.leader.reconstruction().pending()), (0, 0));
 }
 
@@ -224,7 +232,7 @@ async fn a_chunk_that_is_missing_comes_before_one_that_is_damaged() {
     job.clone().repair(id).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await).len(), 6);
     assert!(!world.nodes.with(damaged, |node| node.damaged.is_empty()));
-    assert_eq!(job.take(), Some(id), "the damaged one is next");
+    assert_eq!(job.take(), Some(id), "the damaged chunk should be repaired next");
     job.clone().repair(id).await.unwrap();
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
@@ -257,7 +265,7 @@ async fn postponed_repair_is_retried_on_start_healing() {
     world.nodes.with(free, |node| node.refusing_writes.clear());
     world.hear_nodes().await;
     job.look(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
-    assert_eq!((job.take(), job.pending()), (None, 1), "that a node takes writes again changes no place");
+    assert_eq!((job.take(), job.pending()), (None, 1), "a node that accepts writes again should not trigger a survey");
     let begun = world.leader.start_healing().await.unwrap();
     assert_eq!(begun.pending, 1);
     job.clone().repair(job.take().unwrap()).await.unwrap();

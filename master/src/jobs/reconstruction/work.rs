@@ -17,30 +17,30 @@ use crate::nodes::{Member, PlaceState};
 use crate::scheduler::place_beside;
 use crate::store::StoreSession;
 
-/// How long a segment whose repair failed, or that waits for a node to be cleared, is left alone.
+/// Delay before retrying a segment whose repair failed or whose target must be cleared of garbage first.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How long one is left alone that no node can be found for: a change of nodes has it looked at anyway, room that comes
-/// back on one has not. There may be as many as the queue holds.
+/// Delay before retrying a segment that lacks source or target nodes. A node change triggers an earlier retry, but
+/// newly freed space does not. The delay is long because the whole queue may consist of such segments.
 const RETRY_WITHOUT_NODES_AFTER: Duration = Duration::from_mins(1);
 
-/// When a segment is to be looked at again.
+/// Whether and when to queue a segment again after a repair attempt.
 pub(super) enum Next {
     Nothing,
     Soon(Damage),
     Later(Damage, Duration),
 }
 
-/// What became of the making of a chunk.
+/// The outcome of rebuilding or moving one chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
     Made,
     Failed,
-    /// Its node is back.
+    /// The rebuild was cancelled because the chunk's original node returned.
     NotNeeded,
 }
 
 impl Reconstruction {
-    /// Rebuilds one missing chunk of a segment that was taken from the queue. What is left to do for it is queued again.
+    /// Rebuilds or moves one chunk of a segment taken from the queue, and queues the segment again if work remains.
     pub(super) async fn repair(self: Arc<Self>, id: SegmentId) -> Result<(), Failure> {
         let next = self.repair_taken(id).await;
         let (mut queue, now) = (self.queue.lock(), self.clock.now());
@@ -49,7 +49,7 @@ impl Reconstruction {
             Ok(Next::Nothing) => {}
             Ok(Next::Soon(damage)) => queue.push(id, damage, now),
             Ok(Next::Later(damage, after)) => queue.put_off(id, damage, now + *after),
-            // What is missing was not seen, or not all that was done about it is on record.
+            // The damage is unknown, or the attempt was only partly recorded.
             Err(_) => queue.put_off(id, &Damage::default(), now + RETRY_AFTER),
         }
         next.map(drop)
@@ -70,22 +70,23 @@ impl Reconstruction {
             }
             Need::Clearing(damage) => Ok(self.mend_damaged(id).await?.unwrap_or(Next::Later(damage, RETRY_AFTER))),
             Need::Rebuild(rebuilding) => Ok(match self.carry_out(&rebuilding, planned.index).await? {
-                // Looked at once more: further chunks may be missing.
+                // Check the segment again, because more chunks may be missing.
                 Ending::Made | Ending::NotNeeded => Next::Soon(rebuilding.left()),
                 Ending::Failed => Next::Later(rebuilding.damage, RETRY_AFTER),
             }),
         }
     }
 
-    /// Has the chunk made and points its segment there, unless the node that had it comes back meanwhile.
+    /// Rebuilds the chunk on its target and updates the segment record. Cancels the rebuild if the chunk's original
+    /// node returns first.
     pub(super) async fn carry_out(&self, rebuilding: &Rebuilding, planned_at: u64) -> Result<Ending, Failure> {
         fail_point!("rebuilding-planned");
         let (id, chunk, node) = (rebuilding.segment.id, rebuilding.chunk, rebuilding.target.node);
         let made = tokio::select! {
             made = self.order(rebuilding, planned_at, false) => made,
-            // Whoever stops listening stops the work.
+            // Dropping the response stream stops the rebuild on the node.
             () = self.returned(rebuilding) => {
-                tracing::info!(segment = %id, chunk, %node, "a chunk is not rebuilt any further: its node is back");
+                tracing::info!(segment = %id, chunk, %node, "cancelled a rebuild because the chunk's original node returned");
                 self.ledger.transact(|session| plan_giving_up(session, rebuilding)).await?;
                 return Ok(Ending::NotNeeded);
             }
@@ -107,14 +108,14 @@ impl Reconstruction {
                 Ok(Ending::Made)
             }
             Err(why) => {
-                tracing::warn!(segment = %id, chunk, %node, why, "a chunk was not rebuilt");
+                tracing::warn!(segment = %id, chunk, %node, why, "cannot rebuild a chunk; will retry");
                 self.ledger.transact(|session| plan_giving_up(session, rebuilding)).await?;
                 Ok(Ending::Failed)
             }
         }
     }
 
-    /// Returns once a chunk that is rebuilt can be read where it was. One that is moved always can.
+    /// Waits until the chunk is readable at its original place again. Never returns for a move.
     async fn returned(&self, rebuilding: &Rebuilding) {
         let mut changes = self.nodes_changed.subscribe();
         let place = rebuilding.segment.chunks[rebuilding.chunk].place.filter(|_| !rebuilding.is_move());
@@ -126,9 +127,10 @@ impl Reconstruction {
         }
     }
 
-    /// Has the target make the chunk, or what of it is damaged there; answers how much was read for it.
+    /// Sends the rebuild request to the target node and verifies the resulting chunk. Returns the number of bytes that
+    /// the node read.
     pub(super) async fn order(&self, rebuilding: &Rebuilding, planned_at: u64, in_place: bool) -> Result<u64, String> {
-        let member = self.nodes.table().get(rebuilding.target.node).ok_or("the node is gone")?;
+        let member = self.nodes.table().get(rebuilding.target.node).ok_or("the target node is not registered")?;
         let expected = &rebuilding.segment.chunks[rebuilding.chunk];
         let under_way = self.status.begin(RepairItem {
             segment: rebuilding.segment.id,
@@ -154,7 +156,7 @@ impl Reconstruction {
         if made == (Chunk { place: Some(rebuilding.target), ..expected.clone() }) {
             Ok(read.load(Ordering::Relaxed))
         } else {
-            Err("the node made another chunk".to_owned())
+            Err("the rebuilt chunk does not match the segment record".to_owned())
         }
     }
 
@@ -178,8 +180,8 @@ impl Reconstruction {
         }
     }
 
-    /// What one repair may read in a second: an equal part for each that is under way or could be. The last ones are
-    /// not held to what was left for them while there were many.
+    /// Returns the read rate limit for one repair: an equal share among the repairs that are in flight or ready. The
+    /// last repairs of a backlog therefore get a larger share.
     fn share_bytes_per_second(&self) -> u64 {
         let limit = self.settings.bytes_per_second;
         if limit == 0 {
@@ -189,8 +191,8 @@ impl Reconstruction {
         (limit / busy as u64).max(1)
     }
 
-    /// Where the chunk itself is, if it is to be moved, and the others: at nodes near the target first, in random order
-    /// among equals, so that no node is read from by all.
+    /// Returns the readable chunks and their nodes, in order of preference: the chunk itself if it is being moved, then
+    /// nodes near the target. Ties are broken randomly to spread the read load.
     fn sources(&self, rebuilding: &Rebuilding) -> Vec<(usize, Node)> {
         let target = self.nodes.table().get(rebuilding.target.node).map(|member| member.locality()).unwrap_or_default();
         let mut sources: Vec<(usize, Member)> = (rebuilding.segment.chunks.iter().enumerate())
@@ -213,9 +215,9 @@ impl Reconstruction {
         self.nodes.place_state(place, self.grace())
     }
 
-    /// A node for a chunk, spread beside those that keep the others.
+    /// Chooses a target node for a chunk, spreading the segment over failure domains.
     fn choose(&self, segment: &Segment, chunk: usize, barred: &[ChunkPlace]) -> Option<ChunkPlace> {
-        // A node that lost that life of its data has nothing of the segment any more.
+        // A node with a new incarnation no longer has a chunk of the segment, so it is eligible again.
         let is_current =
             |place: &&ChunkPlace| self.nodes.table().get(place.node).is_some_and(|member| member.place() == **place);
         let barred: HashSet<NodeId> = barred.iter().filter(is_current).map(|place| place.node).collect();

@@ -4,13 +4,13 @@ use cairn_proto::records::{ChunkPlace, Segment};
 
 use crate::inventory::ListedChunk;
 
-/// The response of one node.
+/// One node's response to a query for its chunk of a segment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Holding {
     pub(super) place: ChunkPlace,
     /// The node's chunk of the segment, if it has one.
     pub(super) chunk: Option<ListedChunk>,
-    /// The node reports missing or corrupt cells in that chunk.
+    /// Whether the node reports missing or corrupt cells in that chunk.
     pub(super) is_damaged: bool,
 }
 
@@ -23,7 +23,7 @@ impl Holding {
         self.chunk.is_some_and(|chunk| chunk.is_chunk(segment, index))
     }
 
-    /// Returns the index of the node's chunk if the segment could be read with it.
+    /// Returns the index of the node's chunk if the chunk is non-empty and matches the segment record.
     fn usable_index(&self, segment: &Segment) -> Option<usize> {
         let index = self.chunk.filter(|chunk| chunk.cells > 0)?.chunk_index as usize;
         self.has(segment, index).then_some(index)
@@ -41,15 +41,16 @@ impl Holdings {
         self.at(Some(place)).is_some()
     }
 
-    /// Whether any node has a chunk that the segment could be read with.
+    /// Returns true if any node has a usable chunk of the segment.
     pub(super) fn has_copy(&self, segment: &Segment) -> bool {
         self.0.iter().any(|holding| holding.usable_index(segment).is_some())
     }
 
-    /// Returns the place to record for each chunk. A chunk moves to a copy unless its node has it undamaged, or is silent
-    /// and `is_awaited`. Without a copy it keeps its place, or becomes a hole if another chunk occupies that place.
+    /// Returns the place to record for each chunk. A chunk is reassigned to a copy unless its recorded node has it
+    /// undamaged, or is unresponsive and `is_awaited`. Without a copy, a chunk keeps its place, or becomes a hole if
+    /// another chunk occupies that place.
     ///
-    /// A node has one chunk of a segment, so no place is returned twice.
+    /// A node stores at most one chunk per segment, so no place is returned twice.
     pub(super) fn places(&self, segment: &Segment, is_awaited: impl Fn(ChunkPlace) -> bool) -> Vec<Option<ChunkPlace>> {
         let place_of = |index: usize| {
             let recorded = segment.chunks[index].place;
@@ -65,10 +66,11 @@ impl Holdings {
         (0..segment.chunks.len()).map(place_of).collect()
     }
 
-    /// Whether the unrecorded `place` may be cleared: it has nothing usable, or every recorded chunk is confirmed.
+    /// Returns true if the chunk at the unrecorded `place` may be deleted: it is unusable, or every recorded chunk is
+    /// confirmed.
     ///
-    /// A duplicate of a confirmed chunk is also cleared if it `blocks_repair`. The segment could otherwise never regain
-    /// its redundancy, because a node stores only one of its chunks.
+    /// A duplicate of a confirmed chunk is also surplus if `blocks_repair` returns true. The segment could otherwise
+    /// never regain its redundancy, because a node stores only one chunk per segment.
     pub(super) fn is_surplus(&self, segment: &Segment, place: ChunkPlace, blocks_repair: impl Fn() -> bool) -> bool {
         let Some(holding) = self.at(Some(place)) else { return false };
         let Some(index) = holding.usable_index(segment) else { return true };

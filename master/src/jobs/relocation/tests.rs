@@ -1,4 +1,4 @@
-//! Chunks that are not where their records say.
+//! Tests for chunks that are not at their recorded places.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::store::{Command, Epoch, Store};
 
 const DEAD: Duration = Duration::from_secs(6);
 
-/// A 4+2 file on six of some nodes.
+/// A test cluster with one 4+2 file.
 struct Stored {
     world: World,
     segment: SegmentId,
-    /// The node of each chunk, and then the other nodes.
+    /// The node of each chunk, followed by the remaining nodes.
     nodes: Vec<u8>,
 }
 
@@ -33,7 +33,7 @@ impl Stored {
         stored
     }
 
-    /// The recorded node of each chunk; 0 for a hole.
+    /// Returns the recorded node of each chunk, or 0 for a hole.
     async fn recorded(&self) -> Vec<u8> {
         let segment = self.world.look_up("a").await.unwrap().segments.remove(0);
         segment.chunks.iter().map(|chunk| chunk.node.first().copied().unwrap_or(0)).collect()

@@ -1,4 +1,4 @@
-//! What a dead node that nobody removes does not hold up.
+//! Tests that a dead node does not block garbage collection on other nodes.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use crate::keys;
 use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
-/// More than are read at once.
+/// Number of garbage records, which is more than one page.
 const RECORDS: u128 = 3000;
-/// Of so many records, one is for the node that answers.
+/// One in this many records refers to the responsive node.
 const SPREAD: u128 = 1000;
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@ use cairn_proto::wire::NodeEventKind;
 use super::{EventLog, Happening};
 use crate::nodes::health::Stats;
 
-/// What a node says of itself for as long as it is so: only its beginning and its end are events.
+/// Ongoing problems that a node reports in every heartbeat. Only the start and the end of a problem are logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::nodes) struct Conditions {
     is_damaged: bool,
@@ -11,18 +11,18 @@ pub(in crate::nodes) struct Conditions {
 }
 
 impl Conditions {
-    /// As its last answer says.
+    /// Extracts the conditions from a node's latest stats.
     pub(in crate::nodes) fn of(stats: &Stats) -> Self {
         let is_damaged = stats.moving.scrub.unrepaired_chunks > 0 || !stats.moving.scrub.damaged_records.is_empty();
         Self { is_damaged, refuses_writes: !stats.refusing_writes.is_empty() }
     }
 
-    /// What of it is not in the log yet.
+    /// Returns the events for conditions that have started or ended but are not in `log` yet.
     pub(super) fn untold(self, stats: &Stats, log: &EventLog) -> Vec<Happening> {
         let damage = || {
             let records = &stats.moving.scrub.damaged_records;
             if records.is_empty() {
-                format!("cells of {} chunks are missing or corrupt", stats.moving.scrub.unrepaired_chunks)
+                format!("chunks with missing or corrupt cells: {}", stats.moving.scrub.unrepaired_chunks)
             } else {
                 records.clone()
             }

@@ -8,23 +8,24 @@ use crate::records::NodeEventsRecord;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
-/// Events that are kept of a node; the oldest go first.
+/// Maximum number of events kept per node. The oldest are dropped first.
 pub(super) const EVENTS_LIMIT: usize = 32;
-/// Longest detail; the rest is cut off.
+/// Maximum length of an event's detail text. Longer texts are truncated.
 const DETAIL_LIMIT_BYTES: usize = 256;
 
-/// The latest events of one node, the oldest first.
+/// The latest events of one node, oldest first.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::nodes) struct EventLog(NodeEventsRecord);
 
 impl EventLog {
-    /// As it is on record. Read through a session, it is a condition of what the session writes.
+    /// Reads a node's event log. If `state` belongs to a store session, the session's writes become conditional on the
+    /// log being unchanged.
     pub(in crate::nodes) fn read(state: State<'_>, node: NodeId) -> Result<Self, StateError> {
         let found = state.message::<NodeEventsRecord>(&keys::node_events(node))?;
         Ok(Self(found.map(|found| found.record).unwrap_or_default()))
     }
 
-    /// Puts what happened behind what is on record.
+    /// Appends events to a node's log, with the timestamp `at_ms`.
     pub(in crate::nodes) fn append(
         session: &mut StoreSession,
         node: NodeId,
@@ -42,18 +43,18 @@ impl EventLog {
         Ok(())
     }
 
-    /// The events.
+    /// Returns the events, oldest first.
     pub(in crate::nodes) fn into_events(self) -> Vec<NodeEvent> {
         self.0.events
     }
 
-    /// Whether the last event that is one or the other is the one.
-    pub(super) fn stands(&self, one: NodeEventKind, other: NodeEventKind) -> bool {
-        let last = self.0.events.iter().rev().map(NodeEvent::kind).find(|kind| [one, other].contains(kind));
-        last == Some(one)
+    /// Returns true if the log has a `start` event that no `end` event follows.
+    pub(super) fn stands(&self, start: NodeEventKind, end: NodeEventKind) -> bool {
+        let last = self.0.events.iter().rev().map(NodeEvent::kind).find(|kind| [start, end].contains(kind));
+        last == Some(start)
     }
 
-    /// Whether the same was told already, and nothing else since.
+    /// Returns true if the same event is already logged, and no event of another kind has been logged since.
     pub(super) fn goes_on(&self, happening: &Happening) -> bool {
         let since = self.0.events.iter().rev().take_while(|event| event.kind() == happening.kind);
         since.into_iter().any(|event| event.detail == cut(&happening.detail))

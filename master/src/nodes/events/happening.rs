@@ -1,9 +1,10 @@
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use cairn_proto::records::Node;
 use cairn_proto::wire::{NodeEventKind, NodeState};
 
-/// Something that people want to know of a node.
+/// A node event that has no timestamp yet, because it has not been appended to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::nodes) struct Happening {
     pub(super) kind: NodeEventKind,
@@ -16,19 +17,19 @@ impl Happening {
     }
 }
 
-/// What this master has heard of a node whose record changes.
+/// In-memory facts about a node that determine which events a change of its record produces.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::nodes) struct Heard {
-    /// It has announced that it stops.
+    /// The node has announced its shutdown.
     pub(in crate::nodes) leaving: bool,
-    /// A process answers that has still to join: its joining tells that it is back.
+    /// A restarted process responds but has not joined yet. Its join will log the node's return.
     pub(in crate::nodes) joins_soon: bool,
 }
 
-/// What a change of a node's record tells.
+/// Returns the events for a change of a node's record. `before` is `None` for a new node.
 pub(in crate::nodes) fn happenings(before: Option<&Node>, after: &Node, heard: Heard) -> Vec<Happening> {
     let Some(before) = before else {
-        return vec![Happening::new(NodeEventKind::Joined, format!("at {}", after.address))];
+        return vec![Happening::new(NodeEventKind::Joined, format!("registered at {}", after.address))];
     };
     let is_next_life = before.boot != after.boot || before.incarnation != after.incarnation;
     let life = is_next_life.then(|| next_life(before, after));
@@ -42,12 +43,12 @@ fn next_life(before: &Node, after: &Node) -> Happening {
     let place = if before.address == after.address {
         String::new()
     } else {
-        format!(" at {}, before at {}", after.address, before.address)
+        format!("; address changed from {} to {}", before.address, after.address)
     };
     if before.incarnation == after.incarnation {
-        Happening::new(NodeEventKind::Back, format!("a new process{place}"))
+        Happening::new(NodeEventKind::Back, format!("restarted{place}"))
     } else {
-        Happening::new(NodeEventKind::NewData, format!("without the data it had{place}"))
+        Happening::new(NodeEventKind::NewData, format!("restarted without its previous data{place}"))
     }
 }
 
@@ -55,12 +56,13 @@ fn intended(before: &Node, after: &Node) -> Happening {
     match after.intended_state {
         NodeState::ReadOnly => Happening::new(NodeEventKind::ReadOnly, ""),
         NodeState::Draining => {
-            Happening::new(NodeEventKind::Draining, format!("{} bytes of chunks lie there", after.drained_from_bytes))
+            let size = ByteSize::b(after.drained_from_bytes).display().iec();
+            Happening::new(NodeEventKind::Draining, format!("{size} to move to other nodes"))
         }
         NodeState::Removed => Happening::new(NodeEventKind::Removed, ""),
         NodeState::Maintenance => {
             let maintenance = after.maintenance.unwrap_or_default();
-            let by = if maintenance.until_joined { "announced by itself, " } else { "" };
+            let by = if maintenance.until_joined { "planned stop, " } else { "" };
             let duration = Duration::from_millis(maintenance.duration_ms);
             Happening::new(NodeEventKind::Maintenance, format!("{by}for up to {duration:?}"))
         }
@@ -70,23 +72,25 @@ fn intended(before: &Node, after: &Node) -> Happening {
 
 fn over(before: NodeState) -> &'static str {
     match before {
-        NodeState::Maintenance => "its maintenance is over",
-        NodeState::Draining => "it is not to be emptied any more",
-        NodeState::ReadOnly => "it is written to again",
-        NodeState::Removed => "its removal was taken back",
+        NodeState::Maintenance => "maintenance ended",
+        NodeState::Draining => "drain cancelled",
+        NodeState::ReadOnly => "writes enabled again",
+        NodeState::Removed => "removal reverted",
         _ => "",
     }
 }
 
 fn state_changed(before: &Node, after: &Node, heard: Heard) -> Option<Happening> {
     match (before.state, after.state) {
-        (_, NodeState::Suspect) if heard.leaving => Some(Happening::new(NodeEventKind::Stopping, "it said so")),
-        (_, NodeState::Suspect) => Some(Happening::new(NodeEventKind::Missed, "it does not answer")),
-        (_, NodeState::Dead) => Some(Happening::new(NodeEventKind::Dead, "it has not answered for long")),
-        // What an administrator does is told by the intent.
+        (_, NodeState::Suspect) if heard.leaving => {
+            Some(Happening::new(NodeEventKind::Stopping, "shutdown announced by the node"))
+        }
+        (_, NodeState::Suspect) => Some(Happening::new(NodeEventKind::Missed, "not responding to heartbeats")),
+        (_, NodeState::Dead) => Some(Happening::new(NodeEventKind::Dead, "no response within the node_dead timeout")),
+        // A removal is already logged as a change of the intended state.
         (_, NodeState::Removed) => None,
         (NodeState::Suspect | NodeState::Dead, _) if !heard.joins_soon => {
-            Some(Happening::new(NodeEventKind::Back, "it answers again"))
+            Some(Happening::new(NodeEventKind::Back, "responding to heartbeats again"))
         }
         _ => None,
     }
@@ -131,7 +135,7 @@ mod tests {
         };
         let told = happenings(Some(&dead), &moved, Heard::default());
         assert_eq!((told.len(), told[0].kind), (1, NodeEventKind::Back));
-        assert!(told[0].detail.contains("127.0.0.1:7999, before at 127.0.0.1:7101"), "{}", told[0].detail);
+        assert!(told[0].detail.contains("from 127.0.0.1:7101 to 127.0.0.1:7999"), "{}", told[0].detail);
         let wiped = Node { incarnation: IncarnationId::generate(), ..moved };
         assert_eq!(kinds(&dead, &wiped), [NodeEventKind::NewData]);
     }
@@ -146,10 +150,7 @@ mod tests {
         let maintenance = Some(Maintenance { duration_ms: 1000, until_ms: 5, until_joined: true });
         let away = Node { intended_state: NodeState::Maintenance, maintenance, ..active.clone() };
         let told = happenings(Some(&active), &away, Heard::default());
-        assert_eq!(
-            (told[0].kind, told[0].detail.as_str()),
-            (NodeEventKind::Maintenance, "announced by itself, for up to 1s")
-        );
+        assert_eq!((told[0].kind, told[0].detail.as_str()), (NodeEventKind::Maintenance, "planned stop, for up to 1s"));
         let back = Node { boot: BootId::generate(), ..active };
         assert_eq!(kinds(&away, &back), [NodeEventKind::Back, NodeEventKind::InService]);
     }

@@ -11,22 +11,22 @@ use crate::nodes::{Member, Nodes};
 use crate::state::State;
 use crate::store::StoreSession;
 
-/// How long a node's conditions are let change before the next change is noted: one that fills up and is cleared all the
-/// time costs no more than this many commands.
+/// Minimum interval between logged changes of a node's conditions. It limits the Raft commands caused by a node that
+/// keeps filling up and freeing space.
 const NOTE_PAUSE: Duration = Duration::from_secs(10);
 
 impl Nodes {
-    /// The latest events of a node, the oldest first.
+    /// Returns the latest events of a node, oldest first.
     pub fn events(&self, id: NodeId) -> Result<Vec<NodeEvent>, Failure> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
-        state.node(id)?.ok_or_else(|| Refusal::InvalidRequest { why: format!("no node {id}") })?;
+        state.node(id)?.ok_or_else(|| Refusal::InvalidRequest { why: format!("unknown node {id}") })?;
         Ok(EventLog::read(state, id)?.into_events())
     }
 
-    /// Notes that somebody was not let in who says to be a registered node. Told again and again, it is one event.
+    /// Logs a refused join request that used the id of a registered node. Repeated identical refusals are logged once.
     pub(in crate::nodes) async fn note_refusal(&self, id: NodeId, address: &str, refusal: &Refusal) {
-        let detail = format!("a process at {address} says to be it: {refusal}");
+        let detail = format!("refused a join request from {address}: {refusal}");
         let happening = Happening::new(NodeEventKind::Refused, detail);
         let plan = |session: &mut StoreSession| {
             let state = State(session);
@@ -36,17 +36,17 @@ impl Nodes {
             Ok(())
         };
         if let Err(error) = self.ledger.transact(plan).await {
-            tracing::warn!(node = %id, %error, "the refusal of a node was not noted");
+            tracing::warn!(node = %id, %error, "cannot record a refused join in the node's event log");
         }
     }
 
-    /// Notes which nodes have begun or ceased to be damaged, or to refuse writes.
+    /// Logs an event for each node that has started or stopped reporting damage or refusing writes.
     pub(in crate::nodes) async fn note_conditions(&self) {
         let now = self.clock.now();
         let to_note: Vec<NodeId> = self.table.pick(|member| changed_conditions(member, now).then_some(member.node.id));
         for id in to_note {
             if let Err(error) = self.note_conditions_of(id, now).await {
-                tracing::warn!(node = %id, %error, "what a node says of itself was not noted");
+                tracing::warn!(node = %id, %error, "cannot record a node's condition in its event log");
             }
         }
     }
@@ -64,7 +64,8 @@ impl Nodes {
     }
 }
 
-/// Whether a node says something else of itself than was last noted in this election.
+/// Returns true if the node's conditions have not been logged since the election, or have changed and `NOTE_PAUSE` has
+/// passed.
 fn changed_conditions(member: &Member, now: Instant) -> bool {
     let Some(stats) = member.health.stats() else { return false };
     member

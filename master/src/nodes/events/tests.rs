@@ -1,4 +1,4 @@
-//! What is kept of what happened to a node, over elections too.
+//! Tests for the node event log, including across elections.
 
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
     }
     let told = events(&world, 1);
     let refused: Vec<&NodeEvent> = told.iter().filter(|event| event.kind() == NodeEventKind::Refused).collect();
-    assert!(refused[0].detail.contains("127.0.0.1:9999") && refused[0].detail.contains("data copied"), "{told:?}");
+    assert!(refused[0].detail.contains("127.0.0.1:9999") && refused[0].detail.contains("was copied"), "{told:?}");
     assert_eq!(refused.len(), 2, "{told:?}");
     let stranger = world.nodes.add(2);
     world.leader.nodes().join(Some(ClusterId::generate()), stranger).await.unwrap_err();
@@ -134,7 +134,7 @@ async fn damage_and_refused_writes_are_told_when_they_begin_and_when_they_end() 
     assert_eq!(kinds(&world, 1), begun);
     let world = world.elect_again().await;
     after(&world, 11).await;
-    assert_eq!(kinds(&world, 1), begun, "the next master finds it told");
+    assert_eq!(kinds(&world, 1), begun, "a new master must not log the conditions again");
     world.nodes.with(1, |node| {
         node.damaged.clear();
         node.refusing_writes.clear();
@@ -174,5 +174,5 @@ async fn a_process_that_answers_before_it_has_joined_is_back_once() {
     after(&world, 1).await;
     let told = events(&world, 1);
     assert_eq!(kinds(&world, 1), [NodeEventKind::Joined, NodeEventKind::Dead, NodeEventKind::Back], "{told:?}");
-    assert!(told[2].detail.contains("a new process"), "{told:?}");
+    assert!(told[2].detail.contains("restarted"), "{told:?}");
 }

@@ -1,4 +1,4 @@
-//! Chunks that nodes do not have although records name them there.
+//! Tests for chunks that are recorded on a node but absent there.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{GIVEN_UP, after, id_of, nodes_of, segment_of};
 use crate::fakes::World;
 use crate::nodes::DamagedChunk;
 
-/// A chunk that a node does not have any more, although the record says so.
+/// Removes a chunk from its node without changing the segment record.
 async fn lose_chunk(world: &World, key: &str, chunk: usize) -> (ChunkPlace, DamagedChunk) {
     let segment = segment_of(world, key).await;
     let (id, number) = (id_of(&segment), segment.chunks[chunk].node[0]);
@@ -28,7 +28,7 @@ async fn absent_chunk_is_rebuilt_in_place_once_noted() {
     let before = segment_of(&world, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.nodes.holders(damaged.segment), 5, "nobody knows of it");
+    assert_eq!(world.nodes.holders(damaged.segment), 5, "the master has not detected the absent chunk yet");
     let job = world.leader.reconstruction();
     job.note_absent(place, damaged);
     job.note_absent(place, DamagedChunk { chunk: 3, ..damaged });
@@ -36,7 +36,7 @@ async fn absent_chunk_is_rebuilt_in_place_once_noted() {
     after(&world, Duration::from_secs(1)).await;
     assert_eq!((world.nodes.holders(damaged.segment), segment_of(&world, "a").await), (6, before));
     after(&world, Duration::from_secs(1)).await;
-    assert_eq!((job.pending(), job.report().rebuilt_chunks), (0, 1), "what is not on record is left alone");
+    assert_eq!((job.pending(), job.report().rebuilt_chunks), (0, 1), "reports that match no record should be ignored");
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,11 +66,11 @@ async fn a_node_that_lacks_a_chunk_and_dies_is_not_asked_for_it() {
     world.leader.reconstruction().note_absent(place, damaged);
     after(&world, GIVEN_UP).await;
     let healed = segment_of(&world, "a").await;
-    assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "it is made elsewhere");
+    assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "the chunk should be rebuilt on another node");
     assert_eq!((world.nodes.holders(damaged.segment), world.leader.reconstruction().pending()), (6, 0));
 }
 
-/// Has the master remember as many absent chunks at a place as it can, of segments that are not on record.
+/// Fills the table of absent chunks with entries for unrecorded segments at `place`.
 fn fill(world: &World, place: ChunkPlace) {
     let invented = || DamagedChunk { segment: SegmentId::generate(), chunk: 1 };
     while world.leader.nodes().absent_chunks().add(place, invented()) {}
@@ -86,7 +86,7 @@ async fn a_node_that_lacks_more_than_can_be_remembered_is_looked_through_again_o
     let mut sweep = world.leader.orphan_sweep().unwrap();
     while sweep.round().await.unwrap() {}
     after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.nodes.holders(damaged.segment), 5, "there was no room for it");
+    assert_eq!(world.nodes.holders(damaged.segment), 5, "the full table should have dropped the chunk");
     while sweep.round().await.unwrap() {}
     after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
@@ -111,7 +111,7 @@ async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let segment = segment_of(&world, "a").await;
-    // Not of the last node: the sweep is to be under way still when it has found the chunk.
+    // Avoid the last node, so that the sweep is still running when it finds the chunk.
     let chunk = (0..6).min_by_key(|chunk| segment.chunks[*chunk].node[0]).unwrap();
     let (_, damaged) = lose_chunk(&world, "a", chunk).await;
     let mut sweep = world.leader.orphan_sweep().unwrap();

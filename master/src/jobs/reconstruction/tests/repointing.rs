@@ -1,4 +1,4 @@
-//! Whether a chunk counts once it is made.
+//! Tests for whether a rebuilt or moved chunk is recorded at its target.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::ledger::Ledger;
 use crate::nodes::PlaceState;
 use crate::store::{Epoch, Store, StoreSession};
 
-/// Where a chunk on a node would lie.
+/// Returns the current place of node `number`.
 fn place(world: &World, number: u8) -> ChunkPlace {
     ChunkPlace {
         node: NodeId::from_bytes([number; 16]),
@@ -35,7 +35,9 @@ async fn a_blob_deleted_during_its_repair_leaves_nothing() {
     let free = (1..=7).find(|number| !used.contains(number)).unwrap();
     let target = place(&world, free);
     let begun = ledger.transact(|session| plan_rebuilding(session, id, here, |_, _, _| Some(target), 1)).await;
-    let Need::Rebuild(rebuilding) = begun.unwrap().result else { panic!("it has a hole") };
+    let Need::Rebuild(rebuilding) = begun.unwrap().result else {
+        panic!("a segment with a hole should need a rebuild")
+    };
     world.nodes.seal(id, SessionId(u64::MAX), &[target.node]);
     world.delete(session, 2, "a").await.unwrap();
     tokio::time::advance(Duration::from_secs(20)).await;

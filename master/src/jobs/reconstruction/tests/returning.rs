@@ -1,4 +1,4 @@
-//! Nodes that are away for a while, and those that nobody waits for.
+//! Tests for the repair grace period: dead nodes that return, and cases in which the repair does not wait.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ async fn a_node_that_is_back_within_the_grace_has_all_its_chunks_and_nothing_was
     }
     let report = world.leader.reconstruction().report();
     assert_eq!((report.pending, report.awaited, report.awaited_s), (1, 1, Some(15)));
-    assert!(!world.leader.reconstruction().is_idle(), "nothing is moved to even nodes out meanwhile");
+    assert!(!world.leader.reconstruction().is_idle(), "rebalancing should pause while a node is awaited");
     world.nodes.with(away, |node| node.up = true);
     after(&world, Duration::from_secs(1)).await;
     let report = world.leader.reconstruction().report();
@@ -43,7 +43,7 @@ async fn with_nothing_to_spare_a_dead_node_is_not_waited_for() {
     after(&world, DEAD).await;
     let left = nodes_of(&segment_of(&world, "a").await);
     let count = away[..2].iter().filter(|number| left.contains(number)).count();
-    assert_eq!((left.len(), count), (6, 1), "one is rebuilt, and then there is one to spare again");
+    assert_eq!((left.len(), count), (6, 1), "only one chunk should be rebuilt, which restores one spare chunk");
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,11 +69,11 @@ async fn a_rebuilding_under_way_is_given_up_when_the_node_is_back() {
     world.nodes.with(spare, |node| node.stuck = false);
     world.hear_nodes().await;
     job.look(&mut from).await.unwrap();
-    timeout(Duration::from_secs(1), repair).await.expect("it does not go on").unwrap().unwrap();
+    timeout(Duration::from_secs(1), repair).await.expect("the rebuild should be cancelled").unwrap().unwrap();
     after(&world, Duration::from_secs(1)).await;
     assert_eq!((segment_of(&world, "a").await, world.count(keys::REPAIRS), job.pending()), (before, 0, 0));
     world.leader.collection().round().await.unwrap();
-    assert_eq!(world.count(keys::GARBAGE), 0, "what was made of it is cleared");
+    assert_eq!(world.count(keys::GARBAGE), 0, "the partially rebuilt chunk should be deleted");
 }
 
 #[tokio::test(start_paused = true)]
