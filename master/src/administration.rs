@@ -1,13 +1,11 @@
 //! Node administration: listing nodes, planning drains and removals, and changing a node's intended state.
 
 mod drain_plan;
-mod listing;
 mod manager;
 mod removal;
-mod telling;
 #[cfg(test)]
 mod tests;
 
-pub use drain_plan::{DrainHindrance, DrainPlan, DrainPlanner};
+pub use drain_plan::{DrainBlocker, DrainPlan, DrainPlanner};
 pub use manager::NodeAdministration;
-pub use removal::{RemovalCost, RemovalHindrance, take_removal_cost};
+pub use removal::{RemovalBlocker, RemovalCost, compute_removal_cost};

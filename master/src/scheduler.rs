@@ -9,6 +9,6 @@ mod transfer;
 
 pub use candidate::{Candidate, Score};
 pub use capacity::placeable_bytes;
-pub use domains::{first_level_broken, is_spread_as_well};
+pub use domains::{first_level_at_risk, preserves_spread};
 pub use placement::{CannotPlace, Placement, place, place_beside};
 pub use transfer::plan_transfer;

@@ -5,15 +5,15 @@ use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
 use rand::Rng;
 
-use crate::scheduler::{Candidate, Score, first_level_broken, place_beside};
-use crate::status::Held;
+use crate::scheduler::{Candidate, Score, first_level_at_risk, place_beside};
+use crate::status::ChunkTotals;
 
 /// Maximum number of blocking files that an error message lists by key.
-const NAMED_FILES: usize = 3;
+const MAX_LISTED_FILES: usize = 3;
 
 /// The reason why a node cannot be drained. Each message includes the next step for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DrainHindrance {
+pub enum DrainBlocker {
     /// Too few writable nodes would remain to place every chunk of a new segment.
     #[error("too few writable nodes would remain ({left}, but layout {layout} needs {needed}); add a node first")]
     TooFewNodes {
@@ -43,7 +43,7 @@ pub enum DrainHindrance {
         "the other nodes lack free space for {chunks} of this node's chunks ({bytes} bytes); add a node or \
          delete files first"
     )]
-    NoRoom {
+    NoSpace {
         /// Number of chunks that fit on no other node.
         chunks: u64,
         /// Total size of the chunks that do not fit.
@@ -54,7 +54,7 @@ pub enum DrainHindrance {
         "{segments} of this node's segments would no longer survive the loss of one {label}; add a node in \
          another {label} first"
     )]
-    SpreadBroken {
+    FailureDomainAtRisk {
         /// Number of affected segments.
         segments: u64,
         /// Label key of the failure domain level, such as `rack`.
@@ -66,49 +66,49 @@ pub enum DrainHindrance {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DrainPlan {
     /// Chunks stored on the node to drain.
-    pub held: Held,
+    pub held: ChunkTotals,
     /// Free space on the other writable nodes before the drain.
     pub free_bytes: u64,
     /// Chunks that each target node would receive.
-    pub targets: BTreeMap<NodeId, Held>,
+    pub targets: BTreeMap<NodeId, ChunkTotals>,
     /// The reason why the drain is impossible, if any.
-    pub hindrance: Option<DrainHindrance>,
+    pub blocker: Option<DrainBlocker>,
 }
 
 /// Simulates the drain of a node, one segment at a time.
 pub struct DrainPlanner<R> {
     leaving: ChunkPlace,
     /// The other writable nodes, with the free space that remains after the moves planned so far.
-    takers: Vec<Candidate>,
+    writable: Vec<Candidate>,
     /// All nodes, for looking up their failure domains.
     known: HashMap<NodeId, Candidate>,
     random: R,
-    held: Held,
-    targets: BTreeMap<NodeId, Held>,
+    held: ChunkTotals,
+    targets: BTreeMap<NodeId, ChunkTotals>,
     /// Segments whose chunk has no eligible target node.
-    without_node: HashSet<SegmentId>,
-    stuck_files: u64,
-    stuck_keys: Vec<String>,
-    without_room: Held,
-    broken: BTreeMap<usize, u64>,
+    segments_without_target: HashSet<SegmentId>,
+    blocked_files: u64,
+    blocked_keys: Vec<String>,
+    without_space: ChunkTotals,
+    at_risk_by_level: BTreeMap<usize, u64>,
 }
 
 impl<R: Rng> DrainPlanner<R> {
     /// Creates a planner that moves the chunks at `leaving` to the `writable` nodes. `known` lists all nodes.
-    pub fn new(leaving: ChunkPlace, mut takers: Vec<Candidate>, known: Vec<Candidate>, random: R) -> Self {
-        takers.retain(|taker| taker.node != leaving.node);
+    pub fn new(leaving: ChunkPlace, mut writable: Vec<Candidate>, known: Vec<Candidate>, random: R) -> Self {
+        writable.retain(|node| node.node != leaving.node);
         Self {
             leaving,
-            takers,
+            writable,
             known: known.into_iter().map(|node| (node.node, node)).collect(),
             random,
-            held: Held::default(),
+            held: ChunkTotals::default(),
             targets: BTreeMap::new(),
-            without_node: HashSet::new(),
-            stuck_files: 0,
-            stuck_keys: Vec::new(),
-            without_room: Held::default(),
-            broken: BTreeMap::new(),
+            segments_without_target: HashSet::new(),
+            blocked_files: 0,
+            blocked_keys: Vec::new(),
+            without_space: ChunkTotals::default(),
+            at_risk_by_level: BTreeMap::new(),
         }
     }
 
@@ -116,7 +116,7 @@ impl<R: Rng> DrainPlanner<R> {
     pub fn add(&mut self, segment: &Segment) {
         let with_cells = || segment.chunks.iter().filter(|chunk| chunk.cells > 0);
         let Some(chunk) = with_cells().find(|chunk| chunk.place == Some(self.leaving)) else { return };
-        note(&mut self.held, chunk.length_bytes);
+        add_chunk(&mut self.held, chunk.length_bytes);
         let named: Vec<NodeId> =
             segment.chunks.iter().filter_map(|chunk| chunk.place).map(|place| place.node).collect();
         let others: Vec<Candidate> = with_cells()
@@ -124,44 +124,44 @@ impl<R: Rng> DrainPlanner<R> {
             .filter(|place| *place != self.leaving)
             .filter_map(|place| self.known.get(&place.node).cloned())
             .collect();
-        let free: Vec<Candidate> = self.takers.iter().filter(|taker| !named.contains(&taker.node)).cloned().collect();
+        let free: Vec<Candidate> = self.writable.iter().filter(|node| !named.contains(&node.node)).cloned().collect();
         if free.is_empty() {
-            self.without_node.insert(segment.id);
+            self.segments_without_target.insert(segment.id);
             return;
         }
         let placed = place_beside(&others, &free, &[], chunk.length_bytes, Score::WorstFit, &mut self.random);
         let Ok(target) = placed else {
-            note(&mut self.without_room, chunk.length_bytes);
+            add_chunk(&mut self.without_space, chunk.length_bytes);
             return;
         };
-        note(self.targets.entry(target).or_default(), chunk.length_bytes);
+        add_chunk(self.targets.entry(target).or_default(), chunk.length_bytes);
         self.check_spread(&others, target, segment.layout.code as usize);
-        for taker in self.takers.iter_mut().filter(|taker| taker.node == target) {
-            taker.fill(chunk.length_bytes);
+        for node in self.writable.iter_mut().filter(|node| node.node == target) {
+            node.fill(chunk.length_bytes);
         }
     }
 
     /// Returns true if a segment has no target node, so that the blobs must be scanned for the affected files.
-    pub fn wants_blobs(&self) -> bool {
-        !self.without_node.is_empty()
+    pub fn needs_blob_scan(&self) -> bool {
+        !self.segments_without_target.is_empty()
     }
 
     /// Counts the blob if it uses a segment without a target node. A deleted blob does not block the drain, because
     /// garbage collection removes its chunks.
     pub fn add_blob(&mut self, blob: &Blob) {
-        let is_stuck = blob.extents.iter().any(|extent| self.without_node.contains(&extent.segment));
+        let is_stuck = blob.extents.iter().any(|extent| self.segments_without_target.contains(&extent.segment));
         if blob.state == BlobState::Live && is_stuck {
-            self.stuck_files += 1;
-            if self.stuck_keys.len() < NAMED_FILES {
-                self.stuck_keys.push(format!("{:?}", blob.key.as_str()));
+            self.blocked_files += 1;
+            if self.blocked_keys.len() < MAX_LISTED_FILES {
+                self.blocked_keys.push(format!("{:?}", blob.key.as_str()));
             }
         }
     }
 
     fn check_spread(&mut self, others: &[Candidate], target: NodeId, spare: usize) {
         let with = |node: NodeId| -> Vec<&Candidate> { others.iter().chain(self.known.get(&node)).collect() };
-        if let Some(level) = first_level_broken(&with(self.leaving.node), &with(target), spare) {
-            *self.broken.entry(level).or_default() += 1;
+        if let Some(level) = first_level_at_risk(&with(self.leaving.node), &with(target), spare) {
+            *self.at_risk_by_level.entry(level).or_default() += 1;
         }
     }
 
@@ -169,8 +169,8 @@ impl<R: Rng> DrainPlanner<R> {
     pub fn finish(self, layout: &Layout) -> DrainPlan {
         DrainPlan {
             held: self.held,
-            free_bytes: self.takers.iter().map(|taker| taker.free_bytes).sum::<u64>() + self.planned_bytes(),
-            hindrance: self.hindrance(layout),
+            free_bytes: self.writable.iter().map(|node| node.free_bytes).sum::<u64>() + self.planned_bytes(),
+            blocker: self.blocker(layout),
             targets: self.targets,
         }
     }
@@ -179,27 +179,27 @@ impl<R: Rng> DrainPlanner<R> {
         self.targets.values().map(|held| held.bytes).sum()
     }
 
-    fn hindrance(&self, layout: &Layout) -> Option<DrainHindrance> {
-        let (left, needed) = (self.takers.len(), layout.chunks());
+    fn blocker(&self, layout: &Layout) -> Option<DrainBlocker> {
+        let (left, needed) = (self.writable.len(), layout.chunks());
         if left < needed {
-            return Some(DrainHindrance::TooFewNodes { left, needed, layout: layout.to_string() });
+            return Some(DrainBlocker::TooFewNodes { left, needed, layout: layout.to_string() });
         }
-        if self.stuck_files > 0 {
-            let (files, keys) = (self.stuck_files, self.stuck_keys.clone());
-            return Some(DrainHindrance::NoOtherNode { files, keys, layout: layout.to_string() });
+        if self.blocked_files > 0 {
+            let (files, keys) = (self.blocked_files, self.blocked_keys.clone());
+            return Some(DrainBlocker::NoOtherNode { files, keys, layout: layout.to_string() });
         }
-        if self.without_room.chunks > 0 {
-            let Held { chunks, bytes } = self.without_room;
-            return Some(DrainHindrance::NoRoom { chunks, bytes });
+        if self.without_space.chunks > 0 {
+            let ChunkTotals { chunks, bytes } = self.without_space;
+            return Some(DrainBlocker::NoSpace { chunks, bytes });
         }
-        let (level, segments) = self.broken.first_key_value()?;
+        let (level, segments) = self.at_risk_by_level.first_key_value()?;
         let labels = self.known.values().filter_map(|node| node.locality.get(*level));
         let label = labels.map(|(key, _)| key.clone()).min().unwrap_or_default();
-        Some(DrainHindrance::SpreadBroken { segments: *segments, label })
+        Some(DrainBlocker::FailureDomainAtRisk { segments: *segments, label })
     }
 }
 
-fn note(held: &mut Held, bytes: u64) {
+fn add_chunk(held: &mut ChunkTotals, bytes: u64) {
     held.chunks += 1;
     held.bytes += bytes;
 }
@@ -213,7 +213,7 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
-    use super::{Candidate, DrainHindrance, DrainPlan, DrainPlanner};
+    use super::{Candidate, DrainBlocker, DrainPlan, DrainPlanner};
 
     fn place(number: u8) -> ChunkPlace {
         ChunkPlace { node: NodeId::from_bytes([number; 16]), incarnation: IncarnationId::from_bytes([1; 16]) }
@@ -267,49 +267,49 @@ mod tests {
     }
 
     #[test]
-    fn drain_plan_targets_nodes_with_room_and_no_chunk_of_the_segment() {
+    fn drain_targets_have_free_space_and_no_chunk_of_the_segment() {
         let nodes = [node(1, 0, None), node(2, 50, None), node(3, 50, None), node(4, 15, None), node(5, 14, None)];
         let segments = [segment([1, 2, 3]), segment([1, 2, 3]), segment([2, 3, 4])];
         let plan = plan(&nodes, &segments);
         assert_eq!((plan.held.chunks, plan.held.bytes, plan.free_bytes), (2, 20, 129));
         assert_eq!(plan.targets.keys().copied().collect::<Vec<_>>(), [place(4).node, place(5).node]);
-        assert_eq!(plan.hindrance, None);
+        assert_eq!(plan.blocker, None);
     }
 
     #[test]
-    fn too_few_nodes_for_new_segments_or_for_those_there_are_stop_it() {
+    fn drain_is_blocked_by_too_few_nodes() {
         let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None)];
-        let too_few = plan(&nodes, &[]).hindrance;
-        assert_eq!(too_few, Some(DrainHindrance::TooFewNodes { left: 2, needed: 3, layout: "2+1".to_owned() }));
+        let too_few = plan(&nodes, &[]).blocker;
+        assert_eq!(too_few, Some(DrainBlocker::TooFewNodes { left: 2, needed: 3, layout: "2+1".to_owned() }));
         let mut wide = segment([1, 2, 3]);
         wide.chunks.push(Chunk { place: Some(place(4)), ..wide.chunks[0].clone() });
         let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None), node(4, 50, None)];
         let keys = vec!["\"wide\"".to_owned()];
-        let stuck = DrainHindrance::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() };
-        assert_eq!(plan(&nodes, std::slice::from_ref(&wide)).hindrance, Some(stuck));
+        let stuck = DrainBlocker::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() };
+        assert_eq!(plan(&nodes, std::slice::from_ref(&wide)).blocker, Some(stuck));
 
         let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
         planner.add(&wide);
-        assert!(planner.wants_blobs());
+        assert!(planner.needs_blob_scan());
         planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }));
         let rewritten = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
-        assert_eq!(rewritten.hindrance, None, "a deleted blob must not block the drain");
+        assert_eq!(rewritten.blocker, None, "a deleted blob must not block the drain");
     }
 
     #[test]
-    fn too_little_room_stops_it() {
+    fn drain_is_blocked_by_lack_of_free_space() {
         let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None), node(4, 19, None)];
         let segments = [segment([1, 2, 3]), segment([1, 2, 3])];
-        assert_eq!(plan(&nodes, &segments).hindrance, Some(DrainHindrance::NoRoom { chunks: 1, bytes: 10 }));
+        assert_eq!(plan(&nodes, &segments).blocker, Some(DrainBlocker::NoSpace { chunks: 1, bytes: 10 }));
     }
 
     #[test]
-    fn a_domain_that_could_be_lost_before_must_not_be_needed_afterwards() {
+    fn drain_is_blocked_if_it_loses_failure_domain_tolerance() {
         let nodes =
             |last| [node(1, 9, Some("a")), node(2, 50, Some("b")), node(3, 50, Some("c")), node(4, 50, Some(last))];
         let segments = [segment([1, 2, 3])];
-        let broken = DrainHindrance::SpreadBroken { segments: 1, label: "dc".to_owned() };
-        assert_eq!(plan(&nodes("b"), &segments).hindrance, Some(broken));
-        assert_eq!(plan(&nodes("a"), &segments).hindrance, None);
+        let at_risk = DrainBlocker::FailureDomainAtRisk { segments: 1, label: "dc".to_owned() };
+        assert_eq!(plan(&nodes("b"), &segments).blocker, Some(at_risk));
+        assert_eq!(plan(&nodes("a"), &segments).blocker, None);
     }
 }

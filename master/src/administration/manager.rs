@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
 
-use super::{DrainPlan, DrainPlanner, RemovalCost, RemovalHindrance, take_removal_cost};
+use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::jobs::Reconstruction;
@@ -20,18 +20,18 @@ use crate::ledger::Ledger;
 use crate::nodes::{Intent, Member, Nodes};
 use crate::sessions::Sessions;
 use crate::state::{State, decode_blob, decode_segment};
-use crate::status::CensusTaker;
+use crate::status::{CensusTaker, ChunkTotals};
 
 /// Handles administrative requests for storage nodes while this master is elected.
 pub struct NodeAdministration {
-    pub(super) ledger: Ledger,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) nodes: Arc<Nodes>,
-    pub(super) sessions: Arc<Sessions>,
-    pub(super) census: Arc<CensusTaker>,
-    pub(super) reconstruction: Arc<Reconstruction>,
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    nodes: Arc<Nodes>,
+    sessions: Arc<Sessions>,
+    census: Arc<CensusTaker>,
+    repair: Arc<Reconstruction>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
-    deciding: Mutex<()>,
+    decision_lock: Mutex<()>,
 }
 
 impl NodeAdministration {
@@ -42,13 +42,46 @@ impl NodeAdministration {
         nodes: Arc<Nodes>,
         sessions: Arc<Sessions>,
         census: Arc<CensusTaker>,
-        reconstruction: Arc<Reconstruction>,
+        repair: Arc<Reconstruction>,
     ) -> Self {
-        Self { ledger, clock, nodes, sessions, census, reconstruction, deciding: Mutex::default() }
+        Self { ledger, clock, nodes, sessions, census, repair, decision_lock: Mutex::default() }
     }
 
-    pub(super) fn member(&self, id: NodeId) -> Result<Member, Refusal> {
+    fn member(&self, id: NodeId) -> Result<Member, Refusal> {
         self.nodes.table().get(id).ok_or_else(|| Refusal::InvalidRequest { why: format!("unknown node {id}") })
+    }
+
+    /// Lists all nodes that are not removed, with their chunk counts and drain progress.
+    pub async fn list(&self) -> Result<Vec<wire::NodeStatus>, Failure> {
+        let holdings = self.census.census().await?.holdings;
+        let eta_s = self.eta_s();
+        let registered = self.nodes.members_with_state().into_iter().filter(|(_, state)| *state != NodeState::Removed);
+        registered.map(|(member, _)| self.status(&member, holdings.at(member.place()), eta_s)).collect()
+    }
+
+    fn status(&self, member: &Member, held: ChunkTotals, eta_s: Option<u64>) -> Result<wire::NodeStatus, Failure> {
+        let id = member.node.id;
+        let is_draining = member.node.intended_state == NodeState::Draining;
+        let drained = is_draining
+            && held.chunks == 0
+            && self.repair.is_unreferenced(member.place())
+            && !self.may_be_written(member)?;
+        Ok(wire::NodeStatus {
+            node: self.nodes.info(id),
+            chunks: held.chunks,
+            chunk_bytes: held.bytes,
+            stored_chunks: member.health.stats().map_or(0, |stats| stats.volatile.sealed_chunks),
+            open_writes: self.nodes.open_writes(id) as u64,
+            drained,
+            eta_s: eta_s.filter(|_| is_draining && !drained),
+            unwritable: self.nodes.why_unwritable(member).unwrap_or_default(),
+        })
+    }
+
+    /// Estimates the seconds needed for all known repairs and moves, at the recent repair rate.
+    fn eta_s(&self) -> Option<u64> {
+        let heal = self.repair.report();
+        (heal.pending_bytes + heal.moving_bytes).checked_div(heal.rate_bytes_per_s)
     }
 
     /// Simulates the drain of a node without changing anything.
@@ -59,17 +92,17 @@ impl NodeAdministration {
              (cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }
-        let takers = self.nodes.candidates().0;
+        let writable = self.nodes.candidates().0;
         let known = self.nodes.keepers(self.nodes.table().all().into_iter().map(|member| member.node.id));
         let view = self.ledger.view()?;
         let layout = State(view.as_ref()).cluster_settings()?.layout;
         let planning = tokio::task::spawn_blocking(move || {
-            let mut planner = DrainPlanner::new(leaving, takers, known, StdRng::seed_from_u64(0));
+            let mut planner = DrainPlanner::new(leaving, writable, known, StdRng::seed_from_u64(0));
             State(view.as_ref()).each(keys::SEGMENTS, |key, found| {
                 planner.add(&decode_segment(key, &found.record)?);
                 Ok(())
             })?;
-            if planner.wants_blobs() {
+            if planner.needs_blob_scan() {
                 State(view.as_ref()).each(keys::BLOBS, |key, found| {
                     planner.add_blob(&decode_blob(key, &found.record)?);
                     Ok(())
@@ -77,7 +110,7 @@ impl NodeAdministration {
             }
             Ok::<_, StateError>(planner.finish(&layout))
         });
-        Ok(planning.await.map_err(|_| stopping())??)
+        Ok(planning.await.map_err(|_| stopping_refusal())??)
     }
 
     /// Sets a node's intended state. `maintenance` is the duration for [`NodeState::Maintenance`].
@@ -87,12 +120,12 @@ impl NodeAdministration {
         wanted: NodeState,
         maintenance: Duration,
     ) -> Result<wire::NodeInfo, Failure> {
-        let _deciding = self.deciding.lock().await;
+        let _guard = self.decision_lock.lock().await;
         let intent = match wanted {
             NodeState::Active => Intent::Active,
             NodeState::ReadOnly => Intent::ReadOnly,
             NodeState::Maintenance => Intent::Maintenance { duration: maintenance },
-            NodeState::Draining => self.draining(id).await?,
+            NodeState::Draining => self.drain_intent(id).await?,
             _ => {
                 return Err(Refusal::InvalidRequest {
                     why: "the intended state must be active, read-only, maintenance or draining".to_owned(),
@@ -104,17 +137,17 @@ impl NodeAdministration {
     }
 
     /// Returns the intent to drain a node. Fails if the drain is blocked, unless the node is already draining.
-    async fn draining(&self, id: NodeId) -> Result<Intent, Failure> {
+    async fn drain_intent(&self, id: NodeId) -> Result<Intent, Failure> {
         let plan = self.plan_drain(id).await?;
         let is_draining = self.member(id)?.node.intended_state == NodeState::Draining;
-        match plan.hindrance.filter(|_| !is_draining) {
-            Some(hindrance) => Err(Refusal::NodeRefused { why: hindrance.to_string() }.into()),
+        match plan.blocker.filter(|_| !is_draining) {
+            Some(blocker) => Err(Refusal::NodeRefused { why: blocker.to_string() }.into()),
             None => Ok(Intent::Draining { bytes: plan.held.bytes }),
         }
     }
 
     /// Returns the cost of removing a node and the blocker, if any.
-    pub async fn plan_removal(&self, id: NodeId) -> Result<(RemovalCost, Option<RemovalHindrance>), Failure> {
+    pub async fn plan_removal(&self, id: NodeId) -> Result<(RemovalCost, Option<RemovalBlocker>), Failure> {
         let member = self.member(id)?;
         let now = self.clock.now();
         let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
@@ -124,21 +157,21 @@ impl NodeAdministration {
             || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
         let name = &member.node.name;
         let unreviewed =
-            (is_unreviewed && state == NodeState::Dead).then(|| RemovalHindrance::Unreviewed { name: name.clone() });
-        Ok((cost, RemovalHindrance::of(name, state, intended, cost, may_be_written).or(unreviewed)))
+            (is_unreviewed && state == NodeState::Dead).then(|| RemovalBlocker::Unreviewed { name: name.clone() });
+        Ok((cost, RemovalBlocker::find(name, state, intended, cost, may_be_written).or(unreviewed)))
     }
 
     /// Permanently removes a node. Succeeds if the node is already removed.
     pub async fn remove(&self, id: NodeId, accept_loss: bool) -> Result<RemovalCost, Failure> {
-        let _deciding = self.deciding.lock().await;
+        let _guard = self.decision_lock.lock().await;
         let member = self.member(id)?;
         if member.node.intended_state == NodeState::Removed {
             return Ok(RemovalCost::default());
         }
-        let (cost, hindrance) = self.plan_removal(id).await?;
-        if let Some(hindrance) = hindrance.filter(|hindrance| !(accept_loss && hindrance.can_be_forced())) {
-            self.reconstruction.look_again_at(member.place());
-            return Err(Refusal::NodeRefused { why: hindrance.to_string() }.into());
+        let (cost, blocker) = self.plan_removal(id).await?;
+        if let Some(blocker) = blocker.filter(|blocker| !(accept_loss && blocker.can_be_forced())) {
+            self.repair.invalidate_survey(member.place());
+            return Err(Refusal::NodeRefused { why: blocker.to_string() }.into());
         }
         self.nodes.set_intent(id, Intent::Removed).await?;
         fail_point!("node-removed");
@@ -159,20 +192,52 @@ impl NodeAdministration {
             registered.map(|(member, _)| member.place()).filter(|other| *other != place).collect();
         let view = self.ledger.view()?;
         let counting = tokio::task::spawn_blocking(move || {
-            take_removal_cost(&State(view.as_ref()), place, &|other| others.contains(&other))
+            compute_removal_cost(&State(view.as_ref()), place, &|other| others.contains(&other))
         });
-        Ok(counting.await.map_err(|_| stopping())??)
+        Ok(counting.await.map_err(|_| stopping_refusal())??)
     }
 
     /// Returns true if a write that began before the node's last record change may still be committed there: either
     /// such a write is open, or a client has not reported its writes since the change.
-    pub(super) fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
-        let Some((version, _)) = self.nodes.record_of(member.node.id)? else { return Ok(false) };
+    fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
+        let Some((version, _)) = self.nodes.versioned_record(member.node.id)? else { return Ok(false) };
         Ok(self.nodes.has_open_writes(member.node.id)
             || !self.sessions.table().all_past(version, &[], self.clock.now()))
     }
+
+    /// Returns a node's drain plan as an RPC response.
+    pub async fn tell_drain(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
+        let plan = self.plan_drain(id).await?;
+        let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.nodes.table().get(*id)?, held)));
+        let target = |(member, held): (Member, &ChunkTotals)| wire::DrainTarget {
+            node: member.node.id.to_wire(),
+            name: member.node.name.clone(),
+            chunks: held.chunks,
+            bytes: held.bytes,
+            free_bytes: member.capacity_and_free_space().1,
+        };
+        Ok(wire::PlanDrainResponse {
+            chunks: plan.held.chunks,
+            bytes: plan.held.bytes,
+            free_bytes: plan.free_bytes,
+            targets: targets.map(target).collect(),
+            hindrance: plan.blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+        })
+    }
+
+    /// Returns a node's removal cost and blocker as an RPC response.
+    pub async fn tell_removal(&self, id: NodeId) -> Result<wire::PlanRemovalResponse, Failure> {
+        let (cost, blocker) = self.plan_removal(id).await?;
+        Ok(wire::PlanRemovalResponse {
+            chunks: cost.chunks,
+            blobs: cost.blobs,
+            lost_blobs: cost.lost_blobs,
+            can_be_forced: blocker.as_ref().is_some_and(RemovalBlocker::can_be_forced),
+            hindrance: blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+        })
+    }
 }
 
-fn stopping() -> Refusal {
+fn stopping_refusal() -> Refusal {
     Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

@@ -18,7 +18,7 @@ pub struct RemovalCost {
 
 /// The reason why a node cannot be removed. Each message includes the next step for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RemovalHindrance {
+pub enum RemovalBlocker {
     /// The node is in service and not draining.
     #[error("{name} is in service; drain it first: cairn node drain {name} --yes")]
     InService {
@@ -30,7 +30,7 @@ pub enum RemovalHindrance {
         "{name} is not responding but may return; retry when cairn node list shows it as dead, or start it \
          and drain it"
     )]
-    Silent {
+    Unresponsive {
         /// The node's name.
         name: String,
     },
@@ -76,9 +76,9 @@ pub enum RemovalHindrance {
     },
 }
 
-impl RemovalHindrance {
+impl RemovalBlocker {
     /// Returns the blocker for removing a node with the given current and intended state, if any.
-    pub fn of(
+    pub fn find(
         name: &str,
         state: NodeState,
         intended: NodeState,
@@ -90,7 +90,7 @@ impl RemovalHindrance {
         match state {
             NodeState::Dead if chunks > 0 => Some(Self::DeadWithChunks { name, chunks, blobs, lost_blobs }),
             NodeState::Removed | NodeState::Dead => None,
-            NodeState::Suspect => Some(Self::Silent { name }),
+            NodeState::Suspect => Some(Self::Unresponsive { name }),
             _ if intended != NodeState::Draining => Some(Self::InService { name }),
             _ if chunks > 0 => Some(Self::HasChunks { name, chunks }),
             _ if may_be_written => Some(Self::HasWriters { name }),
@@ -106,7 +106,7 @@ impl RemovalHindrance {
 
 /// Counts the chunks and blobs at `place`, and the blobs that cannot be rebuilt from the places for which `may_be_read`
 /// returns true.
-pub fn take_removal_cost(
+pub fn compute_removal_cost(
     state: &State<'_>,
     place: ChunkPlace,
     may_be_read: &impl Fn(ChunkPlace) -> bool,
@@ -122,7 +122,7 @@ pub fn take_removal_cost(
     state.each(keys::BLOBS, |key, found| {
         let blob = decode_blob(key, &found.record)?;
         if blob.state == BlobState::Live {
-            let (has_chunk, is_lost) = look_at(state, &blob, place, may_be_read)?;
+            let (has_chunk, is_lost) = blob_impact(state, &blob, place, may_be_read)?;
             cost.blobs += u64::from(has_chunk);
             cost.lost_blobs += u64::from(has_chunk && is_lost);
         }
@@ -132,7 +132,7 @@ pub fn take_removal_cost(
 }
 
 /// Returns whether the blob has a chunk at `place`, and whether the blob is unreadable without that place.
-fn look_at(
+fn blob_impact(
     state: &State<'_>,
     blob: &Blob,
     place: ChunkPlace,
@@ -167,20 +167,20 @@ fn is_lost_without(segment: &Segment, may_be_read: &impl Fn(ChunkPlace) -> bool)
 mod tests {
     use cairn_proto::wire::NodeState::{Active, Dead, Draining, Maintenance, Suspect};
 
-    use super::{RemovalCost, RemovalHindrance};
+    use super::{RemovalBlocker, RemovalCost};
 
     #[test]
-    fn only_what_is_empty_or_dead_goes_and_only_the_dead_by_force() {
+    fn only_drained_or_dead_nodes_can_be_removed() {
         let none = RemovalCost::default();
         let some = RemovalCost { chunks: 3, blobs: 2, lost_blobs: 1 };
-        let of = |state, intended, cost, written| RemovalHindrance::of("node-1", state, intended, cost, written);
+        let of = |state, intended, cost, written| RemovalBlocker::find("node-1", state, intended, cost, written);
         for (state, intended) in [(Active, Active), (Suspect, Draining), (Maintenance, Maintenance)] {
-            let hindrance = of(state, intended, none, false).unwrap();
-            assert!(!hindrance.can_be_forced(), "{hindrance}");
+            let blocker = of(state, intended, none, false).unwrap();
+            assert!(!blocker.can_be_forced(), "{blocker}");
         }
         assert_eq!(of(Draining, Draining, none, false), None);
         assert!(of(Draining, Draining, none, true).is_some());
-        assert!(of(Draining, Draining, some, false).is_some_and(|hindrance| !hindrance.can_be_forced()));
+        assert!(of(Draining, Draining, some, false).is_some_and(|blocker| !blocker.can_be_forced()));
         assert_eq!(of(Dead, Active, none, true), None);
         let dead = of(Dead, Active, some, false).unwrap();
         assert!(dead.can_be_forced() && dead.to_string().contains("would be permanently lost: 1)"), "{dead}");

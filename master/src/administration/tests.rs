@@ -16,12 +16,12 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-async fn intend(world: &World, number: u8, wanted: NodeState) -> Result<wire::NodeInfo, crate::failure::Failure> {
+async fn set_intent(world: &World, number: u8, wanted: NodeState) -> Result<wire::NodeInfo, crate::failure::Failure> {
     world.leader.administration().set_intent(id(number), wanted, Duration::from_mins(10)).await
 }
 
 /// Advances the clock, polls the nodes, and runs one round of repair and garbage collection.
-async fn after(world: &World, time: Duration) {
+async fn run_jobs_after(world: &World, time: Duration) {
     tokio::time::advance(time).await;
     world.hear_nodes().await;
     world.leader.reconstruction().round().await.unwrap();
@@ -29,9 +29,9 @@ async fn after(world: &World, time: Duration) {
 }
 
 /// Runs background jobs and session heartbeats until a drain has had time to finish.
-async fn emptied(world: &World, session: SessionId) {
+async fn finish_drain(world: &World, session: SessionId) {
     for _ in 0..3 {
-        after(world, Duration::from_secs(1)).await;
+        run_jobs_after(world, Duration::from_secs(1)).await;
         world.heartbeat(session).unwrap();
     }
 }
@@ -46,31 +46,31 @@ async fn segment_of(world: &World, key: &str) -> wire::Segment {
     world.look_up(key).await.unwrap().segments.remove(0)
 }
 
-fn names(segment: &wire::Segment, number: u8) -> bool {
+fn has_chunk_on(segment: &wire::Segment, number: u8) -> bool {
     segment.chunks.iter().any(|chunk| chunk.node == id(number).to_wire())
 }
 
 /// Returns the number of the node that holds the first chunk of `key`.
-async fn holder(world: &World, key: &str) -> u8 {
+async fn first_chunk_node(world: &World, key: &str) -> u8 {
     segment_of(world, key).await.chunks[0].node[0]
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_node_is_emptied_and_removed() {
+async fn drained_node_can_be_removed() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let node = holder(&world, "a").await;
-    intend(&world, node, NodeState::Draining).await.unwrap();
+    let node = first_chunk_node(&world, "a").await;
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
     let before = status(&world, node).await;
     assert_eq!(
         (before.chunks, before.stored_chunks, before.drained),
         (1, 0, false),
         "no heartbeat has reported the chunk yet"
     );
-    emptied(&world, session).await;
+    finish_drain(&world, session).await;
     let segment = segment_of(&world, "a").await;
-    assert!(!names(&segment, node) && segment.version == 2);
+    assert!(!has_chunk_on(&segment, node) && segment.version == 2);
     assert_eq!(world.nodes.holders(SegmentId::from_wire(&segment.id).unwrap()), 6);
     let empty = status(&world, node).await;
     assert_eq!((empty.chunks, empty.stored_chunks, empty.drained), (0, 0, true));
@@ -83,14 +83,14 @@ async fn a_drained_node_is_emptied_and_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_was_open_is_committed_on_a_draining_node_and_moved_then() {
+async fn open_write_commits_on_draining_node_and_is_moved() {
     let world = World::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let node = opened.targets[0].id[0];
-    intend(&world, node, NodeState::Draining).await.unwrap();
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
     world.heartbeat(session).unwrap();
-    after(&world, Duration::from_secs(1)).await;
+    run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!((status(&world, node).await.open_writes, status(&world, node).await.drained), (1, false));
     let refused = refusal(world.leader.administration().remove(id(node), false).await);
     assert!(matches!(refused, Refusal::NodeRefused { .. }), "{refused}");
@@ -103,40 +103,40 @@ async fn a_write_that_was_open_is_committed_on_a_draining_node_and_moved_then() 
     }
     let request = world.written(session, 1, "a", &opened, 20_000);
     world.leader.blobs().commit(request).await.unwrap();
-    assert!(names(&segment_of(&world, "a").await, node));
-    after(&world, Duration::from_secs(2)).await;
-    assert!(!names(&segment_of(&world, "a").await, node));
+    assert!(has_chunk_on(&segment_of(&world, "a").await, node));
+    run_jobs_after(&world, Duration::from_secs(2)).await;
+    assert!(!has_chunk_on(&segment_of(&world, "a").await, node));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undrained_node_keeps_what_it_has_and_moves_under_way_are_cleared() {
+async fn undrain_cancels_pending_moves() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let (node, before) = (holder(&world, "a").await, segment_of(&world, "a").await);
-    let other = (1..=7).find(|number| !names(&before, *number)).unwrap();
-    world.nodes.with(other, |node| node.fails_rebuilds = true);
-    intend(&world, node, NodeState::Draining).await.unwrap();
-    after(&world, Duration::from_secs(1)).await;
+    let (node, before) = (first_chunk_node(&world, "a").await, segment_of(&world, "a").await);
+    let other = (1..=7).find(|number| !has_chunk_on(&before, *number)).unwrap();
+    world.nodes.with(other, |node| node.fail_rebuilds = true);
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
+    run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.leader.reconstruction().report().moving, 1, "the failed move should be queued for a retry");
-    intend(&world, node, NodeState::Active).await.unwrap();
-    after(&world, Duration::from_secs(6)).await;
-    after(&world, Duration::from_secs(1)).await;
+    set_intent(&world, node, NodeState::Active).await.unwrap();
+    run_jobs_after(&world, Duration::from_secs(6)).await;
+    run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!(segment_of(&world, "a").await, before);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
     assert_eq!(world.leader.reconstruction().report().moving, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_used_between_two_drains_is_emptied_again_however_short_that_was() {
+async fn second_drain_moves_chunks_written_after_undrain() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let node = holder(&world, "a").await;
-    intend(&world, node, NodeState::Draining).await.unwrap();
-    emptied(&world, session).await;
+    let node = first_chunk_node(&world, "a").await;
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
+    finish_drain(&world, session).await;
     assert!(status(&world, node).await.drained);
-    intend(&world, node, NodeState::Active).await.unwrap();
+    set_intent(&world, node, NodeState::Active).await.unwrap();
     let mut keys = Vec::new();
     for sequence in 2..9 {
         keys.push(format!("key {sequence}"));
@@ -146,46 +146,46 @@ async fn a_node_that_was_used_between_two_drains_is_emptied_again_however_short_
     world.heartbeat(session).unwrap();
     assert_eq!(status(&world, node).await.open_writes, 0);
     assert!(status(&world, node).await.chunks > 0);
-    intend(&world, node, NodeState::Draining).await.unwrap();
-    emptied(&world, session).await;
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
+    finish_drain(&world, session).await;
     for key in &keys {
-        assert!(!names(&segment_of(&world, key).await, node), "{key} is still on the drained node");
+        assert!(!has_chunk_on(&segment_of(&world, key).await, node), "{key} is still on the drained node");
     }
     assert!(status(&world, node).await.drained);
 }
 
 #[tokio::test(start_paused = true)]
-async fn draining_goes_on_after_an_election() {
+async fn drain_continues_after_election() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let node = holder(&world, "a").await;
-    intend(&world, node, NodeState::Draining).await.unwrap();
+    let node = first_chunk_node(&world, "a").await;
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
     let world = world.elect_again().await;
     world.heartbeat(session).unwrap();
-    after(&world, Duration::from_secs(1)).await;
-    assert!(!names(&segment_of(&world, "a").await, node));
+    run_jobs_after(&world, Duration::from_secs(1)).await;
+    assert!(!has_chunk_on(&segment_of(&world, "a").await, node));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_without_cells_names_no_node_that_is_emptied() {
+async fn drain_unassigns_empty_chunks() {
     let world = World::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 100);
     world.leader.blobs().commit(request).await.unwrap();
     let idle = opened.targets[1].id[0];
-    intend(&world, idle, NodeState::Draining).await.unwrap();
-    emptied(&world, session).await;
-    assert!(!names(&segment_of(&world, "a").await, idle));
+    set_intent(&world, idle, NodeState::Draining).await.unwrap();
+    finish_drain(&world, session).await;
+    assert!(!has_chunk_on(&segment_of(&world, "a").await, idle));
     assert_eq!((status(&world, idle).await.stored_chunks, status(&world, idle).await.drained), (0, true));
     assert_eq!(world.leader.status().await.unwrap().pending_repairs, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_without_a_node_to_spare_drains_none() {
+async fn drain_is_refused_without_a_spare_node() {
     let world = World::new(6).await;
-    let refused = refusal(intend(&world, 1, NodeState::Draining).await);
+    let refused = refusal(set_intent(&world, 1, NodeState::Draining).await);
     assert!(
         matches!(&refused, Refusal::NodeRefused { why } if why.contains("too few writable nodes would remain (5,")),
         "{refused}"
@@ -194,26 +194,26 @@ async fn a_cluster_without_a_node_to_spare_drains_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_one_of_two_nodes_is_drained_where_both_cannot_be_spared() {
+async fn concurrent_drains_cannot_share_one_spare_node() {
     let world = World::new(7).await;
-    let both = tokio::join!(intend(&world, 1, NodeState::Draining), intend(&world, 2, NodeState::Draining));
+    let both = tokio::join!(set_intent(&world, 1, NodeState::Draining), set_intent(&world, 2, NodeState::Draining));
     assert!(both.0.is_ok() != both.1.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_draining_node_that_dies_is_not_waited_for() {
+async fn dead_draining_node_is_repaired_without_grace_period() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let node = holder(&world, "a").await;
+    let node = first_chunk_node(&world, "a").await;
     let before = segment_of(&world, "a").await;
-    let other = (1..=7).find(|number| !names(&before, *number)).unwrap();
-    world.nodes.with(other, |node| node.fails_rebuilds = true);
-    intend(&world, node, NodeState::Draining).await.unwrap();
-    after(&world, Duration::from_secs(1)).await;
+    let other = (1..=7).find(|number| !has_chunk_on(&before, *number)).unwrap();
+    world.nodes.with(other, |node| node.fail_rebuilds = true);
+    set_intent(&world, node, NodeState::Draining).await.unwrap();
+    run_jobs_after(&world, Duration::from_secs(1)).await;
     world.nodes.with(node, |node| node.up = false);
-    world.nodes.with(other, |node| node.fails_rebuilds = false);
-    after(&world, DEAD).await;
+    world.nodes.with(other, |node| node.fail_rebuilds = false);
+    run_jobs_after(&world, DEAD).await;
     assert_eq!(
         segment_of(&world, "the repair should not wait for the grace period").await.version,
         2,
@@ -222,29 +222,29 @@ async fn a_draining_node_that_dies_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_in_maintenance_is_not_missed_before_its_end() {
+async fn maintenance_delays_repair_until_it_expires() {
     let world = World::new(9).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
-    let node = holder(&world, "a").await;
+    let node = first_chunk_node(&world, "a").await;
     let before = segment_of(&world, "a").await;
-    intend(&world, node, NodeState::Maintenance).await.unwrap();
+    set_intent(&world, node, NodeState::Maintenance).await.unwrap();
     world.nodes.with(node, |node| node.up = false);
-    after(&world, DEAD).await;
+    run_jobs_after(&world, DEAD).await;
     world.heartbeat(session).unwrap();
-    after(&world, GRACE).await;
+    run_jobs_after(&world, GRACE).await;
     assert_eq!(segment_of(&world, "a").await, before);
     let opened = world.session().await;
     let opened = world.open(opened, 1, "b", false).await.unwrap();
     assert!(opened.targets.iter().all(|target| target.id != id(node).to_wire()));
     let world = world.elect_again().await;
-    after(&world, DEAD).await;
+    run_jobs_after(&world, DEAD).await;
     assert_eq!(
         segment_of(&world, "the maintenance should survive an election").await,
         before,
         "the next master knows of it"
     );
-    after(&world, Duration::from_mins(11)).await;
+    run_jobs_after(&world, Duration::from_mins(11)).await;
     assert_eq!(segment_of(&world, "a").await.version, 2);
     world.hear_nodes().await;
     assert_eq!(
@@ -255,7 +255,7 @@ async fn a_node_in_maintenance_is_not_missed_before_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_announced_its_stop_is_in_service_with_its_next_life() {
+async fn planned_stop_ends_when_node_rejoins() {
     let world = World::new(7).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(5))).await.unwrap();
@@ -268,17 +268,17 @@ async fn a_node_that_announced_its_stop_is_in_service_with_its_next_life() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_node_with_chunks_is_removed_only_if_the_loss_is_accepted() {
+async fn removing_dead_node_with_chunks_requires_force() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let refused = refusal(world.leader.administration().remove(id(3), true).await);
     assert!(matches!(&refused, Refusal::NodeRefused { why } if why.contains("in service")), "{refused}");
     world.nodes.with(3, |node| node.up = false);
-    after(&world, DEAD).await;
-    let (cost, hindrance) = world.leader.administration().plan_removal(id(3)).await.unwrap();
+    run_jobs_after(&world, DEAD).await;
+    let (cost, blocker) = world.leader.administration().plan_removal(id(3)).await.unwrap();
     assert_eq!((cost.chunks, cost.blobs, cost.lost_blobs), (1, 1, 0));
-    assert!(hindrance.unwrap().can_be_forced());
+    assert!(blocker.unwrap().can_be_forced());
     assert!(world.leader.administration().remove(id(3), false).await.is_err());
     for number in [4, 5] {
         assert!(world.leader.administration().remove(id(number), true).await.is_err());
@@ -286,9 +286,12 @@ async fn a_dead_node_with_chunks_is_removed_only_if_the_loss_is_accepted() {
     world.leader.administration().remove(id(3), true).await.unwrap();
     world.nodes.add(8);
     world.leader.nodes().join(None, world.nodes.info(8)).await.unwrap();
-    after(&world, Duration::from_secs(1)).await;
+    run_jobs_after(&world, Duration::from_secs(1)).await;
     let segment = segment_of(&world, "a").await;
-    assert!(names(&segment, 8) && !names(&segment, 3), "the chunk should be rebuilt without a grace period");
+    assert!(
+        has_chunk_on(&segment, 8) && !has_chunk_on(&segment, 3),
+        "the chunk should be rebuilt without a grace period"
+    );
     assert_eq!(
         (world.count(keys::GARBAGE), world.count(keys::REVOCATIONS)),
         (0, 0),
@@ -304,7 +307,7 @@ async fn node_removal_counts_blobs_lost_once_parity_is_exceeded() {
     for number in [1, 2, 3] {
         world.nodes.with(number, |node| node.up = false);
     }
-    after(&world, DEAD).await;
+    run_jobs_after(&world, DEAD).await;
     let remove = async |number| world.leader.administration().remove(id(number), true).await.unwrap();
     assert_eq!([remove(1).await.lost_blobs, remove(2).await.lost_blobs, remove(3).await.lost_blobs], [0, 0, 1]);
 }

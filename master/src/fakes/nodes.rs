@@ -31,7 +31,7 @@ pub(crate) struct FakeNode {
     /// Listing details for sealed chunks. Chunks without an entry are listed with default values.
     pub(crate) listed: BTreeMap<SegmentId, wire::ListedChunk>,
     pub(crate) admissions_asked: usize,
-    pub(crate) fails_rebuilds: bool,
+    pub(crate) fail_rebuilds: bool,
     /// Index of the chunk with corrupt cells, by segment.
     pub(crate) damaged: BTreeMap<SegmentId, u32>,
     pub(crate) scrubs_started: usize,
@@ -41,7 +41,7 @@ pub(crate) struct FakeNode {
     stats_versions: StatsVersions,
     /// Number of heartbeat responses. `unchanged_heartbeats` counts the responses that omitted unchanged stats.
     pub(crate) beats: usize,
-    pub(crate) unchanged_beats: usize,
+    pub(crate) unchanged_heartbeats: usize,
 }
 
 /// A set of in-memory storage nodes, keyed by address.
@@ -72,14 +72,14 @@ impl FakeNodes {
             sealed: BTreeMap::new(),
             listed: BTreeMap::new(),
             admissions_asked: 0,
-            fails_rebuilds: false,
+            fail_rebuilds: false,
             damaged: BTreeMap::new(),
             scrubs_started: 0,
             highest_epochs: (0, 0),
             told: None,
             stats_versions: StatsVersions::default(),
             beats: 0,
-            unchanged_beats: 0,
+            unchanged_heartbeats: 0,
         };
         let info = info(address, &node);
         self.0.lock().insert(address.to_owned(), node);
@@ -104,7 +104,7 @@ impl FakeNodes {
     }
 
     /// Sets the listing details of `chunks` on the nodes that hold them.
-    pub(crate) fn note_chunks(&self, segment: SegmentId, session: SessionId, chunks: &[wire::Chunk]) {
+    pub(crate) fn set_listed_chunks(&self, segment: SegmentId, session: SessionId, chunks: &[wire::Chunk]) {
         let mut nodes = self.0.lock();
         for (index, chunk) in (0..).zip(chunks) {
             for node in nodes.values_mut().filter(|node| chunk.node == node.id.as_bytes().as_slice()) {
@@ -235,7 +235,7 @@ impl NodeClient for FakeNodes {
             };
             let answer = node.stats_versions.answer(known_version, full);
             node.beats += 1;
-            node.unchanged_beats += usize::from(answer.unchanged);
+            node.unchanged_heartbeats += usize::from(answer.unchanged);
             wire::GetStatsResponse { told, ..answer }
         };
         self.call(address, &order, stats).await
@@ -305,7 +305,7 @@ impl NodeClient for FakeNodes {
         let is_copied = request.sources.iter().any(|source| source.chunk_index == request.chunk_index);
         let data = segment.layout.unwrap().data as usize;
         let rebuild = |node: &mut FakeNode| {
-            if (request.sources.len() < data && !is_copied) || node.fails_rebuilds {
+            if (request.sources.len() < data && !is_copied) || node.fail_rebuilds {
                 return Err(Refusal::RebuildFailed { why: "too few sources".to_owned() });
             }
             assert!(request.in_place || !node.sealed.contains_key(&id), "an existing chunk must be repaired in place");

@@ -260,7 +260,7 @@ pub(crate) fn written(
         .map(|chunk| NodeId::from_wire(&chunk.node).unwrap())
         .collect();
     nodes.seal(segment, session, &on);
-    nodes.note_chunks(segment, session, &chunks);
+    nodes.set_listed_chunks(segment, session, &chunks);
     let extent = wire::Extent {
         segment: opened.segment.clone(),
         first_row: 0,

@@ -1,10 +1,9 @@
 use cairn_proto::ids::TransactionId;
 use cairn_proto::records::ChunkPlace;
 
-use super::ListedChunk;
+use super::{ListedChunk, rebuild_target};
 use crate::failure::StateError;
 use crate::garbage::garbage_of;
-use crate::jobs::rebuilt_at;
 use crate::keys;
 use crate::nodes::Nodes;
 use crate::state::State;
@@ -13,15 +12,15 @@ use crate::state::State;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claim {
     /// The segment record references this chunk at this place.
-    Named,
+    Referenced,
     /// The segment record references a different chunk at this place.
     Mismatched,
     /// The place is the target of a rebuild, so the segment record may reference the chunk soon.
-    Rebuilt,
+    RebuildTarget,
     /// The writer's session is live and may still commit the chunk.
     Open,
     /// The chunk is scheduled for deletion.
-    Condemned,
+    Garbage,
     /// No record references the chunk, and none ever will.
     Orphan,
 }
@@ -36,13 +35,13 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
     if let Some(found) = &segment
         && let Some(index) = found.record.chunks.iter().position(|chunk| chunk.place == Some(place))
     {
-        return Ok(if chunk.is_chunk(&found.record, index) { Claim::Named } else { Claim::Mismatched });
+        return Ok(if chunk.is_chunk(&found.record, index) { Claim::Referenced } else { Claim::Mismatched });
     }
-    if rebuilt_at(state, chunk.segment)? == Some(place) {
-        return Ok(Claim::Rebuilt);
+    if rebuild_target(state, chunk.segment)? == Some(place) {
+        return Ok(Claim::RebuildTarget);
     }
     if garbage_of(state, chunk.segment)?.contains(&place) {
-        return Ok(Claim::Condemned);
+        return Ok(Claim::Garbage);
     }
     if segment.is_some() || state.exists(&keys::aborted(chunk.session, chunk.segment))? {
         return Ok(Claim::Orphan);
@@ -52,7 +51,7 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
     }
     // The revocation record is removed only after the ended session's uncommitted chunks have been deleted.
     let revoked = state.exists(&keys::revocation(chunk.session))?;
-    Ok(if revoked { Claim::Condemned } else { Claim::Orphan })
+    Ok(if revoked { Claim::Garbage } else { Claim::Orphan })
 }
 
 /// Returns true if a chunk listed at `place` may belong to a commit that the metadata has lost: its segment has no

@@ -3,17 +3,17 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Node;
 
 use super::ListedChunk;
-use crate::nodes::{EVERY_SESSION, OrderError, Orders};
+use crate::nodes::{ALL_SESSIONS, NodeCommandError, Orders};
 
 /// An error in listing a node's chunks.
 #[derive(Debug, thiserror::Error)]
 pub enum ListError {
     /// The request failed or timed out.
     #[error(transparent)]
-    Order(#[from] OrderError),
+    Request(#[from] NodeCommandError),
     /// The response contains an invalid chunk.
     #[error("the node listed an invalid chunk: {0}")]
-    Answer(#[from] Refusal),
+    InvalidChunk(#[from] Refusal),
     /// The listing is not in ascending order, or does not advance.
     #[error("the node listed its chunks out of order")]
     OutOfOrder,
@@ -35,7 +35,7 @@ pub async fn list_page(
     start_after: Option<SegmentId>,
     limit: u32,
 ) -> Result<ListedPage, ListError> {
-    let page = orders.list(node, EVERY_SESSION, start_after, limit).await?;
+    let page = orders.list(node, ALL_SESSIONS, start_after, limit).await?;
     let chunks = page.chunks.into_iter().map(ListedChunk::try_from).collect::<Result<Vec<_>, _>>()?;
     let ids = || chunks.iter().map(|chunk| Some(chunk.segment));
     let rises = std::iter::once(start_after).chain(ids()).is_sorted_by(|one, next| one < next);

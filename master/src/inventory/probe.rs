@@ -11,7 +11,7 @@ use super::{ListError, ListedChunk, before, list_page};
 use crate::nodes::Orders;
 
 /// Timeout for reading a commit from one node. It bounds the delay that each node adds to a repair.
-const COMMIT_DEADLINE: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the sealed chunk of `segment` on `node`, if any. A node stores at most one chunk per segment.
 pub async fn probe(orders: &Orders, node: &Node, segment: SegmentId) -> Result<Option<ListedChunk>, ListError> {
@@ -23,7 +23,7 @@ pub async fn probe(orders: &Orders, node: &Node, segment: SegmentId) -> Result<O
 /// commit. A repair continues without the commit, because redundancy matters more than a later adoption.
 pub async fn stored_commit(orders: &Orders, holders: &[&Node], segment: SegmentId) -> Bytes {
     for node in holders {
-        let error = match timeout(COMMIT_DEADLINE, orders.list_with_commits(node, before(segment), 1)).await {
+        let error = match timeout(COMMIT_TIMEOUT, orders.list_with_commits(node, before(segment), 1)).await {
             Ok(Ok(page)) => {
                 let mut chunks = page.chunks.into_iter();
                 match chunks.find(|chunk| chunk.segment == segment.to_wire() && !chunk.commit.is_empty()) {

@@ -11,7 +11,7 @@ use fail::fail_point;
 use futures_util::StreamExt;
 use futures_util::stream;
 
-use super::dropping::places_of;
+use super::blob_drop::places_of;
 use super::relocation::{CONCURRENT_SEGMENTS, Relocation};
 use crate::failure::{Failure, StateError};
 use crate::garbage::garbage_record;
@@ -27,24 +27,24 @@ const RECORDS_PER_PAGE: usize = 1024;
 /// Maximum number of pages read per round, because millions of records may be waiting for a dead node.
 const PAGES_PER_ROUND: usize = 16;
 /// Maximum number of concurrent delete requests.
-const NODES_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_NODES: usize = 16;
 /// Maximum number of records updated by one command.
 const RECORDS_PER_COMMAND: usize = 128;
 
 /// A garbage record that can be processed now.
-struct Garbage {
+struct PendingGarbage {
     segment: SegmentId,
     version: u64,
     /// Places whose chunks still have to be deleted.
     places: Vec<ChunkPlace>,
-    recorded: usize,
+    recorded_places: usize,
     /// The segment's record, if it still exists.
-    kept: Option<Segment>,
+    segment_record: Option<Segment>,
 }
 
 /// The actionable garbage records of one round, read at log index `read_at`.
 struct GarbagePage {
-    garbage: Vec<Garbage>,
+    garbage: Vec<PendingGarbage>,
     next: Option<Bytes>,
     read_at: u64,
 }
@@ -60,14 +60,14 @@ pub(super) async fn delete_chunks(
 ) -> Result<Option<Bytes>, Failure> {
     let (view, shared, start) = (ledger.view()?, Arc::clone(nodes), start.clone());
     // Scan on the blocking pool, so that request handling is not delayed.
-    let reading = tokio::task::spawn_blocking(move || read(view.as_ref(), &shared, start));
+    let reading = tokio::task::spawn_blocking(move || read_garbage(view.as_ref(), &shared, start));
     let found = reading.await.map_err(|error| Refusal::NotReady { why: error.to_string() })??;
     let GarbagePage { mut garbage, next, read_at } = found;
     if !garbage.is_empty() {
         fail_point!("garbage-found");
     }
-    let surplus = surplus(Relocation { ledger, nodes }, &garbage).await;
-    let done = order(nodes, &surplus, read_at).await;
+    let surplus = find_surplus(Relocation { ledger, nodes }, &garbage).await;
+    let done = send_deletes(nodes, &surplus, read_at).await;
     if !done.is_empty() {
         fail_point!("garbage-deleted");
     }
@@ -75,12 +75,12 @@ pub(super) async fn delete_chunks(
         record.places.retain(|place| !done.contains(&(record.segment, place.node)));
     }
     for batch in garbage.chunks(RECORDS_PER_COMMAND) {
-        update(ledger, batch).await?;
+        update_records(ledger, batch).await?;
     }
     Ok(next)
 }
 
-fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, StateError> {
+fn read_garbage(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, StateError> {
     let state = State(view);
     let (mut garbage, mut next, mut pages) = (Vec::new(), Some(start), 0);
     while pages < PAGES_PER_ROUND
@@ -89,7 +89,7 @@ fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, Sta
     {
         let page = state.page(keys::GARBAGE, start, RECORDS_PER_PAGE)?;
         for (key, found) in &page {
-            garbage.extend(open(&state, nodes, key, found)?);
+            garbage.extend(decode_actionable(&state, nodes, key, found)?);
         }
         next = page.last().filter(|_| page.len() == RECORDS_PER_PAGE).map(|(last, _)| keys::successor(last));
         pages += 1;
@@ -99,35 +99,44 @@ fn read(view: &dyn View, nodes: &Nodes, start: Bytes) -> Result<GarbagePage, Sta
 
 /// Decodes a garbage record and keeps the places that still hold a chunk to delete. Places that the segment record
 /// references are never deleted. Returns `None` if all of the record's nodes are unresponsive.
-fn open(state: &State<'_>, nodes: &Nodes, key: &Bytes, found: &Stored<Bytes>) -> Result<Option<Garbage>, StateError> {
+fn decode_actionable(
+    state: &State<'_>,
+    nodes: &Nodes,
+    key: &Bytes,
+    found: &Stored<Bytes>,
+) -> Result<Option<PendingGarbage>, StateError> {
     let id = keys::id_in(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
     let segment = SegmentId::from_bytes(id);
     let mut places = places_of(segment, &decode::<GarbageRecord>(key, &found.record)?)?;
-    let recorded = places.len();
-    if recorded > 0 && places.iter().all(|place| holds_data(nodes, place) && !nodes.answers(place.node)) {
+    let recorded_places = places.len();
+    if recorded_places > 0
+        && places.iter().all(|place| is_current_incarnation(nodes, place) && !nodes.answers(place.node))
+    {
         return Ok(None);
     }
-    let kept = state.segment(segment)?.map(|found| found.record);
+    let segment_record = state.segment(segment)?.map(|found| found.record);
     let named = |place: &ChunkPlace| {
-        kept.as_ref().is_some_and(|kept| kept.chunks.iter().any(|chunk| chunk.place == Some(*place)))
+        segment_record
+            .as_ref()
+            .is_some_and(|segment_record| segment_record.chunks.iter().any(|chunk| chunk.place == Some(*place)))
     };
-    places.retain(|place| holds_data(nodes, place) && !named(place));
-    Ok(Some(Garbage { segment, version: found.version, places, recorded, kept }))
+    places.retain(|place| is_current_incarnation(nodes, place) && !named(place));
+    Ok(Some(PendingGarbage { segment, version: found.version, places, recorded_places, segment_record }))
 }
 
 /// Returns true if the node of `place` is registered and still has that incarnation.
-fn holds_data(nodes: &Nodes, place: &ChunkPlace) -> bool {
+fn is_current_incarnation(nodes: &Nodes, place: &ChunkPlace) -> bool {
     nodes.is_registered(place.node) && nodes.table().look(place.node, Member::place) == Some(*place)
 }
 
 /// Returns the chunks that may be deleted now. Copies that a recorded segment may still need are kept.
-async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(SegmentId, NodeId)> {
-    let check = |Garbage { segment, places, kept, .. }: &'_ Garbage| {
-        let (segment, places, kept) = (*segment, places.clone(), kept.clone());
+async fn find_surplus(relocation: Relocation<'_>, garbage: &[PendingGarbage]) -> Vec<(SegmentId, NodeId)> {
+    let check = |PendingGarbage { segment, places, segment_record, .. }: &'_ PendingGarbage| {
+        let (segment, places, segment_record) = (*segment, places.clone(), segment_record.clone());
         async move {
-            let surplus = match kept {
+            let surplus = match segment_record {
                 None => places,
-                Some(kept) => relocation.surplus(&kept, &places).await.unwrap_or_else(|error| {
+                Some(segment_record) => relocation.surplus(&segment_record, &places).await.unwrap_or_else(|error| {
                     tracing::warn!(%segment, %error, "cannot correct a segment record; keeping its surplus chunks");
                     Vec::new()
                 }),
@@ -140,7 +149,7 @@ async fn surplus(relocation: Relocation<'_>, garbage: &[Garbage]) -> Vec<(Segmen
 }
 
 /// Sends one delete request to each responsive node, and returns the chunks that were deleted.
-async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
+async fn send_deletes(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
     let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
     for (segment, node) in chunks.iter().filter(|(_, node)| nodes.answers(*node)) {
         shares.entry(*node).or_default().push(*segment);
@@ -150,20 +159,22 @@ async fn order(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> H
         match nodes.orders().delete(&member.node, &segments, read_at).await {
             Ok(()) => Some((node, segments)),
             Err(error) => {
-                tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage chunks on a node; will retry");
+                tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage");
                 None
             }
         }
     });
-    let answered: Vec<_> = stream::iter(orders).buffer_unordered(NODES_AT_ONCE).collect().await;
+    let answered: Vec<_> = stream::iter(orders).buffer_unordered(MAX_CONCURRENT_NODES).collect().await;
     let pairs = answered.into_iter().flatten();
     pairs.flat_map(|(node, segments)| segments.into_iter().map(move |segment| (segment, node))).collect()
 }
 
 /// Writes back the remaining places of each record. A record that changed concurrently is left for the next round.
-async fn update(ledger: &Ledger, batch: &[Garbage]) -> Result<(), Failure> {
+async fn update_records(ledger: &Ledger, batch: &[PendingGarbage]) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
-        for record in batch.iter().filter(|record| record.places.len() < record.recorded || record.recorded == 0) {
+        for record in
+            batch.iter().filter(|record| record.places.len() < record.recorded_places || record.recorded_places == 0)
+        {
             let key = keys::garbage(record.segment);
             if State(session).version(&key)? != Some(record.version) {
                 continue;

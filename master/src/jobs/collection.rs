@@ -8,9 +8,9 @@ use futures_util::stream;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use super::blob_drop::{Deletion, plan_drop};
 use super::chunk_deletion::delete_chunks;
-use super::dropping::{Deletion, plan_drop};
-use super::grace::Grace;
+use super::grace::GraceTracker;
 use super::revocation::Revocation;
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
@@ -28,7 +28,7 @@ const DELETIONS_PER_ROUND: usize = 1024;
 /// Number of blobs at which a command is full and accepts no further deletion.
 const BLOBS_PER_COMMAND: usize = 128;
 /// Maximum number of commands in flight.
-const COMMANDS_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_COMMANDS: usize = 16;
 
 /// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
 /// cleans up after ended sessions.
@@ -37,7 +37,7 @@ pub struct Collection {
     clock: Arc<dyn Clock>,
     sessions: Arc<Sessions>,
     nodes: Arc<Nodes>,
-    grace: Grace,
+    grace: GraceTracker,
     revocation: Revocation,
     deleted_from: Bytes,
     garbage_from: Bytes,
@@ -52,7 +52,7 @@ impl Collection {
             clock,
             sessions,
             nodes,
-            grace: Grace::default(),
+            grace: GraceTracker::default(),
             revocation: Revocation::default(),
             deleted_from: Bytes::from_static(keys::DELETED),
             garbage_from: Bytes::from_static(keys::GARBAGE),
@@ -77,7 +77,7 @@ impl Collection {
 
     /// Runs one bounded batch of each of the three phases. A failed phase does not prevent the others.
     pub async fn round(&mut self) -> Result<(), Failure> {
-        if self.nodes.are_held() {
+        if self.nodes.jobs_are_paused() {
             return Ok(());
         }
         let dropped = self.drop_deleted().await;
@@ -93,20 +93,20 @@ impl Collection {
     /// Drops deleted blobs whose grace period has expired and that no live session may still read. Does nothing while
     /// orphans are retained, because an orphan may use the segments of a deleted blob.
     async fn drop_deleted(&mut self) -> Result<(), Failure> {
-        if self.nodes.keeps_orphans(&State(self.ledger.view()?.as_ref()))? {
+        if self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
             return Ok(());
         }
-        let deleted = self.past_grace()?;
-        let dropping = groups(deleted).into_iter().map(|group| self.drop_group(group));
-        let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(COMMANDS_AT_ONCE).collect().await;
+        let deleted = self.expired_deletions()?;
+        let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
+        let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
         outcomes.into_iter().collect()
     }
 
     /// Returns the next batch of deletions whose grace period has expired.
-    fn past_grace(&mut self) -> Result<Vec<Deletion>, StateError> {
+    fn expired_deletions(&mut self) -> Result<Vec<Deletion>, StateError> {
         let view = self.ledger.view()?;
         let period = State(view.as_ref()).cluster_settings()?.collection_grace;
-        let past = self.grace.note(self.clock.now(), view.applied_index(), period);
+        let past = self.grace.advance(self.clock.now(), view.applied_index(), period);
         let page = State(view.as_ref()).page(keys::DELETED, &self.deleted_from, DELETIONS_PER_ROUND)?;
         let mut deleted = Vec::new();
         let mut next = Bytes::from_static(keys::DELETED);
@@ -164,15 +164,15 @@ impl Collection {
 }
 
 /// Splits `deletions` into groups of about `BLOBS_PER_COMMAND` blobs.
-fn groups(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
+fn group_deletions(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
     let mut groups: Vec<Vec<Deletion>> = Vec::new();
-    let mut room = 0;
+    let mut capacity = 0;
     for deletion in deletions {
-        if room == 0 {
+        if capacity == 0 {
             groups.push(Vec::new());
-            room = BLOBS_PER_COMMAND;
+            capacity = BLOBS_PER_COMMAND;
         }
-        room = room.saturating_sub(deletion.blobs.len());
+        capacity = capacity.saturating_sub(deletion.blobs.len());
         groups.last_mut().expect("a group was pushed above").push(deletion);
     }
     groups

@@ -5,7 +5,7 @@
 //! command applies only if they are unchanged. While the metadata is an older copy, the sweep runs without pause and
 //! marks nothing as garbage.
 
-mod absentees;
+mod absent_chunks;
 mod findings;
 #[cfg(test)]
 mod model;
@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use sweep_plan::{Pass, SweepPlan};
+use sweep_plan::{SweepPass, SweepPlan};
 
 use super::Reconstruction;
 use crate::clock::Clock;
@@ -55,15 +55,15 @@ pub struct OrphanSweep {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    reconstruction: Arc<Reconstruction>,
-    wanted: Arc<Notify>,
+    repair: Arc<Reconstruction>,
+    requested: Arc<Notify>,
     plan: SweepPlan,
     /// Whether the metadata was an older copy in the previous round.
     was_older: bool,
     /// Whether an orphan was retained because of an unreviewed node.
-    has_spared: bool,
+    has_retained: bool,
     /// Nodes whose current pass has found a chunk that may be adopted.
-    with_unknown: HashSet<NodeId>,
+    with_adoptable: HashSet<NodeId>,
 }
 
 /// One node's chunks within the segment range of a round.
@@ -92,35 +92,34 @@ impl SegmentRange {
 }
 
 impl OrphanSweep {
-    /// Creates the job, resuming from the position that the previous master recorded. Each notification on `wanted`
+    /// Creates the job, resuming from the position that the previous master recorded. Each notification on `requested`
     /// starts an immediate sweep of all nodes.
     pub fn load(
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         nodes: Arc<Nodes>,
-        reconstruction: Arc<Reconstruction>,
+        repair: Arc<Reconstruction>,
         period: Duration,
-        wanted: Arc<Notify>,
+        requested: Arc<Notify>,
     ) -> Result<Self, StateError> {
         let view = ledger.view()?;
         let recorded = State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
         let unreviewed = nodes.unreviewed(&State(view.as_ref()))?;
-        let (plan, with_unknown) = (SweepPlan::new(period), HashSet::new());
-        let (was_older, has_spared) = (false, false);
-        let mut sweep =
-            Self { ledger, clock, nodes, reconstruction, wanted, plan, was_older, has_spared, with_unknown };
+        let (plan, with_adoptable) = (SweepPlan::new(period), HashSet::new());
+        let (was_older, has_retained) = (false, false);
+        let mut sweep = Self { ledger, clock, nodes, repair, requested, plan, was_older, has_retained, with_adoptable };
         if let Some(recorded) = recorded {
-            sweep.go_on_at(&recorded.record)?;
+            sweep.resume_from(&recorded.record)?;
         }
         // A node counts as reviewed only after a single master has compared its whole inventory.
         for node in unreviewed {
-            sweep.plan.again(node.id);
+            sweep.plan.make_due(node.id);
         }
         Ok(sweep)
     }
 
     /// Restores the recorded pass. Nodes with lower ids than the recorded nodes count as swept.
-    fn go_on_at(&mut self, record: &SweepRecord) -> Result<(), StateError> {
+    fn resume_from(&mut self, record: &SweepRecord) -> Result<(), StateError> {
         let invalid = |error| damaged(keys::ORPHAN_SWEEP, &error);
         let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
         let ids = ids.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
@@ -130,11 +129,11 @@ impl OrphanSweep {
             if ids.contains(&member.node.id) {
                 nodes.push(member.node.clone());
             } else if member.node.id < ids[0] {
-                self.plan.done(&member.node, now);
+                self.plan.mark_swept(&member.node, now);
             }
         }
         if after.is_some() {
-            self.plan.reached(Pass { nodes, after });
+            self.plan.set_position(SweepPass { nodes, after });
         }
         Ok(())
     }
@@ -143,12 +142,12 @@ impl OrphanSweep {
     pub async fn run(mut self, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let wanted = Arc::clone(&self.wanted);
+        let requested = Arc::clone(&self.requested);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = wanted.notified() => {
-                    self.begin_anew();
+                () = requested.notified() => {
+                    self.restart();
                     self.sweep(|_| true, &stop).await;
                 }
                 _ = ticks.tick() => self.sweep(|sweep| sweep.was_older, &stop).await,
@@ -170,21 +169,21 @@ impl OrphanSweep {
         }
     }
 
-    fn begin_anew(&mut self) {
-        self.plan.begin_anew();
-        self.has_spared = false;
+    fn restart(&mut self) {
+        self.plan.restart();
+        self.has_retained = false;
     }
 
     /// Restarts the sweep when the metadata turns out to be an older copy, or when retained orphans may be deleted.
     fn follow_recovery(&mut self) -> Result<(), StateError> {
         let is_older = self.nodes.orders().guard().is_older();
         if is_older && !self.was_older {
-            self.nodes.forget_compared();
-            self.begin_anew();
+            self.nodes.reset_compared();
+            self.restart();
         }
         self.was_older = is_older;
-        if self.has_spared && !self.nodes.keeps_orphans(&State(self.ledger.view()?.as_ref()))? {
-            self.begin_anew();
+        if self.has_retained && !self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+            self.restart();
         }
         Ok(())
     }
@@ -192,9 +191,9 @@ impl OrphanSweep {
     /// Sweeps one range of segments on all nodes of the current pass. Returns false if no node is due.
     pub async fn round(&mut self) -> Result<bool, Failure> {
         // These nodes had more absent chunks than the table could hold, and the table has capacity again.
-        let left_out = self.nodes.absent_chunks().take_left_out();
-        for node in left_out {
-            self.plan.again(node);
+        let overflowed_nodes = self.nodes.absent_chunks().take_overflowed_nodes();
+        for node in overflowed_nodes {
+            self.plan.make_due(node);
         }
         self.follow_recovery()?;
         let Some(pass) = self.next_pass().filter(|_| self.nodes.is_first_round_done()) else { return Ok(false) };
@@ -204,26 +203,26 @@ impl OrphanSweep {
         }
         let findings = self.examine(&listed).await?;
         self.relocate(&findings).await?;
-        self.look_for_absent(range, &listed).await?;
+        self.find_absent(range, &listed).await?;
         for (listed, found) in listed.iter().zip(&findings) {
             if range.after.is_none() {
-                self.with_unknown.remove(&listed.node.id);
+                self.with_adoptable.remove(&listed.node.id);
             }
             if found.has_unknown {
-                self.with_unknown.insert(listed.node.id);
+                self.with_adoptable.insert(listed.node.id);
             }
             if !found.orphans.is_empty() {
                 fail_point!("orphans-found");
-                self.has_spared |= self.condemn(listed, &found.orphans).await?;
+                self.has_retained |= self.mark_as_garbage(listed, &found.orphans).await?;
                 fail_point!("orphans-condemned");
             }
         }
         let nodes: Vec<Node> = listed.into_iter().map(|listed| listed.node).collect();
         match range.through {
-            Some(_) => self.plan.reached(Pass { nodes, after: range.through }),
+            Some(_) => self.plan.set_position(SweepPass { nodes, after: range.through }),
             None => self.finish(&nodes).await?,
         }
-        self.record().await?;
+        self.record_position().await?;
         Ok(true)
     }
 
@@ -232,28 +231,28 @@ impl OrphanSweep {
         let unreviewed = self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?;
         let is_unreviewed = |id: &NodeId| !self.was_older && unreviewed.iter().any(|node| node.id == *id);
         let (pending, clean): (BTreeSet<NodeId>, _) =
-            nodes.iter().map(|node| node.id).filter(is_unreviewed).partition(|id| self.with_unknown.contains(id));
+            nodes.iter().map(|node| node.id).filter(is_unreviewed).partition(|id| self.with_adoptable.contains(id));
         if !clean.is_empty() {
             self.ledger.transact(|session| Ok(add_reviewed(session, &clean)?)).await?;
         }
         let now = self.clock.now();
         for node in nodes {
-            self.plan.done(node, now);
+            self.plan.mark_swept(node, now);
             if pending.contains(&node.id) {
-                self.plan.due_by(node.id, now + REVIEW_INTERVAL);
+                self.plan.reschedule_by(node.id, now + REVIEW_INTERVAL);
             }
-            self.nodes.note_compared(node);
+            self.nodes.mark_compared(node);
         }
         Ok(())
     }
 
-    fn next_pass(&self) -> Option<Pass> {
+    fn next_pass(&self) -> Option<SweepPass> {
         self.plan.next(&self.nodes.answering(), self.clock.now())
     }
 
     /// Lists the next range of a pass on each node. The range ends at the lowest cursor that any node returns. A node
     /// whose listing fails is dropped from the pass.
-    async fn list(&mut self, Pass { nodes, after }: Pass) -> (SegmentRange, Vec<NodeChunks>) {
+    async fn list(&mut self, SweepPass { nodes, after }: SweepPass) -> (SegmentRange, Vec<NodeChunks>) {
         let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has at most `PASS_NODES_LIMIT` nodes");
         let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.orders(), node, after, limit))).await;
         let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
@@ -265,9 +264,9 @@ impl OrphanSweep {
                     listed.push(NodeChunks { node, chunks });
                 }
                 Err(error) => {
-                    tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its orphan sweep");
-                    self.plan.failed(node.id, self.clock.now());
-                    self.nodes.note_compared(&node);
+                    tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");
+                    self.plan.postpone(node.id, self.clock.now());
+                    self.nodes.mark_compared(&node);
                 }
             }
         }
@@ -276,28 +275,28 @@ impl OrphanSweep {
 
     /// Marks `orphans` as garbage unless a record now references them. Returns true if orphans had to be retained for a
     /// later review.
-    async fn condemn(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
-        let mut has_spared = false;
+    async fn mark_as_garbage(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
+        let mut has_retained = false;
         for batch in orphans.chunks(ORPHANS_PER_COMMAND) {
             let plan = |session: &mut StoreSession| {
-                let keeps_orphans = self.nodes.keeps_orphans(&State(session))?;
-                has_spared |= keeps_orphans;
-                plan_condemning(session, listed.place(), batch, keeps_orphans)
+                let retains_orphans = self.nodes.retains_orphans(&State(session))?;
+                has_retained |= retains_orphans;
+                plan_orphan_deletion(session, listed.place(), batch, retains_orphans)
             };
             let chunks = self.ledger.transact(plan).await?.result;
             if chunks > 0 {
                 tracing::info!(node = %listed.node.name, chunks, "marked orphaned chunks for deletion");
             }
         }
-        Ok(has_spared)
+        Ok(has_retained)
     }
 
     /// Records the sweep's position, or clears it when no node is due. The position is also cleared while chunks are
     /// absent or the metadata is an older copy: absent chunks are tracked only in memory, so the next master must find
     /// them again.
-    async fn record(&self) -> Result<(), Failure> {
+    async fn record_position(&self) -> Result<(), Failure> {
         let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty() && !self.was_older);
-        let record = next.and_then(|Pass { nodes, after }| {
+        let record = next.and_then(|SweepPass { nodes, after }| {
             let mut ids = nodes.iter().map(|node| node.id.to_wire());
             let after = after.map(SegmentId::to_wire).unwrap_or_default();
             Some(SweepRecord { node: ids.next()?, after, further_nodes: ids.collect() })
@@ -312,21 +311,21 @@ impl OrphanSweep {
     }
 }
 
-/// Marks the unreferenced chunks listed at `place` as garbage, and returns their number. With `keeps_orphans`, marks
+/// Marks the unreferenced chunks listed at `place` as garbage, and returns their number. With `retains_orphans`, marks
 /// only surplus chunks of recorded segments.
 ///
 /// The command is conditional on the records read, so a concurrent change, such as a repair that starts at `place`,
 /// causes it to be planned again.
-fn plan_condemning(
+fn plan_orphan_deletion(
     session: &mut StoreSession,
     place: ChunkPlace,
     listed: &[ListedChunk],
-    keeps_orphans: bool,
+    retains_orphans: bool,
 ) -> Result<usize, Failure> {
     let mut condemned = 0;
     for chunk in listed {
         let state = State(session);
-        let is_kept = keeps_orphans && !state.exists(&keys::segment(chunk.segment))?;
+        let is_kept = retains_orphans && !state.exists(&keys::segment(chunk.segment))?;
         if !is_kept && claim_on(&state, place, chunk)? == Claim::Orphan {
             add_garbage(session, chunk.segment, [place])?;
             condemned += 1;

@@ -17,10 +17,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use balance::Move;
-use balance::{Balance, BalancedNode, ReportedFills};
+use balance::{Balance, NodeFill, ReportedFills};
 
-use super::Reconstruction;
+use super::repair::{ChunkMove, Reconstruction};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -36,18 +35,18 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of chunks moved per round, so that more urgent work does not wait long.
 const MOVES_PER_ROUND: usize = 32;
 /// Maximum number of concurrent moves.
-const MOVES_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_MOVES: usize = 2;
 /// Maximum number of segments examined per round.
 const SEGMENTS_PER_ROUND: usize = 1024;
 /// Minimum interval between scans of the nodes' fill levels. Each scan reads every segment record.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between scans while the nodes report no change. A commit can change the records without changing any
 /// report.
-const QUIET_LOOK_INTERVAL: Duration = Duration::from_mins(10);
+const QUIET_SCAN_INTERVAL: Duration = Duration::from_mins(10);
 /// Minimum pause after a scan, as a multiple of the scan's duration.
-const LOOK_PAUSES: u32 = 20;
+const SCAN_PAUSE_FACTOR: u32 = 20;
 /// Pause after a pass over all segments that moved nothing although the nodes are unbalanced.
-const FRUITLESS_PAUSE: Duration = Duration::from_mins(5);
+const NO_PROGRESS_PAUSE: Duration = Duration::from_mins(5);
 
 /// The rebalancing job. It derives its moves from the metadata and keeps only the progress of the current pass in
 /// memory.
@@ -55,7 +54,7 @@ pub struct Rebalancing {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    reconstruction: Arc<Reconstruction>,
+    repair: Arc<Reconstruction>,
     pass: Mutex<RebalancingPass>,
 }
 
@@ -63,39 +62,39 @@ pub struct Rebalancing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RebalancingPass {
     /// No pass is running, and none starts before `until`.
-    Resting { until: Option<Instant> },
+    Paused { until: Option<Instant> },
     /// The last scan found the nodes balanced.
-    Even(LastLook),
+    Balanced(LastScan),
     /// A pass is running and continues at the key `from`.
     Running { from: Bytes, balance: Balance, has_moved: bool },
 }
 
 /// The time and duration of the last scan, and the fill levels that the nodes reported then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct LastLook {
+struct LastScan {
     ended: Instant,
     took: Duration,
     reported: ReportedFills,
 }
 
-impl LastLook {
+impl LastScan {
     fn is_outdated(&self, reported: &ReportedFills, now: Instant) -> bool {
-        let interval = if reported.differ_from(&self.reported) { LOOK_INTERVAL } else { QUIET_LOOK_INTERVAL };
-        now >= self.ended + interval.max(LOOK_PAUSES * self.took)
+        let interval = if reported.differ_from(&self.reported) { SCAN_INTERVAL } else { QUIET_SCAN_INTERVAL };
+        now >= self.ended + interval.max(SCAN_PAUSE_FACTOR * self.took)
     }
 }
 
 /// The moves chosen from one page of segments.
 struct ChosenMoves {
-    chosen: Vec<(SegmentId, Move)>,
+    chosen: Vec<(SegmentId, ChunkMove)>,
     /// Cursor for the next page, or `None` at the end.
     next: Option<Bytes>,
 }
 
 impl Rebalancing {
     /// Creates the job for a newly elected master.
-    pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, reconstruction: Arc<Reconstruction>) -> Self {
-        Self { ledger, clock, nodes, reconstruction, pass: Mutex::new(RebalancingPass::Resting { until: None }) }
+    pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Reconstruction>) -> Self {
+        Self { ledger, clock, nodes, repair, pass: Mutex::new(RebalancingPass::Paused { until: None }) }
     }
 
     /// Runs the job until `stop` is cancelled.
@@ -134,31 +133,31 @@ impl Rebalancing {
             Ok(())
         };
         self.ledger.transact(plan).await?;
-        *self.pass.lock() = RebalancingPass::Resting { until: None };
+        *self.pass.lock() = RebalancingPass::Paused { until: None };
         Ok(())
     }
 
     /// Returns the rebalancing status.
     pub fn report(&self) -> Result<wire::GetRebalanceResponse, StateError> {
         let is_running = matches!(*self.pass.lock(), RebalancingPass::Running { .. });
-        let moved_chunks = self.reconstruction.report().moved_chunks;
+        let moved_chunks = self.repair.report().moved_chunks;
         Ok(wire::GetRebalanceResponse { stopped: self.is_stopped()?, running: is_running, moved_chunks })
     }
 
     /// Chooses and executes the moves for one page of segments. Returns the number of chunks moved.
     pub async fn round(&self) -> Result<usize, Failure> {
-        if !self.reconstruction.is_idle() || self.is_stopped()? {
+        if !self.repair.is_idle() || self.is_stopped()? {
             return Ok(0);
         }
         let now = self.clock.now();
         let pass = self.pass.lock().clone();
         let (from, mut balance, has_moved) = match pass {
-            RebalancingPass::Resting { until } if until.is_some_and(|until| now < until) => return Ok(0),
-            RebalancingPass::Even(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
-            RebalancingPass::Resting { .. } | RebalancingPass::Even(_) => {
-                let (balance, look) = self.look().await?;
-                if !balance.is_uneven() {
-                    *self.pass.lock() = RebalancingPass::Even(look);
+            RebalancingPass::Paused { until } if until.is_some_and(|until| now < until) => return Ok(0),
+            RebalancingPass::Balanced(last) if !last.is_outdated(&self.reported_fills(), now) => return Ok(0),
+            RebalancingPass::Paused { .. } | RebalancingPass::Balanced(_) => {
+                let (balance, scan) = self.scan().await?;
+                if !balance.needs_rebalancing() {
+                    *self.pass.lock() = RebalancingPass::Balanced(scan);
                     return Ok(0);
                 }
                 (Bytes::from_static(keys::SEGMENTS), balance, false)
@@ -166,7 +165,7 @@ impl Rebalancing {
             RebalancingPass::Running { from, balance, has_moved } => (from, balance, has_moved),
         };
         let ChosenMoves { chosen, next } = self.choose(&mut balance, &from)?;
-        let moved = self.carry_out(chosen).await;
+        let moved = self.execute_moves(chosen).await;
         let has_moved = has_moved || moved.iter().any(|moved| matches!(moved, Ok(true)));
         let next = match next {
             Some(from) => RebalancingPass::Running { from, balance, has_moved },
@@ -180,29 +179,29 @@ impl Rebalancing {
     /// Returns the state that follows a completed pass. Passes repeat with fresh fill levels until the nodes are
     /// balanced or nothing can be moved.
     async fn next_pass(&self, has_moved: bool, now: Instant) -> Result<RebalancingPass, Failure> {
-        let (balance, look) = self.look().await?;
+        let (balance, scan) = self.scan().await?;
         Ok(match has_moved {
-            _ if balance.is_even() => RebalancingPass::Even(look),
+            _ if balance.is_balanced() => RebalancingPass::Balanced(scan),
             true => RebalancingPass::Running { from: Bytes::from_static(keys::SEGMENTS), balance, has_moved: false },
-            false => RebalancingPass::Resting { until: Some(now + FRUITLESS_PAUSE) },
+            false => RebalancingPass::Paused { until: Some(now + NO_PROGRESS_PAUSE) },
         })
     }
 
-    async fn look(&self) -> Result<(Balance, LastLook), Failure> {
+    async fn scan(&self) -> Result<(Balance, LastScan), Failure> {
         // Read the reports first, so that a change during the scan triggers the next scan.
         let (begun, reported) = (self.clock.now(), self.reported_fills());
         let balance = self.balance().await?;
         let ended = self.clock.now();
-        Ok((balance, LastLook { ended, took: ended.duration_since(begun), reported }))
+        Ok((balance, LastScan { ended, took: ended.duration_since(begun), reported }))
     }
 
     fn reported_fills(&self) -> ReportedFills {
         ReportedFills::of(&self.nodes.candidates().0)
     }
 
-    async fn carry_out(&self, chosen: Vec<(SegmentId, Move)>) -> Vec<Result<bool, Failure>> {
-        let moving = chosen.into_iter().map(|(segment, wanted)| self.reconstruction.move_chunk(segment, wanted));
-        stream::iter(moving).buffer_unordered(MOVES_AT_ONCE).collect().await
+    async fn execute_moves(&self, chosen: Vec<(SegmentId, ChunkMove)>) -> Vec<Result<bool, Failure>> {
+        let moving = chosen.into_iter().map(|(segment, wanted)| self.repair.move_chunk(segment, wanted));
+        stream::iter(moving).buffer_unordered(MAX_CONCURRENT_MOVES).collect().await
     }
 
     /// Computes the fill level of each active node from the segment records.
@@ -216,7 +215,7 @@ impl Rebalancing {
         let nodes = self.nodes.candidates().0.into_iter().filter_map(|candidate| {
             let position = places.iter().position(|place| place.node == candidate.node)?;
             let place = places.swap_remove(position);
-            Some(BalancedNode { place, held_bytes: holdings.at(place).bytes, candidate })
+            Some(NodeFill { place, held_bytes: holdings.at(place).bytes, candidate })
         });
         Ok(Balance::new(nodes.collect::<Vec<_>>()))
     }
@@ -229,7 +228,7 @@ impl Rebalancing {
         for (key, found) in &page {
             let segment = decode_segment(key, &found.record)?;
             if let Some(best) = balance.choose(&segment) {
-                balance.note(&best);
+                balance.apply_move(&best);
                 chosen.push((segment.id, best));
             }
             if chosen.len() == MOVES_PER_ROUND {

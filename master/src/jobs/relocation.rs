@@ -4,7 +4,7 @@
 //! chunk waits to be deleted. So the master queries the nodes before it deletes any chunk of a recorded segment, and
 //! points the record at a copy if no other copy exists.
 
-mod holdings;
+mod reports;
 #[cfg(test)]
 mod tests;
 
@@ -13,12 +13,11 @@ use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::{self, NodeState};
 use futures_util::future::join_all;
 
-use holdings::{Holding, Holdings};
+use reports::{ChunkReport, ChunkReports};
 
-use super::rebuilt_at;
 use crate::failure::Failure;
 use crate::garbage::{add_garbage, remove_garbage};
-use crate::inventory::probe;
+use crate::inventory::{probe, rebuild_target};
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::{Member, Nodes};
@@ -39,24 +38,24 @@ impl Relocation<'_> {
     /// Updates a segment record with the actual places of its chunks, searching the recorded places and `candidates`.
     pub(super) async fn relocate(self, id: SegmentId, candidates: &[ChunkPlace]) -> Result<(), Failure> {
         let Some(segment) = self.recorded(id)? else { return Ok(()) };
-        let mut holdings = Holdings::default();
-        self.query(id, candidates.iter().copied().chain(places(&segment)), &mut holdings).await;
-        self.correct(&segment, &holdings).await.map(drop)
+        let mut reports = ChunkReports::default();
+        self.query(id, candidates.iter().copied().chain(places(&segment)), &mut reports).await;
+        self.correct(&segment, &reports).await.map(drop)
     }
 
     /// Returns the `garbage` places of a recorded segment whose chunks may be deleted now. If one of them holds a chunk
     /// that the segment lacks, corrects the record and returns no places.
     pub(super) async fn surplus(self, segment: &Segment, garbage: &[ChunkPlace]) -> Result<Vec<ChunkPlace>, Failure> {
-        let mut holdings = Holdings::default();
-        self.query(segment.id, garbage.iter().copied(), &mut holdings).await;
-        if holdings.has_copy(segment) {
-            self.query(segment.id, places(segment), &mut holdings).await;
-            if self.correct(segment, &holdings).await? {
+        let mut reports = ChunkReports::default();
+        self.query(segment.id, garbage.iter().copied(), &mut reports).await;
+        if reports.has_copy(segment) {
+            self.query(segment.id, places(segment), &mut reports).await;
+            if self.correct(segment, &reports).await? {
                 return Ok(Vec::new());
             }
         }
         let is_surplus =
-            |place: &ChunkPlace| holdings.is_surplus(segment, *place, || self.blocks_repair(segment, garbage, *place));
+            |place: &ChunkPlace| reports.is_surplus(segment, *place, || self.blocks_repair(segment, garbage, *place));
         Ok(garbage.iter().copied().filter(is_surplus).collect())
     }
 
@@ -64,20 +63,20 @@ impl Relocation<'_> {
         Ok(State(self.ledger.view()?.as_ref()).segment(id)?.map(|found| found.record))
     }
 
-    /// Queries the responsive nodes of `places` for their chunk of the segment, and adds the results to `holdings`.
-    async fn query(self, id: SegmentId, places: impl Iterator<Item = ChunkPlace>, holdings: &mut Holdings) {
-        let mut wanted: Vec<ChunkPlace> = places.filter(|place| !holdings.knows(*place)).collect();
+    /// Queries the responsive nodes of `places` for their chunk of the segment, and adds the results to `reports`.
+    async fn query(self, id: SegmentId, places: impl Iterator<Item = ChunkPlace>, reports: &mut ChunkReports) {
+        let mut wanted: Vec<ChunkPlace> = places.filter(|place| !reports.has_response(*place)).collect();
         wanted.sort_by_key(|place| (place.node, place.incarnation));
         wanted.dedup();
         let query = |place: ChunkPlace| async move {
-            let node = self.nodes.answering_at(place)?;
+            let node = self.nodes.responsive_node_at(place)?;
             let chunk = probe(self.nodes.orders(), &node, id).await;
             let chunk = chunk.inspect_err(|error| {
                 tracing::warn!(node = %node.name, segment = %id, %error, "cannot query a node for its chunk");
             });
-            Some(Holding { place, chunk: chunk.ok()?, is_damaged: self.reports_damage(place, id) })
+            Some(ChunkReport { place, chunk: chunk.ok()?, is_damaged: self.reports_damage(place, id) })
         };
-        holdings.extend(join_all(wanted.into_iter().map(query)).await.into_iter().flatten());
+        reports.extend(join_all(wanted.into_iter().map(query)).await.into_iter().flatten());
     }
 
     fn reports_damage(self, place: ChunkPlace, id: SegmentId) -> bool {
@@ -107,9 +106,9 @@ impl Relocation<'_> {
             && targets.iter().all(|target| is_taken(target.node) || target.largest_free_bytes < length_bytes)
     }
 
-    /// Updates the segment record with the places found in `holdings`. Returns false if the record is already correct.
-    async fn correct(self, segment: &Segment, holdings: &Holdings) -> Result<bool, Failure> {
-        let found = holdings.places(segment, |place| self.is_awaited(place));
+    /// Updates the segment record with the places found in `reports`. Returns false if the record is already correct.
+    async fn correct(self, segment: &Segment, reports: &ChunkReports) -> Result<bool, Failure> {
+        let found = reports.places(segment, |place| self.is_awaited(place));
         if segment.chunks.iter().map(|chunk| chunk.place).eq(found.iter().copied()) {
             return Ok(false);
         }
@@ -150,7 +149,7 @@ fn plan_relocation(
     remove_garbage(session, id, &named)?;
     add_garbage(session, id, places(compared).filter(|place| !named.contains(place)))?;
     // Delete the repair record, because abandoning that repair later would mark its target as garbage.
-    if rebuilt_at(&State(session), id)?.is_some_and(|target| named.contains(&target)) {
+    if rebuild_target(&State(session), id)?.is_some_and(|target| named.contains(&target)) {
         session.delete(keys::repair(id));
     }
     Ok(true)

@@ -9,14 +9,14 @@ use futures_util::stream;
 use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::Ledger;
-use crate::nodes::{Nodes, OrderError};
+use crate::nodes::{NodeCommandError, Nodes};
 use crate::state::{State, Stored, damaged};
 use crate::store::Command;
 
 /// Maximum number of ended sessions processed per round.
 const SESSIONS_PER_ROUND: usize = 64;
 /// Maximum number of nodes contacted concurrently.
-const NODES_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_NODES: usize = 16;
 /// Maximum number of segments per list or delete request.
 const SEGMENTS_PER_PAGE: u32 = 1024;
 /// Maximum number of aborted-segment markers that one command deletes.
@@ -50,16 +50,16 @@ struct EndedSessions {
 
 /// An error in revoking a session on a node.
 #[derive(Debug, thiserror::Error)]
-enum NotDone {
+enum RevocationError {
     #[error(transparent)]
-    Order(#[from] OrderError),
+    Request(#[from] NodeCommandError),
     #[error(transparent)]
     State(#[from] StateError),
     #[error("the node returned an invalid segment listing")]
-    Answer,
+    InvalidListing,
 }
 
-impl From<crate::store::ReadError> for NotDone {
+impl From<crate::store::ReadError> for RevocationError {
     fn from(error: crate::store::ReadError) -> Self {
         Self::State(error.into())
     }
@@ -74,7 +74,7 @@ impl Revocation {
         nodes: &Nodes,
         start: &Bytes,
     ) -> Result<Option<Bytes>, Failure> {
-        let EndedSessions { sessions, next, read_at } = read(ledger, start)?;
+        let EndedSessions { sessions, next, read_at } = read_ended_sessions(ledger, start)?;
         if start == keys::REVOCATIONS {
             self.pass = RevocationPass { begun_at: read_at, done: nodes.table().pick(|member| Some(member.node.id)) };
         }
@@ -82,7 +82,7 @@ impl Revocation {
         for (session, ended_at) in sessions {
             let is_done = |(node, through): (&NodeId, &u64)| (*through >= ended_at).then_some(*node);
             let mut done: HashSet<NodeId> = self.done_through.iter().filter_map(is_done).collect();
-            tell(ledger, nodes, session, &mut done, &mut failed).await;
+            revoke_on_all_nodes(ledger, nodes, session, &mut done, &mut failed).await;
             self.pass.done.retain(|node| done.contains(node));
             let waiting = nodes
                 .table()
@@ -90,7 +90,7 @@ impl Revocation {
                 .iter()
                 .any(|member| nodes.is_registered(member.node.id) && !done.contains(&member.node.id));
             if !waiting {
-                forget(ledger, session).await?;
+                delete_session_records(ledger, session).await?;
             }
         }
         if next.is_none() {
@@ -101,7 +101,7 @@ impl Revocation {
     }
 }
 
-fn read(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
+fn read_ended_sessions(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
     let view = ledger.view()?;
     let page = State(view.as_ref()).page(keys::REVOCATIONS, start, SESSIONS_PER_ROUND)?;
     let session = |(key, found): &(Bytes, Stored<Bytes>)| {
@@ -116,7 +116,7 @@ fn read(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, StateError> {
 
 /// Revokes a session on every responsive node that is not in `done`. A node that fails is added to `failed` and skipped
 /// for the rest of the round.
-async fn tell(
+async fn revoke_on_all_nodes(
     ledger: &Ledger,
     nodes: &Nodes,
     session: SessionId,
@@ -131,7 +131,7 @@ async fn tell(
         .filter(|node| !done.contains(&node.id) && !failed.contains(&node.id) && nodes.answers(node.id))
         .collect();
     let orders = waiting.into_iter().map(|node| async move {
-        match clear(ledger, nodes, &node, session).await {
+        match revoke_on_node(ledger, nodes, &node, session).await {
             Ok(()) => Ok(node.id),
             Err(error) => {
                 tracing::warn!(node = %node.name, %session, %error, "cannot revoke a session on a node; will retry");
@@ -139,8 +139,8 @@ async fn tell(
             }
         }
     });
-    let told: Vec<_> = stream::iter(orders).buffer_unordered(NODES_AT_ONCE).collect().await;
-    for node in told {
+    let results: Vec<_> = stream::iter(orders).buffer_unordered(MAX_CONCURRENT_NODES).collect().await;
+    for node in results {
         match node {
             Ok(node) => done.insert(node),
             Err(node) => failed.insert(node),
@@ -150,21 +150,26 @@ async fn tell(
 
 /// Revokes the session on one node and deletes its uncommitted chunks there. The records are read after the listing:
 /// the session has ended, so a segment without a record by then will never get one.
-async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) -> Result<(), NotDone> {
+async fn revoke_on_node(
+    ledger: &Ledger,
+    nodes: &Nodes,
+    node: &Node,
+    session: SessionId,
+) -> Result<(), RevocationError> {
     nodes.orders().revoke(node, session).await?;
     let mut start_after: Option<SegmentId> = None;
     loop {
         let page = nodes.orders().list(node, session, start_after, SEGMENTS_PER_PAGE).await?;
         let listed =
             page.chunks.iter().map(|chunk| SegmentId::from_wire(&chunk.segment)).collect::<Result<Vec<_>, _>>();
-        let listed = listed.map_err(|_| NotDone::Answer)?;
-        let (orphans, read_at) = without_record(ledger, nodes, &listed)?;
+        let listed = listed.map_err(|_| RevocationError::InvalidListing)?;
+        let (orphans, read_at) = unrecorded_segments(ledger, nodes, &listed)?;
         if !orphans.is_empty() {
             nodes.orders().delete(node, &orphans, read_at).await?;
         }
         match listed.last() {
             Some(last) if page.more && start_after.is_none_or(|before| before < *last) => start_after = Some(*last),
-            _ if page.more => return Err(NotDone::Answer),
+            _ if page.more => return Err(RevocationError::InvalidListing),
             _ => return Ok(()),
         }
     }
@@ -173,7 +178,11 @@ async fn clear(ledger: &Ledger, nodes: &Nodes, node: &Node, session: SessionId) 
 /// Returns the `listed` segments that have no record, and the log index of the view. Returns no segments while orphans
 /// are retained, because a restored session may have committed them after the backup. The orphan sweep deletes them
 /// later.
-fn without_record(ledger: &Ledger, nodes: &Nodes, listed: &[SegmentId]) -> Result<(Vec<SegmentId>, u64), StateError> {
+fn unrecorded_segments(
+    ledger: &Ledger,
+    nodes: &Nodes,
+    listed: &[SegmentId],
+) -> Result<(Vec<SegmentId>, u64), StateError> {
     let view = ledger.view()?;
     let state = State(view.as_ref());
     let mut orphans = Vec::new();
@@ -182,14 +191,14 @@ fn without_record(ledger: &Ledger, nodes: &Nodes, listed: &[SegmentId]) -> Resul
             orphans.push(*segment);
         }
     }
-    if !orphans.is_empty() && nodes.keeps_orphans(&state)? {
+    if !orphans.is_empty() && nodes.retains_orphans(&state)? {
         orphans.clear();
     }
     Ok((orphans, view.applied_index()))
 }
 
 /// Deletes the remaining records of a session that every node has revoked.
-async fn forget(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
+async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
     let prefix = keys::aborted_of(session);
     loop {
         let marks = {
@@ -231,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sessions_that_wait_for_a_dead_node_take_no_memory_and_the_others_are_told_once() {
+    async fn dead_node_causes_no_memory_growth_or_repeated_revocations() {
         let world = World::new(3).await;
         world.nodes.with(2, |node| node.up = false);
         let ended = SESSIONS_PER_ROUND + 1;

@@ -30,7 +30,7 @@ async fn pass_grace(world: &World, job: &mut Collection, session: SessionId) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_blob_goes_after_the_grace_everywhere() {
+async fn deleted_blob_is_collected_after_grace_period() {
     let world = World::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
@@ -47,7 +47,7 @@ async fn a_deleted_blob_goes_after_the_grace_everywhere() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_that_the_masters_keep_goes_without_an_order_to_any_node() {
+async fn inline_blob_is_collected_without_contacting_nodes() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_blob_that_the_masters_keep_goes_without_an_order_to_any_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_live_blob_is_never_touched() {
+async fn live_blob_is_never_collected() {
     let world = World::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
@@ -74,7 +74,7 @@ async fn a_live_blob_is_never_touched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_blobs_deleted_together_only_those_stay_that_a_client_may_still_read() {
+async fn batch_deletion_keeps_only_blobs_that_are_still_open() {
     let world = World::new(6).await;
     let session = world.session().await;
     let (read, unread) = (world.put(session, 1, "a").await, world.put(session, 2, "b").await);
@@ -101,7 +101,7 @@ async fn of_blobs_deleted_together_only_those_stay_that_a_client_may_still_read(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_that_a_client_may_still_read_stays() {
+async fn deleted_blob_is_kept_while_open() {
     let world = World::new(6).await;
     let (writer, reader) = (world.session().await, world.session().await);
     let request = world.put(writer, 1, "a").await;
@@ -122,7 +122,7 @@ async fn a_blob_that_a_client_may_still_read_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_has_not_reported_past_the_deletion_holds_it_up_until_it_ends() {
+async fn session_without_recent_heartbeat_delays_collection() {
     let world = World::new(6).await;
     let (writer, silent) = (world.session().await, world.session().await);
     let request = world.put(writer, 1, "a").await;
@@ -136,7 +136,7 @@ async fn a_client_that_has_not_reported_past_the_deletion_holds_it_up_until_it_e
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_segment_goes_with_its_last_blob() {
+async fn shared_segment_is_collected_with_its_last_blob() {
     let world = World::new(6).await;
     let session = world.session().await;
     let first = world.put(session, 1, "a").await;
@@ -159,7 +159,7 @@ async fn a_shared_segment_goes_with_its_last_blob() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_on_a_dead_node_waits_for_it_across_an_election() {
+async fn garbage_record_for_dead_node_survives_election() {
     let world = World::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
@@ -176,7 +176,7 @@ async fn garbage_on_a_dead_node_waits_for_it_across_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn garbage_of_an_earlier_life_of_a_node_is_gone_with_it() {
+async fn garbage_record_for_old_incarnation_is_dropped() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -206,7 +206,7 @@ async fn chunks_of_an_aborted_transaction_are_collected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ended_session_is_revoked_and_only_its_uncommitted_segments_go() {
+async fn revocation_deletes_only_uncommitted_segments() {
     let world = World::new(6).await;
     let (session, other) = (world.session().await, world.session().await);
     let committed = world.put(session, 1, "a").await;
@@ -232,7 +232,7 @@ async fn an_ended_session_is_revoked_and_only_its_uncommitted_segments_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_away_is_told_of_an_ended_session_by_the_next_master() {
+async fn revocation_on_offline_node_resumes_after_election() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -251,7 +251,7 @@ async fn a_node_that_is_away_is_told_of_an_ended_session_by_the_next_master() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_fails_is_told_of_no_other_session_in_the_same_round() {
+async fn failed_node_is_skipped_for_rest_of_revocation_round() {
     let world = World::new(6).await;
     for _ in 0..5 {
         world.session().await;
@@ -269,7 +269,7 @@ async fn a_node_that_fails_is_told_of_no_other_session_in_the_same_round() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn marks_of_aborted_segments_go_with_their_session() {
+async fn abort_markers_are_deleted_with_their_session() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -286,7 +286,7 @@ async fn marks_of_aborted_segments_go_with_their_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_was_sealed_too_late_for_the_commit_fills_its_hole() {
+async fn chunk_sealed_after_commit_fills_its_hole() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();

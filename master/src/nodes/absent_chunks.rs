@@ -19,14 +19,14 @@ const SEGMENTS_LIMIT: usize = 65_536;
 pub struct AbsentChunks {
     segments: BTreeMap<SegmentId, Vec<(ChunkPlace, usize)>>,
     /// Nodes that may have absent chunks that are not in the table.
-    left_out: BTreeSet<NodeId>,
+    overflowed_nodes: BTreeSet<NodeId>,
 }
 
 impl AbsentChunks {
     /// Adds a chunk. Returns false if the chunk was already known or the table is full.
     pub fn add(&mut self, place: ChunkPlace, damaged: DamagedChunk) -> bool {
         if self.segments.len() >= SEGMENTS_LIMIT && !self.segments.contains_key(&damaged.segment) {
-            self.left_out.insert(place.node);
+            self.overflowed_nodes.insert(place.node);
             return false;
         }
         let chunks = self.segments.entry(damaged.segment).or_default();
@@ -38,8 +38,12 @@ impl AbsentChunks {
     }
 
     /// Takes the nodes whose absent chunks were not tracked. Returns none until the table is less than half full.
-    pub fn take_left_out(&mut self) -> BTreeSet<NodeId> {
-        if self.segments.len() < SEGMENTS_LIMIT / 2 { std::mem::take(&mut self.left_out) } else { BTreeSet::new() }
+    pub fn take_overflowed_nodes(&mut self) -> BTreeSet<NodeId> {
+        if self.segments.len() < SEGMENTS_LIMIT / 2 {
+            std::mem::take(&mut self.overflowed_nodes)
+        } else {
+            BTreeSet::new()
+        }
     }
 
     /// Returns true if no chunk is known to be absent.
@@ -63,7 +67,7 @@ impl AbsentChunks {
     }
 
     /// Removes a chunk that was rebuilt at `place`. Returns true if the chunk was in the table.
-    pub fn made(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
+    pub fn mark_rebuilt(&mut self, segment: SegmentId, place: ChunkPlace) -> bool {
         let Some(chunks) = self.segments.get_mut(&segment) else { return false };
         let before = chunks.len();
         chunks.retain(|(at, _)| *at != place);
@@ -80,10 +84,10 @@ impl AbsentChunks {
     }
 
     /// Removes the entries of places that are gone. If such a node returns, it is swept again.
-    pub fn forget_places(&mut self, is_gone: impl Fn(ChunkPlace) -> bool) {
+    pub fn remove_places(&mut self, is_gone: impl Fn(ChunkPlace) -> bool) {
         self.segments.retain(|_, chunks| {
             let gone = chunks.extract_if(.., |(place, _)| is_gone(*place));
-            self.left_out.extend(gone.map(|(place, _)| place.node));
+            self.overflowed_nodes.extend(gone.map(|(place, _)| place.node));
             !chunks.is_empty()
         });
     }
@@ -102,13 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_is_absent_once_until_it_was_made() {
+    fn absent_chunk_is_listed_once_until_rebuilt() {
         let mut absent = AbsentChunks::default();
         let segment = SegmentId::generate();
         let (first, second) = (DamagedChunk { segment, chunk: 1 }, DamagedChunk { segment, chunk: 4 });
         assert!(absent.add(place(1), first) && !absent.add(place(1), first) && absent.add(place(2), second));
         assert_eq!(absent.damaged_chunks(..), [(place(1), first), (place(2), second)]);
-        assert!(absent.made(segment, place(1)) && !absent.made(segment, place(1)));
+        assert!(absent.mark_rebuilt(segment, place(1)) && !absent.mark_rebuilt(segment, place(1)));
         assert!(!absent.has(segment, place(1)) && absent.has(segment, place(2)));
         absent.forget(segment);
         assert!(absent.is_empty());
@@ -125,10 +129,10 @@ mod tests {
         }
         assert!(!absent.add(place(3), damaged(SegmentId::generate())));
         assert!(absent.add(place(2), damaged(known)), "a full table should accept chunks of a known segment");
-        assert!(absent.take_left_out().is_empty(), "the table is still full");
-        absent.forget_places(|at| at == place(1));
+        assert!(absent.take_overflowed_nodes().is_empty(), "the table is still full");
+        absent.remove_places(|at| at == place(1));
         assert_eq!(absent.damaged_chunks(..), [(place(2), damaged(known))]);
-        assert!(absent.take_left_out().into_iter().eq([place(1).node, place(3).node]));
-        assert!(absent.take_left_out().is_empty());
+        assert!(absent.take_overflowed_nodes().into_iter().eq([place(1).node, place(3).node]));
+        assert!(absent.take_overflowed_nodes().is_empty());
     }
 }

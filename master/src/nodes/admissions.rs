@@ -11,15 +11,18 @@ pub struct Admissions(Mutex<HashMap<NodeId, (BootId, HashSet<SessionId>)>>);
 impl Admissions {
     /// Returns true if this boot of the node has admitted the session.
     pub fn has(&self, session: SessionId, node: NodeId, boot: BootId) -> bool {
-        self.0.lock().get(&node).is_some_and(|(life, sessions)| *life == boot && sessions.contains(&session))
+        self.0
+            .lock()
+            .get(&node)
+            .is_some_and(|(admitted_boot, sessions)| *admitted_boot == boot && sessions.contains(&session))
     }
 
     /// Records that this boot of the node admitted the session. Discards the admissions of any other boot.
     pub fn add(&self, session: SessionId, node: NodeId, boot: BootId) {
         let mut admissions = self.0.lock();
-        let (life, sessions) = admissions.entry(node).or_insert_with(|| (boot, HashSet::new()));
-        if *life != boot {
-            *life = boot;
+        let (admitted_boot, sessions) = admissions.entry(node).or_insert_with(|| (boot, HashSet::new()));
+        if *admitted_boot != boot {
+            *admitted_boot = boot;
             sessions.clear();
         }
         sessions.insert(session);
@@ -39,7 +42,7 @@ mod tests {
     use cairn_proto::ids::{BootId, NodeId, SessionId};
 
     #[test]
-    fn another_boot_voids_every_admission() {
+    fn restart_invalidates_all_admissions() {
         let admissions = Admissions::default();
         let (node, first, second) = (NodeId::generate(), BootId::generate(), BootId::generate());
         admissions.add(SessionId(1), node, first);

@@ -2,11 +2,10 @@
 
 mod conditions;
 mod event_log;
-mod happening;
-mod noting;
+mod pending_event;
 #[cfg(test)]
 mod tests;
 
 pub(super) use conditions::Conditions;
 pub(super) use event_log::EventLog;
-pub(super) use happening::{Happening, Heard, happenings};
+pub(super) use pending_event::{EventContext, PendingEvent, events_for_change};

@@ -16,7 +16,7 @@ use super::NodeClient;
 const CONNECTIONS_LIMIT: usize = 4096;
 
 /// Timeout between the progress reports of a rebuild. A healthy node reports more often than this.
-const REBUILD_SILENCE: Duration = Duration::from_secs(10);
+const REBUILD_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The gRPC implementation of [`NodeClient`], with one connection per node.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl GrpcNodeClient {
         Self { connector, connections: Mutex::default() }
     }
 
-    fn at(&self, address: &str) -> Result<NodeControlClient, Status> {
+    fn client_for(&self, address: &str) -> Result<NodeControlClient, Status> {
         let mut connections = self.connections.lock();
         if let Some(client) = connections.get(address) {
             return Ok(client.clone());
@@ -54,24 +54,24 @@ impl NodeClient for GrpcNodeClient {
         address: &str,
         request: wire::GetStatsRequest,
     ) -> Result<wire::GetStatsResponse, WireRefusal> {
-        Ok(self.at(address)?.get_stats(request).await?.into_inner())
+        Ok(self.client_for(address)?.get_stats(request).await?.into_inner())
     }
 
     async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {
         let request = wire::CreateBlobRequest { order: Some(order), session: session.0 };
-        let response = self.at(address)?.create_blob(request).await?.into_inner();
+        let response = self.client_for(address)?.create_blob(request).await?.into_inner();
         Ok(BootId::from_wire(&response.boot).map_err(|error| Status::internal(error.to_string()))?)
     }
 
     async fn revoke(&self, address: &str, order: wire::Order, session: SessionId) -> Result<(), WireRefusal> {
         let request = wire::RevokeSessionRequest { order: Some(order), session: session.0 };
-        self.at(address)?.revoke_session(request).await?;
+        self.client_for(address)?.revoke_session(request).await?;
         Ok(())
     }
 
     async fn delete(&self, address: &str, order: wire::Order, segments: &[SegmentId]) -> Result<(), WireRefusal> {
         let segments = segments.iter().map(|segment| segment.to_wire()).collect();
-        self.at(address)?.delete_blob(wire::DeleteBlobRequest { order: Some(order), segments }).await?;
+        self.client_for(address)?.delete_blob(wire::DeleteBlobRequest { order: Some(order), segments }).await?;
         Ok(())
     }
 
@@ -80,12 +80,12 @@ impl NodeClient for GrpcNodeClient {
         address: &str,
         request: wire::ListBlobsRequest,
     ) -> Result<wire::ListBlobsResponse, WireRefusal> {
-        Ok(self.at(address)?.list_blobs(request).await?.into_inner())
+        Ok(self.client_for(address)?.list_blobs(request).await?.into_inner())
     }
 
     async fn start_scrub(&self, address: &str, order: wire::Order, bytes_per_second: u64) -> Result<(), WireRefusal> {
         let request = wire::StartScrubRequest { order: Some(order), bytes_per_second };
-        self.at(address)?.start_scrub(request).await?;
+        self.client_for(address)?.start_scrub(request).await?;
         Ok(())
     }
 
@@ -95,13 +95,15 @@ impl NodeClient for GrpcNodeClient {
         request: wire::RebuildChunkRequest,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal> {
-        let silent = |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_SILENCE.as_secs()));
-        let mut client = self.at(address)?;
-        let mut answers = timeout(REBUILD_SILENCE, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
-        while let Some(answer) = timeout(REBUILD_SILENCE, answers.message()).await.map_err(silent)?? {
-            let made = answer.chunk.clone();
+        let silent =
+            |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_PROGRESS_TIMEOUT.as_secs()));
+        let mut client = self.client_for(address)?;
+        let mut answers =
+            timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
+        while let Some(answer) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
+            let rebuilt = answer.chunk.clone();
             progress(answer);
-            if let Some(chunk) = made {
+            if let Some(chunk) = rebuilt {
                 return Ok(chunk);
             }
         }

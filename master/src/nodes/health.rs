@@ -21,11 +21,11 @@ pub struct NodeTiming {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Health {
     /// Time of the node's last response, its join, or the election, whichever is latest.
-    last_heard: Instant,
+    last_response: Instant,
     /// Whether a request has failed since the last response. If so, no new chunks are placed on the node.
     failing: bool,
     /// Whether the node's current process has announced a clean shutdown.
-    leaving: bool,
+    stopping: bool,
     /// The node's latest stats, or `None` before its first response.
     stats: Option<Stats>,
 }
@@ -40,7 +40,7 @@ pub struct Stats {
     /// The reason why the node refuses writes. Empty if it accepts writes.
     pub refusing_writes: String,
     /// The stats that every heartbeat response includes.
-    pub moving: MovingStats,
+    pub volatile: VolatileStats,
     /// A subset of the node's chunks with missing or corrupt cells.
     pub damaged_chunks: Arc<[DamagedChunk]>,
     /// The node's version number for its devices, write status and damaged chunks. Reset to 0 when this copy is
@@ -50,7 +50,7 @@ pub struct Stats {
 
 /// Frequently changing stats, which a node sends in every heartbeat response.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct MovingStats {
+pub struct VolatileStats {
     /// Number of sealed chunks on the node, including garbage.
     pub sealed_chunks: u64,
     /// Progress and results of the node's scrub.
@@ -71,28 +71,28 @@ pub struct DamagedChunk {
 impl Health {
     /// Creates the health of a node that has not responded yet. Its timeouts start at `now`.
     pub fn new(now: Instant) -> Self {
-        Self { last_heard: now, failing: false, leaving: false, stats: None }
+        Self { last_response: now, failing: false, stopping: false, stats: None }
     }
 
     /// Restarts the timeouts when the same process joins again, and keeps its stats.
     #[must_use]
-    pub fn joins_again(self, now: Instant) -> Self {
-        Self { last_heard: now, ..self }
+    pub fn rejoined(self, now: Instant) -> Self {
+        Self { last_response: now, ..self }
     }
 
     /// Records a heartbeat response with full stats.
-    pub fn heard(&mut self, now: Instant, stats: Stats) {
-        self.last_heard = now;
+    pub fn record_response(&mut self, now: Instant, stats: Stats) {
+        self.last_response = now;
         self.failing = false;
         self.stats = Some(stats);
     }
 
     /// Records a heartbeat response that omits the stats that are unchanged since `version`. Ignores the response if
     /// the cached stats have a different version.
-    pub fn heard_unchanged(&mut self, now: Instant, version: u64, moving: MovingStats) {
+    pub fn record_unchanged_response(&mut self, now: Instant, version: u64, volatile: VolatileStats) {
         if let Some(stats) = self.stats.as_mut().filter(|stats| stats.version == version) {
-            stats.moving = moving;
-            self.last_heard = now;
+            stats.volatile = volatile;
+            self.last_response = now;
             self.failing = false;
         }
     }
@@ -103,30 +103,30 @@ impl Health {
     }
 
     /// Records a request that failed or timed out.
-    pub fn missed(&mut self) {
+    pub fn record_failure(&mut self) {
         self.failing = true;
     }
 
     /// Records that the node announced its shutdown.
-    pub fn leaves(&mut self) {
-        self.leaving = true;
+    pub fn mark_stopping(&mut self) {
+        self.stopping = true;
     }
 
     /// Clears an announced shutdown, because a new process responds.
-    pub fn is_back(&mut self) {
-        self.leaving = false;
+    pub fn clear_stopping(&mut self) {
+        self.stopping = false;
     }
 
     /// Returns true if the node's first response is still pending and not overdue. Until then, its `recorded` state
     /// remains valid.
     pub fn is_awaited(&self, recorded: NodeState, now: Instant, timing: &NodeTiming) -> bool {
-        let patience = if recorded == NodeState::Dead { timing.dead } else { timing.suspect };
-        self.stats.is_none() && !self.leaving && self.silence(now) < patience
+        let timeout = if recorded == NodeState::Dead { timing.dead } else { timing.suspect };
+        self.stats.is_none() && !self.stopping && self.silence(now) < timeout
     }
 
     /// Returns true if the node has announced its shutdown.
-    pub fn is_leaving(&self) -> bool {
-        self.leaving
+    pub fn is_stopping(&self) -> bool {
+        self.stopping
     }
 
     /// Returns the node's latest stats, or `None` before its first response.
@@ -135,7 +135,7 @@ impl Health {
     }
 
     /// Removes a repaired chunk from the cached stats, and requests full stats with the next heartbeat.
-    pub fn mended(&mut self, segment: SegmentId) {
+    pub fn mark_repaired(&mut self, segment: SegmentId) {
         if let Some(stats) = &mut self.stats {
             stats.damaged_chunks =
                 stats.damaged_chunks.iter().copied().filter(|damaged| damaged.segment != segment).collect();
@@ -145,7 +145,7 @@ impl Health {
 
     /// Returns the time since the node's last response.
     pub fn silence(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.last_heard)
+        now.saturating_duration_since(self.last_response)
     }
 
     /// Returns the node's current state, given its `intended` state. A node is active only after its first response,
@@ -156,7 +156,7 @@ impl Health {
             NodeState::Removed
         } else if silent >= timing.dead {
             NodeState::Dead
-        } else if self.leaving || self.stats.is_none() || silent >= timing.suspect {
+        } else if self.stopping || self.stats.is_none() || silent >= timing.suspect {
             NodeState::Suspect
         } else if intended == NodeState::Unspecified {
             NodeState::Active
@@ -166,7 +166,7 @@ impl Health {
     }
 
     /// Returns the reason why no new chunks may be placed on the node, or `None` if they may.
-    pub fn why_not_placeable(&self, state: NodeState) -> Option<String> {
+    pub fn unwritable_reason(&self, state: NodeState) -> Option<String> {
         if state == NodeState::Suspect && self.stats.is_none() {
             return Some(late_node::NOT_HEARD_YET.to_owned());
         }
@@ -186,7 +186,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use super::{Health, MovingStats, NodeTiming, Stats};
+    use super::{Health, NodeTiming, Stats, VolatileStats};
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::NodeState;
     use std::sync::Arc;
@@ -201,19 +201,19 @@ mod tests {
 
     fn stats(refusing_writes: &str) -> Stats {
         let refusing_writes = refusing_writes.to_owned();
-        let moving = MovingStats::default();
+        let volatile = VolatileStats::default();
         Stats {
             program: String::new(),
             devices: Vec::new(),
             refusing_writes,
-            moving,
+            volatile,
             damaged_chunks: Arc::default(),
             version: 5,
         }
     }
 
     #[test]
-    fn silence_makes_a_node_suspect_and_then_dead() {
+    fn unresponsive_node_becomes_suspect_and_then_dead() {
         let start = Instant::now();
         let mut health = Health::new(start);
         assert_eq!(
@@ -221,62 +221,62 @@ mod tests {
             NodeState::Suspect,
             "the node has not responded yet"
         );
-        health.heard(start, stats(""));
+        health.record_response(start, stats(""));
         let state =
             |health: &Health, seconds| health.state(NodeState::Active, start + Duration::from_secs(seconds), &TIMING);
         assert_eq!(
             [0, 1, 2, 4, 5].map(|seconds| state(&health, seconds)),
             [NodeState::Active, NodeState::Active, NodeState::Suspect, NodeState::Suspect, NodeState::Dead]
         );
-        health.heard(start + Duration::from_secs(9), stats(""));
+        health.record_response(start + Duration::from_secs(9), stats(""));
         assert_eq!(state(&health, 10), NodeState::Active);
     }
 
     #[test]
-    fn a_node_that_has_nothing_new_to_say_is_heard_as_long_as_what_it_said_is_known() {
+    fn unchanged_response_requires_matching_cached_stats() {
         let start = Instant::now();
         let mut health = Health::new(start);
         let later = start + Duration::from_secs(3);
-        let moving = |sealed_chunks| MovingStats { sealed_chunks, ..MovingStats::default() };
-        health.heard_unchanged(later, 5, moving(1));
+        let volatile = |sealed_chunks| VolatileStats { sealed_chunks, ..VolatileStats::default() };
+        health.record_unchanged_response(later, 5, volatile(1));
         assert_eq!((health.stats(), health.silence(later)), (None, Duration::from_secs(3)));
-        health.heard(start, stats("full"));
-        health.heard_unchanged(later, health.known_version(), moving(7));
-        assert_eq!((health.stats().unwrap().moving.sealed_chunks, health.silence(later)), (7, Duration::ZERO));
-        health.mended(SegmentId::generate());
+        health.record_response(start, stats("full"));
+        health.record_unchanged_response(later, health.known_version(), volatile(7));
+        assert_eq!((health.stats().unwrap().volatile.sealed_chunks, health.silence(later)), (7, Duration::ZERO));
+        health.mark_repaired(SegmentId::generate());
         assert_eq!(health.known_version(), 0, "locally modified stats must be requested again");
     }
 
     #[test]
-    fn a_node_that_leaves_is_suspect_at_once_although_it_still_answers() {
+    fn stopping_node_is_suspect_immediately() {
         let now = Instant::now();
         let mut health = Health::new(now);
-        health.leaves();
-        health.heard(now, stats(""));
+        health.mark_stopping();
+        health.record_response(now, stats(""));
         assert_eq!(health.state(NodeState::Active, now, &TIMING), NodeState::Suspect);
     }
 
     #[test]
-    fn an_administrator_decides_as_long_as_the_node_answers() {
+    fn intended_state_applies_while_node_responds() {
         let now = Instant::now();
         let mut health = Health::new(now);
-        health.heard(now, stats(""));
+        health.record_response(now, stats(""));
         assert_eq!(health.state(NodeState::Draining, now, &TIMING), NodeState::Draining);
         assert_eq!(health.state(NodeState::Removed, now + TIMING.dead, &TIMING), NodeState::Removed);
         assert_eq!(health.state(NodeState::Draining, now + TIMING.dead, &TIMING), NodeState::Dead);
     }
 
     #[test]
-    fn only_an_active_node_that_answers_and_takes_writes_is_placeable() {
+    fn only_healthy_active_node_is_writable() {
         let now = Instant::now();
         let mut health = Health::new(now);
-        assert_eq!(health.why_not_placeable(NodeState::Suspect).as_deref(), Some("not heard yet"));
-        health.heard(now, stats(""));
-        assert_eq!(health.why_not_placeable(NodeState::Active), None);
-        assert_eq!(health.why_not_placeable(NodeState::Dead).as_deref(), Some("dead"));
-        health.missed();
-        assert_eq!(health.why_not_placeable(NodeState::Active).as_deref(), Some("not answering"));
-        health.heard(now, stats("full"));
-        assert_eq!(health.why_not_placeable(NodeState::Active).as_deref(), Some("full"));
+        assert_eq!(health.unwritable_reason(NodeState::Suspect).as_deref(), Some("not heard yet"));
+        health.record_response(now, stats(""));
+        assert_eq!(health.unwritable_reason(NodeState::Active), None);
+        assert_eq!(health.unwritable_reason(NodeState::Dead).as_deref(), Some("dead"));
+        health.record_failure();
+        assert_eq!(health.unwritable_reason(NodeState::Active).as_deref(), Some("not answering"));
+        health.record_response(now, stats("full"));
+        assert_eq!(health.unwritable_reason(NodeState::Active).as_deref(), Some("full"));
     }
 }

@@ -69,15 +69,15 @@ pub fn decide_intent(recorded: &Node, intent: Intent, now_ms: u64) -> Result<Nod
         _ => {}
     }
     let maintenance = match intent {
-        Intent::Maintenance { duration } => Some(checked(duration, now_ms)?),
-        Intent::Stop { duration } => Some(Maintenance { until_joined: true, ..checked(duration, now_ms)? }),
+        Intent::Maintenance { duration } => Some(new_maintenance(duration, now_ms)?),
+        Intent::Stop { duration } => Some(Maintenance { until_joined: true, ..new_maintenance(duration, now_ms)? }),
         _ => None,
     };
     let drained_from_bytes = if let Intent::Draining { bytes } = intent { bytes } else { 0 };
     Ok(Node { intended_state: intent.state(), maintenance, drained_from_bytes, ..recorded.clone() })
 }
 
-fn checked(duration: Duration, now_ms: u64) -> Result<wire::Maintenance, Refusal> {
+fn new_maintenance(duration: Duration, now_ms: u64) -> Result<wire::Maintenance, Refusal> {
     if duration.is_zero() || duration > MAINTENANCE_LIMIT {
         let days = MAINTENANCE_LIMIT.as_secs() / 86_400;
         let why = format!("the maintenance duration must be greater than zero and at most {days} days");
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maintenance_ends_by_itself_and_draining_remembers_where_it_began() {
+    fn intent_records_maintenance_end_and_initial_drain_size() {
         let active = node(NodeState::Active);
         let away = decide_intent(&active, Intent::Maintenance { duration: HOUR }, 5).unwrap();
         let expected = Maintenance { duration_ms: 3_600_000, until_ms: 3_600_005, until_joined: false };
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_takes_nothing_back_that_an_administrator_wants() {
+    fn planned_stop_does_not_override_administrator_intent() {
         let stop = Intent::Stop { duration: HOUR };
         for wanted in [NodeState::Draining, NodeState::ReadOnly] {
             let node = node(wanted);

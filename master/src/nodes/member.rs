@@ -5,7 +5,7 @@ use cairn_proto::records::{ChunkPlace, Node};
 use cairn_proto::wire::{self, NodeState};
 use tokio::time::Instant;
 
-use super::device_room::{DeviceRoom, reserve};
+use super::device_space::{DeviceSpace, reserve};
 use super::events::Conditions;
 use super::health::{Health, NodeTiming};
 use crate::scheduler::Candidate;
@@ -24,14 +24,14 @@ pub struct Member {
     /// The end of the node's maintenance, on this master's monotonic clock.
     pub maintenance_ends: Option<Instant>,
     /// The conditions last compared with the node's event log, and the time of that comparison.
-    pub(super) noted: Option<(Conditions, Instant)>,
+    pub(super) logged_conditions: Option<(Conditions, Instant)>,
 }
 
 impl Member {
     /// Creates a member from its record. `now` and `unix_ms` are the current monotonic and wall-clock times.
     pub fn new(node: Node, health: Health, now: Instant, unix_ms: u64) -> Self {
-        let maintenance_ends = node.maintenance.map(|maintenance| now + rest(&maintenance, unix_ms));
-        Self { node, health, maintenance_ends, noted: None }
+        let maintenance_ends = node.maintenance.map(|maintenance| now + remaining_maintenance(&maintenance, unix_ms));
+        Self { node, health, maintenance_ends, logged_conditions: None }
     }
 
     /// Returns the node's current state.
@@ -47,11 +47,11 @@ impl Member {
 
     /// Returns the effective intended state. An expired maintenance counts as active even before the record is updated.
     pub fn intended(&self, now: Instant) -> NodeState {
-        if self.maintenance_is_over(now) { NodeState::Active } else { self.node.intended_state }
+        if self.maintenance_has_expired(now) { NodeState::Active } else { self.node.intended_state }
     }
 
     /// Returns true if the record still shows a maintenance that has expired.
-    pub fn maintenance_is_over(&self, now: Instant) -> bool {
+    pub fn maintenance_has_expired(&self, now: Instant) -> bool {
         self.node.intended_state == NodeState::Maintenance && self.maintenance_ends.is_none_or(|ends| ends <= now)
     }
 
@@ -69,8 +69,8 @@ impl Member {
 
     /// Returns the node as a placement candidate, or the reason why it cannot receive new chunks.
     pub fn candidate(&self, reserved_bytes: u64, now: Instant, timing: &NodeTiming) -> Result<Candidate, String> {
-        let room = DeviceRoom::of(self.devices(), reserved_bytes);
-        let (free_bytes, largest_free_bytes) = match self.health.why_not_placeable(self.state(now, timing)) {
+        let room = DeviceSpace::of(self.devices(), reserved_bytes);
+        let (free_bytes, largest_free_bytes) = match self.health.unwritable_reason(self.state(now, timing)) {
             None => (room.free_bytes, room.largest_bytes),
             Some(_) if self.is_full(now, timing) => (0, 0),
             Some(why) => return Err(why),
@@ -85,7 +85,7 @@ impl Member {
     }
 
     /// Returns the node as a candidate without free space, so that placement can account for its failure domains.
-    pub fn keeper(&self) -> Candidate {
+    pub fn existing_holder(&self) -> Candidate {
         let (node, locality) = (self.node.id, self.locality());
         Candidate { node, free_bytes: 0, largest_free_bytes: 0, limit_bytes: 0, locality }
     }
@@ -98,18 +98,18 @@ impl Member {
     /// Returns true if the node is active and refuses writes only because it lacks free space.
     fn is_full(&self, now: Instant, timing: &NodeTiming) -> bool {
         let refuses = self.health.stats().is_some_and(|stats| !stats.refusing_writes.is_empty());
-        refuses && self.state(now, timing) == NodeState::Active && self.device_room().largest_bytes < FULL_BELOW_BYTES
+        refuses && self.state(now, timing) == NodeState::Active && self.device_space().largest_bytes < FULL_BELOW_BYTES
     }
 
     /// Returns the capacity and the free space, summed over the node's devices.
-    pub fn room(&self) -> (u64, u64) {
-        let room = self.device_room();
+    pub fn capacity_and_free_space(&self) -> (u64, u64) {
+        let room = self.device_space();
         (room.limit_bytes, room.free_bytes)
     }
 
     /// Returns the space on the node's devices, ignoring reservations.
-    fn device_room(&self) -> DeviceRoom {
-        DeviceRoom::of(self.devices(), 0)
+    fn device_space(&self) -> DeviceSpace {
+        DeviceSpace::of(self.devices(), 0)
     }
 
     fn devices(&self) -> &[wire::Device] {
@@ -122,7 +122,7 @@ impl Member {
     }
 
     /// Returns true if `joining` has the same boot id, incarnation and address as this member.
-    pub fn is_same_life(&self, joining: &Node) -> bool {
+    pub fn is_same_process(&self, joining: &Node) -> bool {
         let known = &self.node;
         known.boot == joining.boot && known.incarnation == joining.incarnation && known.address == joining.address
     }
@@ -134,29 +134,29 @@ impl Member {
 
     /// Records the boot id of the responding process, which may not have joined yet. A new boot clears the shutdown
     /// that the previous process announced.
-    pub fn answers_as(&mut self, boot: BootId) {
+    pub fn set_boot(&mut self, boot: BootId) {
         if self.node.boot != boot {
             self.node.boot = boot;
-            self.health.is_back();
+            self.health.clear_stopping();
         }
     }
 }
 
 /// Returns the remaining time of a maintenance at the wall-clock time `unix_ms`. A wrong clock can end the maintenance
 /// early, or extend it by at most its original duration.
-fn rest(maintenance: &wire::Maintenance, unix_ms: u64) -> Duration {
+fn remaining_maintenance(maintenance: &wire::Maintenance, unix_ms: u64) -> Duration {
     Duration::from_millis(maintenance.until_ms.saturating_sub(unix_ms).min(maintenance.duration_ms))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::rest;
+    use super::remaining_maintenance;
     use cairn_proto::wire::Maintenance;
 
     #[test]
-    fn a_maintenance_lasts_no_longer_than_it_was_asked_for_whatever_the_wall_clock_says() {
+    fn remaining_maintenance_never_exceeds_its_duration() {
         let maintenance = Maintenance { duration_ms: 600, until_ms: 10_600, until_joined: false };
-        let rest_at = |unix_ms| rest(&maintenance, unix_ms).as_millis();
+        let rest_at = |unix_ms| remaining_maintenance(&maintenance, unix_ms).as_millis();
         assert_eq!([10_000, 10_500, 10_600, 99_999, 0].map(rest_at), [600, 100, 0, 0, 600]);
     }
 }

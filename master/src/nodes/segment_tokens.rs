@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_hours(1);
 /// Delay before retrying a key rotation that could not be recorded.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Time allowed for a new key to reach all responsive nodes.
-const HEARD_AFTER: Duration = Duration::from_secs(10);
+const KEY_PROPAGATION_DELAY: Duration = Duration::from_secs(10);
 /// Number of revocations needed to replace all keys. The first revocation keeps the next signing key.
 const REVOCATIONS: u32 = 2;
 
@@ -28,28 +28,28 @@ const REVOCATIONS: u32 = 2;
 /// metadata, so tokens stay valid across an election.
 pub struct SegmentTokens {
     ledger: Ledger,
-    are_wanted: bool,
+    enabled: bool,
     keys: ArcSwap<TokenKeys>,
     changing: Mutex<()>,
-    known_outside: Notify,
+    keys_compromised: Notify,
 }
 
 impl SegmentTokens {
-    /// Loads the recorded keys. If `are_wanted` is false, tokens are disabled and no keys are used.
-    pub fn load(ledger: Ledger, are_wanted: bool) -> Result<Self, StateError> {
-        let keys = if are_wanted { recorded(&State(ledger.view()?.as_ref()))? } else { TokenKeys::default() };
+    /// Loads the recorded keys. If `enabled` is false, tokens are disabled and no keys are used.
+    pub fn load(ledger: Ledger, enabled: bool) -> Result<Self, StateError> {
+        let keys = if enabled { recorded(&State(ledger.view()?.as_ref()))? } else { TokenKeys::default() };
         Ok(Self {
             ledger,
-            are_wanted,
+            enabled,
             keys: ArcSwap::from_pointee(keys),
             changing: Mutex::default(),
-            known_outside: Notify::new(),
+            keys_compromised: Notify::new(),
         })
     }
 
     /// Returns the keys that nodes use to verify tokens, or `None` if tokens are disabled.
     pub fn for_nodes(&self) -> Option<TokenKeys> {
-        self.are_wanted.then(|| TokenKeys::clone(&self.keys.load()))
+        self.enabled.then(|| TokenKeys::clone(&self.keys.load()))
     }
 
     /// Returns the token for a segment, or empty bytes if tokens are disabled.
@@ -72,7 +72,7 @@ impl SegmentTokens {
     /// Schedules the replacement of all keys, because a removed node knows them all, including the next signing key.
     /// The last old key is replaced only after its successor has reached the other nodes, so that reads continue.
     pub fn replace_all(&self) {
-        self.known_outside.notify_one();
+        self.keys_compromised.notify_one();
     }
 
     /// Rotates the key immediately and then periodically, and replaces all keys on request, until `stop` is cancelled.
@@ -83,7 +83,7 @@ impl SegmentTokens {
             let pause = match self.change(change).await {
                 Ok(()) => {
                     revocations = revocations.saturating_sub(1);
-                    if revocations > 0 { HEARD_AFTER } else { PERIOD }
+                    if revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot rotate the read token key; will retry");
@@ -92,14 +92,14 @@ impl SegmentTokens {
             };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.known_outside.notified() => revocations = REVOCATIONS,
+                () = self.keys_compromised.notified() => revocations = REVOCATIONS,
                 () = tokio::time::sleep(pause) => {}
             }
         }
     }
 
     async fn change(&self, change: fn(&TokenKeys, [u8; 32]) -> TokenKeys) -> Result<(), Failure> {
-        if !self.are_wanted {
+        if !self.enabled {
             return Ok(());
         }
         // The lock keeps the keys in memory in the same order as the recorded keys.
@@ -127,20 +127,20 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use tokio_util::sync::CancellationToken;
 
-    use super::{HEARD_AFTER, PERIOD, SegmentTokens};
+    use super::{KEY_PROPAGATION_DELAY, PERIOD, SegmentTokens};
     use crate::fakes::ledger;
 
     #[tokio::test(start_paused = true)]
-    async fn a_removed_node_soon_knows_no_key_that_counts() {
+    async fn all_token_keys_are_replaced_after_node_removal() {
         let tokens = Arc::new(SegmentTokens::load(ledger(), true).unwrap());
         let stop = CancellationToken::new();
         let renewing = tokio::spawn(Arc::clone(&tokens).keep_renewed(stop.clone()));
         tokio::time::sleep(3 * PERIOD).await;
         let known = tokens.for_nodes().unwrap();
         tokens.replace_all();
-        tokio::time::sleep(HEARD_AFTER / 2).await;
+        tokio::time::sleep(KEY_PROPAGATION_DELAY / 2).await;
         let others = tokens.for_nodes().unwrap();
-        tokio::time::sleep(HEARD_AFTER).await;
+        tokio::time::sleep(KEY_PROPAGATION_DELAY).await;
 
         let segment = SegmentId::generate();
         let now = tokens.for_nodes().unwrap();

@@ -29,8 +29,8 @@ impl NodeTable {
     pub fn join(&self, node: Node, now: Instant, unix_ms: u64) {
         let mut members = self.members.lock();
         let known = members.get(&node.id);
-        let heard = known.filter(|known| known.is_same_life(&node));
-        let health = heard.map_or_else(|| Health::new(now), |known| known.health.clone().joins_again(now));
+        let heard = known.filter(|known| known.is_same_process(&node));
+        let health = heard.map_or_else(|| Health::new(now), |known| known.health.clone().rejoined(now));
         let counted = known.filter(|known| known.node.maintenance == node.maintenance);
         let maintenance_ends = counted.and_then(|known| known.maintenance_ends);
         let mut member = Member::new(node, health, now, unix_ms);
@@ -39,7 +39,7 @@ impl NodeTable {
     }
 
     /// Applies the intended state in the record `node`, keeping the member's boot id, state and health.
-    pub fn intend(&self, node: Node, now: Instant, unix_ms: u64) {
+    pub fn apply_intent(&self, node: Node, now: Instant, unix_ms: u64) {
         self.update(node.id, |member| {
             let node = Node { boot: member.node.boot, state: member.node.state, ..node };
             *member = Member::new(node, member.health.clone(), now, unix_ms);

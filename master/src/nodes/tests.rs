@@ -23,7 +23,7 @@ fn recorded(world: &World, number: u8) -> (NodeState, u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_record_changes_only_when_the_node_does() {
+async fn node_record_is_written_only_on_state_change() {
     let world = World::new(3).await;
     let (state, version) = recorded(&world, 1);
     assert_eq!(state, NodeState::Active);
@@ -46,7 +46,7 @@ async fn the_record_changes_only_when_the_node_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_leaves_is_suspect_until_its_next_life_joins() {
+async fn stopped_node_is_suspect_until_it_rejoins() {
     let world = World::new(3).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_node_that_leaves_is_suspect_until_its_next_life_joins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_answers_a_heartbeat_before_it_joins_again_is_active() {
+async fn restarted_node_is_active_if_heartbeat_precedes_join() {
     let world = World::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_node_that_answers_a_heartbeat_before_it_joins_again_is_active() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_joins_once_more_in_the_same_life_is_written_to_all_the_time() {
+async fn node_stays_writable_when_same_process_rejoins() {
     let world = World::new(1).await;
     world.hear_nodes().await;
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_node_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copied_node_is_refused_while_the_original_lives() {
+async fn copied_node_is_refused_while_original_is_running() {
     let world = World::new(2).await;
     let mut copy = world.nodes.info(1);
     copy.address = "127.0.0.1:9999".to_owned();
@@ -112,7 +112,7 @@ async fn a_copied_node_is_refused_while_the_original_lives() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_node_is_not_heard_before_it_joins_again() {
+async fn heartbeats_of_wiped_node_are_ignored_until_it_rejoins() {
     let world = World::new(2).await;
     world.nodes.with(1, |node| node.incarnation = IncarnationId::generate());
     tokio::time::advance(Duration::from_secs(6)).await;
@@ -124,7 +124,7 @@ async fn a_wiped_node_is_not_heard_before_it_joins_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_master_gives_every_node_its_full_time() {
+async fn election_restarts_node_timeouts() {
     let world = World::new(2).await;
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(4)).await;
@@ -140,7 +140,7 @@ async fn a_new_master_gives_every_node_its_full_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_get_stuck_one_after_the_other_hold_up_the_first_write_only_once() {
+async fn stuck_nodes_do_not_delay_writes_after_first_heartbeat_round() {
     let world = World::new(7).await.elect_again_unheard();
     let stop = CancellationToken::new();
     let _tasks = world.leader.start(&stop);
@@ -156,7 +156,7 @@ async fn nodes_that_get_stuck_one_after_the_other_hold_up_the_first_write_only_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stuck_node_holds_up_no_other() {
+async fn stuck_node_does_not_delay_other_heartbeats() {
     let world = World::new(3).await;
     world.nodes.with(2, |node| node.stuck = true);
     let stop = CancellationToken::new();
@@ -171,7 +171,7 @@ async fn a_stuck_node_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_writes_nothing_of_nodes_that_are_as_they_were() {
+async fn election_does_not_rewrite_unchanged_node_records() {
     let world = World::new(3).await;
     world.nodes.with(2, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
@@ -187,23 +187,23 @@ async fn an_election_writes_nothing_of_nodes_that_are_as_they_were() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_says_only_once_what_stays_the_same() {
+async fn heartbeat_omits_unchanged_stats() {
     let world = World::new(1).await;
     world.hear_nodes().await;
     world.hear_nodes().await;
-    let beats = || world.nodes.with(1, |node| (node.beats, node.unchanged_beats));
+    let beats = || world.nodes.with(1, |node| (node.beats, node.unchanged_heartbeats));
     assert_eq!(beats(), (3, 2));
     world.nodes.with(1, |node| node.refusing_writes = "full".to_owned());
     world.hear_nodes().await;
     assert_eq!(beats(), (4, 2));
     assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
     let world = world.elect_again().await;
-    assert_eq!(world.nodes.with(1, |node| node.unchanged_beats), 2, "a new master should request full stats");
+    assert_eq!(world.nodes.with(1, |node| node.unchanged_heartbeats), 2, "a new master should request full stats");
     assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_joins_has_no_other_asked() {
+async fn join_polls_only_the_joining_node() {
     let world = World::new(2).await.elect_again_unheard();
     let stop = CancellationToken::new();
     let _tasks = world.leader.start(&stop);

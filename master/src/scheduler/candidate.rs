@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn scores_prefer_what_they_say() {
+    fn scores_rank_nodes_by_free_space() {
         let (full, empty) = (with_free(100), with_free(900));
         assert!(Score::BestFit.rank(&full) < Score::BestFit.rank(&empty));
         assert!(Score::WorstFit.rank(&empty) < Score::WorstFit.rank(&full));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_needs_its_room_on_one_device() {
+    fn chunk_must_fit_on_one_device() {
         let mut candidate = Candidate { largest_free_bytes: 60, ..with_free(100) };
         assert!(candidate.has_room(60) && !candidate.has_room(61));
         candidate.fill(50);
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn hybrid_does_not_tell_nearly_equal_nodes_apart() {
+    fn hybrid_ranks_nearly_equal_nodes_the_same() {
         assert_eq!(Score::Hybrid.rank(&with_free(880)), Score::Hybrid.rank(&with_free(990)));
         assert_ne!(Score::WorstFit.rank(&with_free(880)), Score::WorstFit.rank(&with_free(990)));
     }

@@ -37,18 +37,18 @@ mod tests {
     }
 
     #[test]
-    fn equal_nodes_give_the_data_share() {
+    fn capacity_of_equal_nodes_excludes_code_chunks() {
         assert_eq!(placeable_bytes(&[600; 6], &layout(4, 2)), 2400);
         assert_eq!(placeable_bytes(&[600; 12], &layout(4, 2)), 4800);
     }
 
     #[test]
-    fn the_smallest_nodes_bound_a_full_width_segment() {
+    fn smallest_node_limits_capacity_at_full_width() {
         assert_eq!(placeable_bytes(&[100, 600, 600, 600, 600, 600], &layout(4, 2)), 400);
     }
 
     #[test]
-    fn a_node_short_still_counts_and_two_short_do_not() {
+    fn capacity_tolerates_one_missing_node_but_not_two() {
         assert_eq!(placeable_bytes(&[600; 5], &layout(4, 2)), 2400);
         assert_eq!(placeable_bytes(&[600; 4], &layout(4, 2)), 0);
         assert_eq!(placeable_bytes(&[], &layout(1, 0)), 0);

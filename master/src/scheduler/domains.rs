@@ -20,7 +20,7 @@ fn depth(nodes: &[&Candidate]) -> usize {
 
 /// Returns the widest level at which losing one domain costs at most `spare` chunks with the nodes `before`, but more
 /// with the nodes `after`.
-pub fn first_level_broken(before: &[&Candidate], after: &[&Candidate], spare: usize) -> Option<usize> {
+pub fn first_level_at_risk(before: &[&Candidate], after: &[&Candidate], spare: usize) -> Option<usize> {
     let largest = |nodes: &[&Candidate]| -> Vec<usize> {
         shares(nodes, depth(nodes)).into_iter().map(|shares| shares.into_iter().max().unwrap_or(0)).collect()
     };
@@ -29,7 +29,7 @@ pub fn first_level_broken(before: &[&Candidate], after: &[&Candidate], spare: us
 }
 
 /// Returns true if the nodes `after` are spread at least as evenly as the nodes `before` at every failure domain level.
-pub fn is_spread_as_well(before: &[&Candidate], after: &[&Candidate]) -> bool {
+pub fn preserves_spread(before: &[&Candidate], after: &[&Candidate]) -> bool {
     let depth = depth(before).max(depth(after));
     let unevenness = |nodes: &[&Candidate]| -> Vec<usize> {
         shares(nodes, depth).iter().map(|shares| shares.iter().map(|share| share * share).sum()).collect()
@@ -41,7 +41,7 @@ pub fn is_spread_as_well(before: &[&Candidate], after: &[&Candidate]) -> bool {
 mod tests {
     use cairn_proto::ids::NodeId;
 
-    use super::{Candidate, first_level_broken, is_spread_as_well};
+    use super::{Candidate, first_level_at_risk, preserves_spread};
 
     fn at(datacenter: &str, rack: &str) -> Candidate {
         let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());
@@ -50,19 +50,19 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_spread_as_well_if_no_level_is_less_even() {
+    fn spread_is_preserved_if_no_level_gets_less_even() {
         let [one, two, three, four] = [at("a", "1"), at("b", "1"), at("a", "2"), at("a", "1")];
-        assert!(is_spread_as_well(&[&one, &three], &[&one, &two]));
-        assert!(!is_spread_as_well(&[&one, &two], &[&one, &three]));
-        assert!(!is_spread_as_well(&[&one, &three], &[&one, &four]));
-        assert!(is_spread_as_well(&[&one, &three], &[&four, &three]));
+        assert!(preserves_spread(&[&one, &three], &[&one, &two]));
+        assert!(!preserves_spread(&[&one, &two], &[&one, &three]));
+        assert!(!preserves_spread(&[&one, &three], &[&one, &four]));
+        assert!(preserves_spread(&[&one, &three], &[&four, &three]));
     }
 
     #[test]
-    fn a_level_is_broken_if_it_was_sound_before() {
+    fn level_is_at_risk_only_if_it_was_safe_before() {
         let [one, two, three] = [at("a", "1"), at("b", "1"), at("a", "2")];
-        assert_eq!(first_level_broken(&[&one, &two], &[&one, &three], 1), Some(0));
-        assert_eq!(first_level_broken(&[&one, &three], &[&one, &one], 1), Some(1));
-        assert_eq!(first_level_broken(&[&one, &two], &[&one, &three], 2), None);
+        assert_eq!(first_level_at_risk(&[&one, &two], &[&one, &three], 1), Some(0));
+        assert_eq!(first_level_at_risk(&[&one, &three], &[&one, &one], 1), Some(1));
+        assert_eq!(first_level_at_risk(&[&one, &two], &[&one, &three], 2), None);
     }
 }

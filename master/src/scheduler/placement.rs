@@ -11,7 +11,7 @@ use super::spread::choose;
 pub type Placement = Vec<Option<NodeId>>;
 
 /// Maximum number of unwritable nodes that an error message lists by name.
-const NAMED_NODES: usize = 8;
+const MAX_LISTED_NODES: usize = 8;
 
 /// The reason why a segment cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,28 +27,30 @@ pub enum CannotPlace {
         missing: Vec<String>,
     },
     /// Enough nodes are writable, but too few have enough free space.
-    #[error("too few nodes have enough free space: {with_room} available, {needed} needed")]
+    #[error("too few nodes have enough free space: {with_free_space} available, {needed} needed")]
     NoSpace {
         /// Minimum number of nodes for a segment.
         needed: usize,
         /// Number of writable nodes with enough free space.
-        with_room: usize,
+        with_free_space: usize,
     },
 }
 
 impl From<CannotPlace> for Refusal {
     fn from(error: CannotPlace) -> Self {
         match error {
-            CannotPlace::TooFewNodes { needed, serving, missing } => {
-                Self::TooFewNodes { needed: needed.to_string(), serving: serving.to_string(), missing: named(&missing) }
-            }
+            CannotPlace::TooFewNodes { needed, serving, missing } => Self::TooFewNodes {
+                needed: needed.to_string(),
+                serving: serving.to_string(),
+                missing: format_missing(&missing),
+            },
             CannotPlace::NoSpace { .. } => Self::NoSpace { what: error.to_string() },
         }
     }
 }
 
-fn named(missing: &[String]) -> String {
-    match missing.split_at_checked(NAMED_NODES) {
+fn format_missing(missing: &[String]) -> String {
+    match missing.split_at_checked(MAX_LISTED_NODES) {
         Some((first, others)) if !others.is_empty() => format!("{} and {} more", first.join(", "), others.len()),
         _ if missing.is_empty() => "no others are registered".to_owned(),
         _ => missing.join(", "),
@@ -70,11 +72,11 @@ pub fn place<R: Rng + ?Sized>(
     if candidates.len() < needed {
         return Err(CannotPlace::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
     }
-    let roomy: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
-    if roomy.len() < needed {
-        return Err(CannotPlace::NoSpace { needed, with_room: roomy.len() });
+    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
+    if with_space.len() < needed {
+        return Err(CannotPlace::NoSpace { needed, with_free_space: with_space.len() });
     }
-    let mut nodes: Vec<NodeId> = choose(&[], &roomy, layout.chunks().min(roomy.len()), score, random)
+    let mut nodes: Vec<NodeId> = choose(&[], &with_space, layout.chunks().min(with_space.len()), score, random)
         .into_iter()
         .map(|candidate| candidate.node)
         .collect();
@@ -94,12 +96,12 @@ pub fn place_beside<R: Rng + ?Sized>(
     random: &mut R,
 ) -> Result<NodeId, CannotPlace> {
     let kept: Vec<&Candidate> = kept.iter().collect();
-    let roomy: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
-    choose(&kept, &roomy, 1, score, random).first().map(|chosen| chosen.node).ok_or_else(|| {
+    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
+    choose(&kept, &with_space, 1, score, random).first().map(|chosen| chosen.node).ok_or_else(|| {
         if candidates.is_empty() {
             CannotPlace::TooFewNodes { needed: 1, serving: 0, missing: missing.to_vec() }
         } else {
-            CannotPlace::NoSpace { needed: 1, with_room: 0 }
+            CannotPlace::NoSpace { needed: 1, with_free_space: 0 }
         }
     })
 }
@@ -120,7 +122,7 @@ fn chunks_with_holes(layout: &Layout, holes: usize) -> impl Iterator<Item = bool
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, CannotPlace, Placement, Score, named, place};
+    use super::{Candidate, CannotPlace, Placement, Score, format_missing, place};
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
@@ -167,14 +169,15 @@ mod tests {
     }
 
     #[test]
-    fn without_data_chunks_to_spare_a_hole_is_a_code_chunk() {
+    fn holes_fall_back_to_code_chunks() {
         assert_eq!(holes(&placed(&layout(1, 2), 2).unwrap()), [2]);
         assert_eq!(holes(&placed(&layout(2, 4), 3).unwrap()), [1, 4, 5]);
     }
 
     #[test]
-    fn a_few_of_many_missing_nodes_are_named() {
-        let told = |count: usize| named(&(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>());
+    fn list_of_missing_nodes_is_truncated() {
+        let told =
+            |count: usize| format_missing(&(1..=count).map(|number| format!("node-{number}")).collect::<Vec<_>>());
         assert_eq!(told(0), "no others are registered");
         assert_eq!(told(2), "node-1, node-2");
         assert!(told(8).ends_with(", node-8"));
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_nodes_are_refused_naming_the_missing() {
+    fn too_few_nodes_error_lists_missing_nodes() {
         let missing = vec!["node-9".to_owned()];
         assert_eq!(
             placed(&layout(4, 2), 4),
@@ -193,15 +196,15 @@ mod tests {
     }
 
     #[test]
-    fn full_nodes_are_no_space() {
+    fn placement_on_full_nodes_fails_with_no_space() {
         let result =
             place(&nodes(&[5, 5, 5, 50, 50, 50]), &[], &layout(4, 2), 10, Score::Hybrid, &mut StdRng::seed_from_u64(1));
-        assert_eq!(result, Err(CannotPlace::NoSpace { needed: 5, with_room: 3 }));
+        assert_eq!(result, Err(CannotPlace::NoSpace { needed: 5, with_free_space: 3 }));
     }
 
     proptest! {
         #[test]
-        fn placed_nodes_are_distinct_and_have_room(
+        fn placed_nodes_are_distinct_and_have_free_space(
             free in proptest::collection::vec(0u64..100, 1..12),
             data in 1u32..6,
             code in 0u32..4,
@@ -210,19 +213,19 @@ mod tests {
         ) {
             let candidates = nodes(&free);
             let layout = layout(data, code);
-            let with_room = free.iter().filter(|&&free| free >= room).count();
+            let with_free_space = free.iter().filter(|&&free| free >= room).count();
             match place(&candidates, &[], &layout, room, Score::Hybrid, &mut StdRng::seed_from_u64(seed)) {
                 Ok(placement) => {
                     prop_assert_eq!(placement.len(), layout.chunks());
                     prop_assert!(placement[0].is_some());
                     let used: Vec<NodeId> = placement.iter().flatten().copied().collect();
                     prop_assert_eq!(used.iter().collect::<HashSet<_>>().len(), used.len());
-                    prop_assert_eq!(used.len(), layout.chunks().min(with_room));
+                    prop_assert_eq!(used.len(), layout.chunks().min(with_free_space));
                     for candidate in candidates.iter().filter(|candidate| used.contains(&candidate.node)) {
                         prop_assert!(candidate.free_bytes >= room);
                     }
                 }
-                Err(_) => prop_assert!(with_room < layout.chunks() - layout.most_holes()),
+                Err(_) => prop_assert!(with_free_space < layout.chunks() - layout.most_holes()),
             }
         }
     }

@@ -113,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_spread_is_as_even_as_any(nodes in cluster(), wanted in 1usize..7, seed in any::<u64>(), score in 0..3) {
+        fn greedy_spread_is_optimal(nodes in cluster(), wanted in 1usize..7, seed in any::<u64>(), score in 0..3) {
             let candidates: Vec<&Candidate> = nodes.iter().collect();
             let count = wanted.min(candidates.len());
             let score = [Score::BestFit, Score::WorstFit, Score::Hybrid][usize::try_from(score).unwrap()];
@@ -125,7 +125,7 @@ mod tests {
         }
 
         #[test]
-        fn one_more_beside_others_is_as_even_as_any(nodes in cluster(), split in 0usize..9, seed in any::<u64>()) {
+        fn spread_of_additional_chunk_is_optimal(nodes in cluster(), split in 0usize..9, seed in any::<u64>()) {
             let (kept, others) = nodes.split_at(split.min(nodes.len() - 1));
             let (kept, others): (Vec<&Candidate>, Vec<&Candidate>) = (kept.iter().collect(), others.iter().collect());
             let chosen = choose(&kept, &others, 1, Score::Hybrid, &mut StdRng::seed_from_u64(seed));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_without_labels_are_all_used_in_time() {
+    fn all_unlabelled_nodes_are_eventually_chosen() {
         let nodes: Vec<Candidate> = (0..8)
             .map(|_| Candidate {
                 node: NodeId::generate(),

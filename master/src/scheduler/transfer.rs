@@ -1,6 +1,6 @@
 /// A chunk whose cells are relayed through the node of another chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Relayed {
+pub struct RelayedChunk {
     /// Index of the relayed chunk.
     pub chunk: usize,
     /// Index of the chunk whose node relays the cells. The client sends to that node directly.
@@ -19,7 +19,7 @@ pub fn plan_transfer(
     client: &Locality,
     targets: &[Option<Vec<(String, String)>>],
     datacenter_keys: &[String],
-) -> Vec<Relayed> {
+) -> Vec<RelayedChunk> {
     let Some(home) = datacenter(client, datacenter_keys) else { return Vec::new() };
     let remote = |locality: &'_ Option<Vec<(String, String)>>| {
         let found = datacenter(locality.as_deref()?, datacenter_keys)?;
@@ -28,7 +28,7 @@ pub fn plan_transfer(
     let datacenters: Vec<Option<Vec<(String, String)>>> = targets.iter().map(remote).collect();
     let relayed = |(chunk, found): (usize, &Option<Vec<(String, String)>>)| {
         let via = datacenters[..chunk].iter().position(|earlier| found.is_some() && earlier == found)?;
-        Some(Relayed { chunk, via })
+        Some(RelayedChunk { chunk, via })
     };
     datacenters.iter().enumerate().filter_map(relayed).collect()
 }
@@ -44,7 +44,7 @@ mod tests {
 
     use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{Relayed, plan_transfer};
+    use super::{RelayedChunk, plan_transfer};
 
     fn at(labels: &[(&str, &str)]) -> Vec<(String, String)> {
         labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
@@ -58,31 +58,31 @@ mod tests {
     fn each_remote_datacenter_is_entered_once() {
         let [a, b, c] = ["a", "b", "c"].map(|name| at(&[("datacenter", name), ("rack", "r1")]));
         let targets = [&b, &a, &c, &b, &c, &a, &b].map(|place| Some(place.clone()));
-        let expected = [(3, 0), (4, 2), (6, 0)].map(|(chunk, via)| Relayed { chunk, via });
+        let expected = [(3, 0), (4, 2), (6, 0)].map(|(chunk, via)| RelayedChunk { chunk, via });
         assert_eq!(plan_transfer(&a, &targets, &keys()), expected);
     }
 
     #[test]
-    fn racks_of_ones_own_datacenter_are_sent_to_directly() {
+    fn local_datacenter_uses_no_relays() {
         let rack = |name| at(&[("dc", "a"), ("rack", name)]);
         let targets = [Some(rack("1")), Some(rack("2")), Some(rack("2"))];
         assert_eq!(plan_transfer(&rack("1"), &targets, &keys()), []);
     }
 
     #[test]
-    fn the_same_name_in_another_region_is_another_datacenter() {
+    fn datacenters_with_same_name_in_different_regions_are_distinct() {
         let place = |region, name| at(&[("region", region), ("datacenter", name)]);
         let targets = [Some(place("eu", "1")), Some(place("us", "1")), Some(place("us", "1"))];
-        assert_eq!(plan_transfer(&place("eu", "1"), &targets, &keys()), [Relayed { chunk: 2, via: 1 }]);
+        assert_eq!(plan_transfer(&place("eu", "1"), &targets, &keys()), [RelayedChunk { chunk: 2, via: 1 }]);
     }
 
     #[test]
-    fn without_labels_or_where_nothing_is_configured_all_is_sent_directly() {
+    fn transfer_is_direct_without_datacenter_labels() {
         let (home, away) = (at(&[("dc", "a")]), at(&[("dc", "b")]));
         let targets = [Some(away.clone()), None, Some(away), Some(Vec::new()), Some(Vec::new())];
         assert_eq!(plan_transfer(&[], &targets, &keys()), []);
         assert_eq!(plan_transfer(&home, &targets, &[]), []);
-        assert_eq!(plan_transfer(&home, &targets, &keys()), [Relayed { chunk: 2, via: 0 }]);
+        assert_eq!(plan_transfer(&home, &targets, &keys()), [RelayedChunk { chunk: 2, via: 0 }]);
     }
 
     fn place() -> impl Strategy<Value = Option<Vec<(String, String)>>> {
@@ -102,7 +102,7 @@ mod tests {
             let relayed = plan_transfer(&at(&[("datacenter", &home)]), &targets, &keys());
             let chunks: HashSet<usize> = relayed.iter().map(|relayed| relayed.chunk).collect();
             let datacenter = |chunk: usize| targets[chunk].as_ref().map(|labels| labels[0].1.clone());
-            for Relayed { chunk, via } in &relayed {
+            for RelayedChunk { chunk, via } in &relayed {
                 prop_assert!(!chunks.contains(via), "a relay must receive its data directly");
                 prop_assert!(datacenter(*chunk).is_some());
                 prop_assert_eq!(datacenter(*chunk), datacenter(*via));
@@ -110,7 +110,7 @@ mod tests {
             let mut entered = HashSet::new();
             for chunk in (0..targets.len()).filter(|chunk| !chunks.contains(chunk)) {
                 let into = datacenter(chunk).filter(|into| *into != home);
-                prop_assert!(into.is_none_or(|into| entered.insert(into)), "each remote datacenter should be entered only once");
+                prop_assert!(into.is_none_or(|into| entered.insert(into)), "a datacenter was entered twice");
             }
         }
     }

@@ -34,7 +34,7 @@ pub struct Census {
 }
 
 /// Computes the statistics of a view. An empty blob counts as having the full redundancy of the cluster's layout.
-pub fn take_census(state: &State<'_>, domains: &Domains, absent: &AbsentChunks) -> Result<Census, StateError> {
+pub fn compute_census(state: &State<'_>, domains: &Domains, absent: &AbsentChunks) -> Result<Census, StateError> {
     let code = state.cluster_settings()?.layout.code();
     let spare_when_empty = u32::try_from(code).expect("a layout has at most 255 chunks");
     let levels = domains.levels().iter().map(|level| (level.clone(), 0)).collect();
@@ -70,7 +70,7 @@ impl Census {
                 }
             }
             BlobHealth::Empty => *self.redundancy.entry(spare_when_empty).or_default() += 1,
-            BlobHealth::There { spare, endangered } => {
+            BlobHealth::Readable { spare, endangered } => {
                 *self.redundancy.entry(spare).or_default() += 1;
                 for ((_, count), is_endangered) in self.levels.iter_mut().zip(endangered) {
                     *count += u64::from(is_endangered);
@@ -87,7 +87,7 @@ enum BlobHealth {
     /// The blob has no data.
     Empty,
     /// The blob is readable.
-    There {
+    Readable {
         /// Number of chunks that the blob's weakest segment can still lose.
         spare: u32,
         /// For each level, whether the loss of one domain would make the blob unreadable.
@@ -113,11 +113,11 @@ fn health_of(
             return Ok(BlobHealth::Lost);
         };
         health = match health {
-            BlobHealth::There { spare: least, endangered: worst } => BlobHealth::There {
+            BlobHealth::Readable { spare: least, endangered: worst } => BlobHealth::Readable {
                 spare: least.min(spare),
                 endangered: worst.into_iter().zip(endangered).map(|(one, other)| one || other).collect(),
             },
-            BlobHealth::Empty | BlobHealth::Lost => BlobHealth::There { spare, endangered },
+            BlobHealth::Empty | BlobHealth::Lost => BlobHealth::Readable { spare, endangered },
         };
     }
     Ok(health)
@@ -129,6 +129,6 @@ fn spare_of_segment(segment: &Segment, domains: &Domains, absent: &AbsentChunks)
     let is_there = |place: &ChunkPlace| domains.has(place) && !absent.has(segment.id, *place);
     let there = segment.chunks.iter().filter(|chunk| chunk.cells == 0 || chunk.place.as_ref().is_some_and(is_there));
     let spare = u32::try_from(there.count()).ok()?.checked_sub(segment.layout.data)?;
-    let endangered = domains.most_in_one(segment).into_iter().map(|most| most > spare as usize).collect();
+    let endangered = domains.max_chunks_per_domain(segment).into_iter().map(|most| most > spare as usize).collect();
     Some((spare, endangered))
 }

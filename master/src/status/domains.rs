@@ -64,7 +64,7 @@ impl Domains {
     }
 
     /// Returns, for each level, the largest number of the segment's chunks in a single domain.
-    pub fn most_in_one(&self, segment: &Segment) -> Vec<usize> {
+    pub fn max_chunks_per_domain(&self, segment: &Segment) -> Vec<usize> {
         let mut counts: Vec<HashMap<usize, usize>> = vec![HashMap::new(); self.levels.len()];
         let places = segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place);
         for place in places.filter(|place| self.has(place)) {

@@ -8,11 +8,11 @@ use crate::state::{State, decode_segment};
 
 /// The number and size of the non-empty chunks recorded at each place.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Holdings(HashMap<ChunkPlace, Held>);
+pub struct Holdings(HashMap<ChunkPlace, ChunkTotals>);
 
 /// A number of chunks and their total size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Held {
+pub struct ChunkTotals {
     /// Number of chunks.
     pub chunks: u64,
     /// Total size of the chunks.
@@ -41,7 +41,7 @@ impl Holdings {
     }
 
     /// Returns the totals for one place.
-    pub fn at(&self, place: ChunkPlace) -> Held {
+    pub fn at(&self, place: ChunkPlace) -> ChunkTotals {
         self.0.get(&place).copied().unwrap_or_default()
     }
 }

@@ -22,7 +22,7 @@ async fn lose(world: &World, number: u8) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_lost_node_costs_a_spare_chunk_until_blobs_are_lost() {
+async fn each_dead_node_reduces_redundancy_until_blobs_are_lost() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -41,7 +41,7 @@ async fn every_lost_node_costs_a_spare_chunk_until_blobs_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn chunks_of_an_earlier_life_of_a_node_do_not_count() {
+async fn chunks_of_old_incarnation_count_as_missing() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -51,7 +51,7 @@ async fn chunks_of_an_earlier_life_of_a_node_do_not_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_of_one_cell_misses_nothing_where_it_has_no_cells() {
+async fn losing_an_empty_chunk_does_not_reduce_redundancy() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -63,7 +63,7 @@ async fn a_blob_of_one_cell_misses_nothing_where_it_has_no_cells() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_are_those_that_users_stored_and_can_still_store() {
+async fn status_reports_stored_and_free_user_bytes() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -81,7 +81,7 @@ async fn bytes_are_those_that_users_stored_and_can_still_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_status_after_a_commit_counts_it() {
+async fn status_includes_latest_commit() {
     let world = World::new(6).await;
     let session = world.session().await;
     assert_eq!(world.leader.status().await.unwrap().keys, 0);
@@ -90,7 +90,7 @@ async fn the_status_after_a_commit_counts_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_blob_is_as_safe_as_the_metadata() {
+async fn empty_blob_has_full_redundancy() {
     let world = World::new(0).await;
     let session = world.session().await;
     let request = wire::CommitBlobRequest {
@@ -106,7 +106,7 @@ async fn an_empty_blob_is_as_safe_as_the_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_that_the_masters_keep_is_as_safe_as_the_metadata() {
+async fn inline_blob_has_full_redundancy_without_nodes() {
     let world = World::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
@@ -140,7 +140,7 @@ async fn levels(world: &World) -> Vec<(String, u64, u64)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_layout_that_bears_the_loss_of_any_datacenter_says_so() {
+async fn status_reports_datacenter_fault_tolerance() {
     let world = spread(6, 3).await;
     assert_eq!(levels(&world).await, [("dc".to_owned(), 3, 0), ("rack".to_owned(), 6, 0)]);
     lose(&world, 1).await;
@@ -148,13 +148,13 @@ async fn a_layout_that_bears_the_loss_of_any_datacenter_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_datacenters_are_too_few_for_four_of_six() {
+async fn two_datacenters_are_too_few_for_layout_4_2() {
     let world = spread(6, 2).await;
     assert_eq!(levels(&world).await, [("dc".to_owned(), 2, 1), ("rack".to_owned(), 6, 0)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_blobs_are_named() {
+async fn status_lists_keys_of_lost_blobs() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -169,7 +169,7 @@ async fn lost_blobs_are_named() {
 }
 
 #[test]
-fn files_are_counted_to_the_end_though_nobody_waits_so_long() {
+fn census_completes_after_request_is_cancelled() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {

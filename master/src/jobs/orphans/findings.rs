@@ -65,7 +65,7 @@ impl Findings {
         let mut found = Self { place, misplaced: Vec::new(), orphans: Vec::new(), has_unknown: false };
         for chunk in chunks {
             let claim = claim_on(state, place, chunk)?;
-            if claim == Claim::Named {
+            if claim == Claim::Referenced {
                 continue;
             }
             if claim == Claim::Orphan && !is_older {

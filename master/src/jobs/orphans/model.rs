@@ -30,7 +30,7 @@ enum Step {
     Abort(usize),
     Delete(usize),
     /// Adds a chunk of an unknown segment to a node.
-    Plant(u8),
+    AddOrphan(u8),
     /// Adds a chunk of a recorded segment to a node that should not have one.
     Misplace(usize),
     Sweep,
@@ -46,7 +46,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => any::<usize>().prop_map(Step::Commit),
         1 => any::<usize>().prop_map(Step::Abort),
         1 => any::<usize>().prop_map(Step::Delete),
-        1 => (1..=NODES).prop_map(Step::Plant),
+        1 => (1..=NODES).prop_map(Step::AddOrphan),
         1 => any::<usize>().prop_map(Step::Misplace),
         4 => Just(Step::Sweep),
         2 => Just(Step::Collect),
@@ -64,7 +64,7 @@ struct Model {
 }
 
 impl Model {
-    async fn take(mut self, step: &Step) -> Self {
+    async fn apply(mut self, step: &Step) -> Self {
         self.sequence += 1;
         match step {
             Step::OpenSession => self.sessions.push(self.world.session().await),
@@ -86,7 +86,7 @@ impl Model {
                 let session = self.sessions[0];
                 self.world.delete(session, self.sequence, &key).await.unwrap();
             }
-            Step::Plant(node) => {
+            Step::AddOrphan(node) => {
                 self.world.nodes.with(*node, |node| node.sealed.insert(SegmentId::generate(), SessionId(u64::MAX)));
             }
             Step::Misplace(which) => self.misplace(*which),
@@ -145,7 +145,7 @@ impl Model {
     }
 
     /// Ends every session and runs all jobs until they are idle.
-    async fn rest(&mut self) {
+    async fn run_until_idle(&mut self) {
         for session in std::mem::take(&mut self.sessions) {
             self.world.leader.close_session(session).await.unwrap();
         }
@@ -190,7 +190,7 @@ async fn check(steps: &[Step]) {
     let session = world.session().await;
     let mut model = Model { world, sessions: vec![session], written: Vec::new(), keys: Vec::new(), sequence: 0 };
     for step in steps {
-        model = model.take(step).await;
+        model = model.apply(step).await;
         let held = held(&model.world);
         for (segment, nodes) in named(&model.world) {
             let there = held.get(&segment).cloned().unwrap_or_default();
@@ -200,7 +200,7 @@ async fn check(steps: &[Step]) {
             );
         }
     }
-    model.rest().await;
+    model.run_until_idle().await;
     assert_eq!(held(&model.world), named(&model.world), "only referenced chunks should remain");
     let left = [keys::GARBAGE, keys::REVOCATIONS, keys::DELETED, b"job/"].map(|prefix| model.world.count(prefix));
     assert_eq!(left, [0; 4]);

@@ -8,98 +8,105 @@ use tokio::time::Instant;
 /// Delay before retrying a node whose listing failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of nodes per pass. With more, each node's page would be too small to justify a request.
-const PASS_NODES_LIMIT: usize = 32;
+const MAX_NODES_PER_PASS: usize = 32;
 
 /// Decides which nodes to sweep next. Each node is due once per period, and immediately after a restart, because its
 /// data may have been restored from elsewhere.
 #[derive(Debug)]
 pub(super) struct SweepPlan {
     period: Duration,
-    swept: HashMap<NodeId, Swept>,
-    put_off: HashMap<NodeId, Instant>,
-    begun: Pass,
+    swept: HashMap<NodeId, LastSweep>,
+    postponed: HashMap<NodeId, Instant>,
+    current: SweepPass,
 }
 
 /// A group of nodes that are swept together, from the first segment to the last.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Pass {
+pub(super) struct SweepPass {
     pub(super) nodes: Vec<Node>,
     /// The last segment swept so far, or `None` at the start.
     pub(super) after: Option<SegmentId>,
 }
 
 #[derive(Debug)]
-struct Swept {
-    life: (IncarnationId, BootId),
+struct LastSweep {
+    process_identity: (IncarnationId, BootId),
     due: Instant,
 }
 
 impl SweepPlan {
     pub(super) fn new(period: Duration) -> Self {
-        Self { period, swept: HashMap::new(), put_off: HashMap::new(), begun: Pass::default() }
+        Self { period, swept: HashMap::new(), postponed: HashMap::new(), current: SweepPass::default() }
     }
 
     /// Returns the current pass, limited to the nodes that are still due and have not restarted. If none remain,
     /// returns a new pass of the first due nodes, or `None` if no node is due.
-    pub(super) fn next(&self, nodes: &[Node], now: Instant) -> Option<Pass> {
+    pub(super) fn next(&self, nodes: &[Node], now: Instant) -> Option<SweepPass> {
         let due = || nodes.iter().filter(|node| self.is_due(node, now));
-        let is_begun =
-            |node: &&Node| self.begun.nodes.iter().any(|begun| begun.id == node.id && life(begun) == life(node));
-        let begun = Pass { nodes: due().filter(is_begun).cloned().collect(), after: self.begun.after };
-        if !begun.nodes.is_empty() {
-            return Some(begun);
+        let is_begun = |node: &&Node| {
+            self.current
+                .nodes
+                .iter()
+                .any(|current| current.id == node.id && process_identity(current) == process_identity(node))
+        };
+        let current = SweepPass { nodes: due().filter(is_begun).cloned().collect(), after: self.current.after };
+        if !current.nodes.is_empty() {
+            return Some(current);
         }
-        let nodes: Vec<Node> = due().take(PASS_NODES_LIMIT).cloned().collect();
-        (!nodes.is_empty()).then_some(Pass { nodes, after: None })
+        let nodes: Vec<Node> = due().take(MAX_NODES_PER_PASS).cloned().collect();
+        (!nodes.is_empty()).then_some(SweepPass { nodes, after: None })
     }
 
     fn is_due(&self, node: &Node, now: Instant) -> bool {
-        let is_put_off = self.put_off.get(&node.id).is_some_and(|until| now < *until);
-        let is_swept = self.swept.get(&node.id).is_some_and(|swept| swept.life == life(node) && now < swept.due);
+        let is_put_off = self.postponed.get(&node.id).is_some_and(|until| now < *until);
+        let is_swept = self
+            .swept
+            .get(&node.id)
+            .is_some_and(|swept| swept.process_identity == process_identity(node) && now < swept.due);
         !is_put_off && !is_swept
     }
 
     /// Records the position of an unfinished pass.
-    pub(super) fn reached(&mut self, pass: Pass) {
-        self.begun = pass;
+    pub(super) fn set_position(&mut self, pass: SweepPass) {
+        self.current = pass;
     }
 
     /// Records that the node's whole inventory has been swept.
-    pub(super) fn done(&mut self, node: &Node, now: Instant) {
-        self.swept.insert(node.id, Swept { life: life(node), due: now + self.period });
-        self.put_off.remove(&node.id);
+    pub(super) fn mark_swept(&mut self, node: &Node, now: Instant) {
+        self.swept.insert(node.id, LastSweep { process_identity: process_identity(node), due: now + self.period });
+        self.postponed.remove(&node.id);
         self.leave_pass(node.id);
     }
 
     /// Brings the next pass over a swept node forward to `due`.
-    pub(super) fn due_by(&mut self, node: NodeId, due: Instant) {
+    pub(super) fn reschedule_by(&mut self, node: NodeId, due: Instant) {
         if let Some(swept) = self.swept.get_mut(&node) {
             swept.due = swept.due.min(due);
         }
     }
 
     /// Postpones a node whose listing failed.
-    pub(super) fn failed(&mut self, node: NodeId, now: Instant) {
-        self.put_off.insert(node, now + RETRY_AFTER);
+    pub(super) fn postpone(&mut self, node: NodeId, now: Instant) {
+        self.postponed.insert(node, now + RETRY_AFTER);
     }
 
     /// Makes a node due immediately, starting from its first segment.
-    pub(super) fn again(&mut self, node: NodeId) {
+    pub(super) fn make_due(&mut self, node: NodeId) {
         self.swept.remove(&node);
         self.leave_pass(node);
     }
 
     /// Makes every node due immediately, starting from its first segment.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn restart(&mut self) {
         *self = Self::new(self.period);
     }
 
     fn leave_pass(&mut self, node: NodeId) {
-        self.begun.nodes.retain(|begun| begun.id != node);
+        self.current.nodes.retain(|current| current.id != node);
     }
 }
 
-fn life(node: &Node) -> (IncarnationId, BootId) {
+fn process_identity(node: &Node) -> (IncarnationId, BootId) {
     (node.incarnation, node.boot)
 }
 
@@ -111,7 +118,7 @@ mod tests {
     use cairn_proto::records::Node;
     use tokio::time::Instant;
 
-    use super::{PASS_NODES_LIMIT, Pass, RETRY_AFTER, SweepPlan};
+    use super::{MAX_NODES_PER_PASS, RETRY_AFTER, SweepPass, SweepPlan};
     use crate::fakes::node_record;
 
     const PERIOD: Duration = Duration::from_hours(1);
@@ -125,55 +132,56 @@ mod tests {
         }
     }
 
-    fn new_pass(nodes: &[Node]) -> Pass {
-        Pass { nodes: nodes.to_vec(), after: None }
+    fn new_pass(nodes: &[Node]) -> SweepPass {
+        SweepPass { nodes: nodes.to_vec(), after: None }
     }
 
-    fn begun_pass(nodes: &[Node]) -> Pass {
-        Pass { nodes: nodes.to_vec(), after: Some(SegmentId::from_bytes([7; 16])) }
+    fn running_pass(nodes: &[Node]) -> SweepPass {
+        SweepPass { nodes: nodes.to_vec(), after: Some(SegmentId::from_bytes([7; 16])) }
     }
 
     #[test]
-    fn each_node_is_due_once_in_a_period() {
+    fn each_node_is_due_once_per_period() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes)));
-        plan.reached(begun_pass(&nodes));
+        plan.set_position(running_pass(&nodes));
         for node in &nodes {
-            plan.done(node, now);
+            plan.mark_swept(node, now);
         }
         assert_eq!(plan.next(&nodes, now), None);
         assert_eq!(plan.next(&nodes, now + PERIOD), Some(new_pass(&nodes)));
-        plan.again(nodes[1].id);
+        plan.make_due(nodes[1].id);
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[1..])));
-        plan.begin_anew();
+        plan.restart();
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes)));
     }
 
     #[test]
     fn nodes_beyond_the_limit_get_the_next_pass() {
-        let nodes: Vec<Node> = (1..).take(PASS_NODES_LIMIT + 2).map(node).collect();
-        let (mut plan, now, (first, rest)) = (SweepPlan::new(PERIOD), Instant::now(), nodes.split_at(PASS_NODES_LIMIT));
+        let nodes: Vec<Node> = (1..).take(MAX_NODES_PER_PASS + 2).map(node).collect();
+        let (mut plan, now, (first, rest)) =
+            (SweepPlan::new(PERIOD), Instant::now(), nodes.split_at(MAX_NODES_PER_PASS));
         assert_eq!(plan.next(&nodes, now), Some(new_pass(first)));
         for node in first {
-            plan.done(node, now);
+            plan.mark_swept(node, now);
         }
         assert_eq!(plan.next(&nodes, now), Some(new_pass(rest)));
     }
 
     #[test]
-    fn a_node_that_joins_or_restarts_during_a_pass_begins_at_its_first_segment() {
+    fn node_that_joins_during_a_pass_starts_from_first_segment() {
         let (mut plan, now) = (SweepPlan::new(PERIOD), Instant::now());
-        plan.reached(begun_pass(&[node(2), node(3)]));
+        plan.set_position(running_pass(&[node(2), node(3)]));
         let nodes = [node(1), Node { boot: BootId::from_bytes([2; 16]), ..node(2) }, node(3)];
-        assert_eq!(plan.next(&nodes, now), Some(begun_pass(&nodes[2..])));
-        plan.done(&nodes[2], now);
+        assert_eq!(plan.next(&nodes, now), Some(running_pass(&nodes[2..])));
+        plan.mark_swept(&nodes[2], now);
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[..2])));
     }
 
     #[test]
-    fn a_node_that_comes_back_is_due_at_once() {
+    fn restarted_node_is_due_immediately() {
         let (mut plan, now) = (SweepPlan::new(PERIOD), Instant::now());
-        plan.done(&node(1), now);
+        plan.mark_swept(&node(1), now);
         let restarted = Node { boot: BootId::from_bytes([2; 16]), ..node(1) };
         assert!(plan.next(&[restarted], now).is_some());
         let wiped = Node { incarnation: IncarnationId::from_bytes([2; 16]), ..node(1) };
@@ -181,9 +189,9 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_fails_holds_up_no_other() {
+    fn failed_node_does_not_delay_others() {
         let (mut plan, now, nodes) = (SweepPlan::new(PERIOD), Instant::now(), [node(1), node(2)]);
-        plan.failed(nodes[0].id, now);
+        plan.postpone(nodes[0].id, now);
         assert_eq!(plan.next(&nodes, now), Some(new_pass(&nodes[1..])));
         assert_eq!(plan.next(&nodes, now + RETRY_AFTER), Some(new_pass(&nodes)));
     }

@@ -14,14 +14,14 @@ use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
 /// Adds a sealed chunk of an unknown segment to a node.
-fn plant(world: &World, number: u8, session: SessionId) -> SegmentId {
+fn add_orphan(world: &World, number: u8, session: SessionId) -> SegmentId {
     let id = SegmentId::generate();
     world.nodes.with(number, |node| node.sealed.insert(id, session));
     id
 }
 
-/// Like [`plant`], with a fixed segment id so that the listing order is known.
-fn plant_at(world: &World, number: u8, id: u8) -> SegmentId {
+/// Like [`add_orphan`], with a fixed segment id so that the listing order is known.
+fn add_orphan_at(world: &World, number: u8, id: u8) -> SegmentId {
     let id = SegmentId::from_bytes([id; 16]);
     world.nodes.with(number, |node| node.sealed.insert(id, SessionId(999)));
     id
@@ -36,7 +36,7 @@ async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
     let world = World::new(6).await;
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
-    let orphans: Vec<SegmentId> = (1..=6).map(|node| plant(&world, node, SessionId(999))).collect();
+    let orphans: Vec<SegmentId> = (1..=6).map(|node| add_orphan(&world, node, SessionId(999))).collect();
     world.sweep().await;
     assert!(orphans.iter().all(|orphan| world.nodes.holders(*orphan) == 0));
     assert_eq!((world.nodes.holders(named), world.count(keys::GARBAGE)), (6, 0));
@@ -61,7 +61,7 @@ async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_status_is_provisional_until_a_restarted_node_is_compared_and_refilled() {
+async fn status_is_provisional_until_restarted_node_is_swept_and_repaired() {
     let world = World::new(6).await;
     let lost = segment(&world.put(world.session().await, 1, "a").await);
     let world = world.elect_again().await;
@@ -86,7 +86,7 @@ async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 20_000);
-    let (open, aborted) = (segment(&request), plant(&world, 2, session));
+    let (open, aborted) = (segment(&request), add_orphan(&world, 2, session));
     let mut command = Command::new();
     command.put(keys::aborted(session, aborted), encode(&crate::records::GarbageRecord::default()));
     world.store.commit(Epoch(1), command).await.unwrap();
@@ -98,7 +98,7 @@ async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_was_committed_without_this_node_goes_though_its_session_lives() {
+async fn sweep_deletes_surplus_chunk_of_a_live_session() {
     let world = World::new(7).await;
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
@@ -112,9 +112,9 @@ async fn a_chunk_that_was_committed_without_this_node_goes_though_its_session_li
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_is_being_rebuilt_stays() {
+async fn sweep_keeps_rebuild_target() {
     let world = World::new(6).await;
-    let rebuilt = plant(&world, 3, SessionId(u64::MAX));
+    let rebuilt = add_orphan(&world, 3, SessionId(u64::MAX));
     let place =
         ChunkPlace { node: NodeId::from_bytes([3; 16]), incarnation: world.nodes.with(3, |node| node.incarnation) };
     let record = RepairRecord { chunks: vec![1], target: Some(place_record(place)), ..RepairRecord::default() };
@@ -131,7 +131,7 @@ async fn a_chunk_that_is_being_rebuilt_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_round_reads_the_records_for_all_nodes() {
+async fn one_round_sweeps_all_nodes() {
     let world = World::new(6).await;
     let id = segment(&world.put(world.session().await, 1, "a").await);
     for node in [1, 6] {
@@ -144,7 +144,7 @@ async fn one_round_reads_the_records_for_all_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_lost_its_last_chunks_stays_in_the_pass() {
+async fn sweep_finds_absent_chunks_on_an_empty_node() {
     let world = World::new(6).await;
     let (session, mut ids) = (world.session().await, Vec::new());
     for sequence in 1..=5 {
@@ -157,14 +157,14 @@ async fn a_node_that_has_lost_its_last_chunks_stays_in_the_pass() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_master_goes_on_where_the_sweep_was() {
+async fn sweep_resumes_after_election() {
     let world = World::new(3).await;
-    let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| plant_at(&world, node, id));
+    let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| add_orphan_at(&world, node, id));
     // Fake nodes list two chunks per page, so the first range ends at 20.
     assert!(world.leader.orphan_sweep().unwrap().round().await.unwrap());
     assert_eq!((world.count(b"job/"), world.count(keys::GARBAGE)), (1, 3));
     let world = world.elect_again().await;
-    let passed = [1, 2, 3].map(|node| plant_at(&world, node, node));
+    let passed = [1, 2, 3].map(|node| add_orphan_at(&world, node, node));
     world.sweep().await;
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [0; 5]);
     assert_eq!(
@@ -176,9 +176,9 @@ async fn the_next_master_goes_on_where_the_sweep_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_of_one_node_leaves_the_nodes_behind_it_due() {
+async fn resumed_sweep_covers_nodes_after_the_recorded_node() {
     let world = World::new(3).await;
-    let orphans = [(1, 30), (2, 10), (2, 31), (3, 11)].map(|(node, id)| plant_at(&world, node, id));
+    let orphans = [(1, 30), (2, 10), (2, 31), (3, 11)].map(|(node, id)| add_orphan_at(&world, node, id));
     let (node, after) = (NodeId::from_bytes([2; 16]).to_wire(), SegmentId::from_bytes([20; 16]).to_wire());
     let mut command = Command::new();
     command.put(keys::ORPHAN_SWEEP, encode(&SweepRecord { node, after, further_nodes: Vec::new() }));
@@ -188,9 +188,9 @@ async fn a_record_of_one_node_leaves_the_nodes_behind_it_due() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_answer_is_swept_when_it_is_back() {
+async fn unresponsive_node_is_swept_when_it_returns() {
     let world = World::new(3).await;
-    let orphans = [1, 2, 3].map(|node| plant(&world, node, SessionId(999)));
+    let orphans = [1, 2, 3].map(|node| add_orphan(&world, node, SessionId(999)));
     world.nodes.with(1, |node| node.up = false);
     let mut job = world.leader.orphan_sweep().unwrap();
     while job.round().await.unwrap() {}
@@ -205,11 +205,11 @@ async fn a_node_that_does_not_answer_is_swept_when_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_period_passes_between_two_rounds() {
+async fn sweep_repeats_after_its_period() {
     let world = World::new(2).await;
     let mut job = world.leader.orphan_sweep().unwrap();
     while job.round().await.unwrap() {}
-    plant(&world, 1, SessionId(999));
+    add_orphan(&world, 1, SessionId(999));
     assert!(!job.round().await.unwrap());
     tokio::time::advance(Duration::from_hours(24)).await;
     world.hear_nodes().await;

@@ -3,19 +3,20 @@ use std::collections::BTreeMap;
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::{ChunkPlace, Segment};
 
-use crate::scheduler::{Candidate, is_spread_as_well};
+use crate::jobs::repair::ChunkMove;
+use crate::scheduler::{Candidate, preserves_spread};
 
 /// The fill level of a full node. Fill levels are measured in parts per million.
-const WHOLE: u128 = 1_000_000;
+const FULL_PPM: u128 = 1_000_000;
 /// Rebalancing starts when the fill levels of the fullest and the emptiest node differ by more than this.
 const START_GAP: u64 = 50_000;
 /// Rebalancing stops at this difference. The hysteresis keeps normal writes and deletions from restarting it.
 const STOP_GAP: u64 = 25_000;
 /// A reported fill level must change by more than this to trigger a new scan.
-const REPORTED_STEP: u64 = 5_000;
+const MIN_REPORTED_CHANGE: u64 = 5_000;
 
 fn fill_level(bytes: u64, limit_bytes: u64) -> u64 {
-    u64::try_from(u128::from(bytes) * WHOLE / u128::from(limit_bytes.max(1))).unwrap_or(u64::MAX)
+    u64::try_from(u128::from(bytes) * FULL_PPM / u128::from(limit_bytes.max(1))).unwrap_or(u64::MAX)
 }
 
 /// The fill levels that the nodes report. Reports lag behind deletions, so they are only used to decide when to scan
@@ -32,13 +33,13 @@ impl ReportedFills {
     /// Returns true if the set of nodes changed or a node's fill level changed noticeably.
     pub(super) fn differ_from(&self, earlier: &Self) -> bool {
         let mut pairs = self.0.values().zip(earlier.0.values());
-        !self.0.keys().eq(earlier.0.keys()) || pairs.any(|(now, then)| now.abs_diff(*then) > REPORTED_STEP)
+        !self.0.keys().eq(earlier.0.keys()) || pairs.any(|(now, then)| now.abs_diff(*then) > MIN_REPORTED_CHANGE)
     }
 }
 
 /// A node that takes part in rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct BalancedNode {
+pub(super) struct NodeFill {
     /// The node's id and incarnation.
     pub(super) place: ChunkPlace,
     /// Total size of the chunks recorded on the node.
@@ -47,7 +48,7 @@ pub(super) struct BalancedNode {
     pub(super) candidate: Candidate,
 }
 
-impl BalancedNode {
+impl NodeFill {
     /// Returns the fill level that the node would have with `bytes` stored, in parts per million.
     fn fill_with(&self, bytes: u64) -> u64 {
         fill_level(bytes, self.candidate.limit_bytes)
@@ -58,59 +59,50 @@ impl BalancedNode {
     }
 }
 
-/// A planned move of one chunk from a fuller node to an emptier one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::jobs) struct Move {
-    pub(in crate::jobs) chunk: usize,
-    pub(in crate::jobs) from: ChunkPlace,
-    pub(in crate::jobs) to: ChunkPlace,
-    pub(in crate::jobs) length_bytes: u64,
-}
-
 /// The nodes' fill levels as they will be after all planned moves.
 ///
 /// A move never leaves the target fuller than the source, so each move lowers the sum of the squared fill levels.
 /// Therefore rebalancing terminates and never reverses a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Balance(BTreeMap<NodeId, BalancedNode>);
+pub(super) struct Balance(BTreeMap<NodeId, NodeFill>);
 
 impl Balance {
-    pub(super) fn new(nodes: impl IntoIterator<Item = BalancedNode>) -> Self {
+    pub(super) fn new(nodes: impl IntoIterator<Item = NodeFill>) -> Self {
         Self(nodes.into_iter().map(|node| (node.place.node, node)).collect())
     }
 
     /// Returns the difference between the highest and the lowest fill level, in parts per million.
     fn gap(&self) -> u64 {
-        let fills = || self.0.values().map(BalancedNode::fill);
+        let fills = || self.0.values().map(NodeFill::fill);
         fills().max().unwrap_or(0) - fills().min().unwrap_or(0)
     }
 
     /// Returns true if rebalancing should start.
-    pub(super) fn is_uneven(&self) -> bool {
+    pub(super) fn needs_rebalancing(&self) -> bool {
         self.gap() > START_GAP
     }
 
     /// Returns true if rebalancing may stop.
-    pub(super) fn is_even(&self) -> bool {
+    pub(super) fn is_balanced(&self) -> bool {
         self.gap() <= STOP_GAP
     }
 
     /// Chooses the best move for a healthy segment: from its fullest node to the emptiest node that has no chunk of it.
     /// The move must improve the balance and must not worsen the spread over failure domains.
-    pub(super) fn choose(&self, segment: &Segment) -> Option<Move> {
+    pub(super) fn choose(&self, segment: &Segment) -> Option<ChunkMove> {
         let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
         let with_cells = segment.chunks.iter().enumerate().filter(|(_, chunk)| chunk.cells > 0);
-        let mut sources: Vec<(usize, &BalancedNode, u64)> =
+        let mut sources: Vec<(usize, &NodeFill, u64)> =
             with_cells.filter_map(|(index, chunk)| Some((index, self.at(chunk.place?)?, chunk.length_bytes))).collect();
         sources.sort_by_key(|(_, source, _)| std::cmp::Reverse(source.fill()));
-        let has_none = |node: &&BalancedNode| named.iter().all(|place| place.node != node.place.node);
-        let mut targets: Vec<&BalancedNode> = self.0.values().filter(has_none).collect();
+        let has_none = |node: &&NodeFill| named.iter().all(|place| place.node != node.place.node);
+        let mut targets: Vec<&NodeFill> = self.0.values().filter(has_none).collect();
         targets.sort_by_key(|target| target.fill());
         let pairs = sources.iter().flat_map(|source| targets.iter().map(move |target| (source, *target)));
         let mut suitable = pairs.filter(|((_, source, length), target)| {
-            evens_out(source, target, *length) && self.keeps_spread(&named, source.place, target)
+            improves_balance(source, target, *length) && self.keeps_spread(&named, source.place, target)
         });
-        suitable.next().map(|((chunk, source, length_bytes), target)| Move {
+        suitable.next().map(|((chunk, source, length_bytes), target)| ChunkMove {
             chunk: *chunk,
             from: source.place,
             to: target.place,
@@ -119,7 +111,7 @@ impl Balance {
     }
 
     /// Updates the fill levels as if the move had completed.
-    pub(super) fn note(&mut self, moved: &Move) {
+    pub(super) fn apply_move(&mut self, moved: &ChunkMove) {
         if let Some(from) = self.0.get_mut(&moved.from.node) {
             from.held_bytes = from.held_bytes.saturating_sub(moved.length_bytes);
         }
@@ -129,24 +121,24 @@ impl Balance {
         }
     }
 
-    fn at(&self, place: ChunkPlace) -> Option<&BalancedNode> {
+    fn at(&self, place: ChunkPlace) -> Option<&NodeFill> {
         self.0.get(&place.node).filter(|node| node.place == place)
     }
 
     /// Returns true if the move does not worsen the spread over failure domains. Returns false if another chunk is on a
     /// node outside this balance, because that node's locality is unknown here.
-    fn keeps_spread(&self, named: &[ChunkPlace], from: ChunkPlace, target: &BalancedNode) -> bool {
+    fn keeps_spread(&self, named: &[ChunkPlace], from: ChunkPlace, target: &NodeFill) -> bool {
         let others = named.iter().filter(|place| **place != from);
         let others: Option<Vec<&Candidate>> =
             others.map(|place| self.0.get(&place.node).map(|node| &node.candidate)).collect();
         let (Some(others), Some(source)) = (others, self.at(from)) else { return false };
         let with = |one| -> Vec<&Candidate> { others.iter().copied().chain([one]).collect() };
-        is_spread_as_well(&with(&source.candidate), &with(&target.candidate))
+        preserves_spread(&with(&source.candidate), &with(&target.candidate))
     }
 }
 
 /// Returns true if the source is clearly fuller than the target, is not emptier after the move, and the chunk fits.
-fn evens_out(source: &BalancedNode, target: &BalancedNode, length_bytes: u64) -> bool {
+fn improves_balance(source: &NodeFill, target: &NodeFill, length_bytes: u64) -> bool {
     let is_clear = source.fill() > target.fill().saturating_add(STOP_GAP);
     let (left, filled) =
         (source.held_bytes.saturating_sub(length_bytes), target.held_bytes.saturating_add(length_bytes));
@@ -163,7 +155,7 @@ mod tests {
     use proptest::prelude::{Strategy, prop_assert, proptest};
     use proptest::sample::subsequence;
 
-    use super::{Balance, BalancedNode, START_GAP, STOP_GAP};
+    use super::{Balance, NodeFill, START_GAP, STOP_GAP};
     use crate::scheduler::Candidate;
 
     /// Number of chunks per segment in these tests.
@@ -199,7 +191,7 @@ mod tests {
             let free_bytes = limit_bytes.saturating_sub(held_bytes);
             let largest_free_bytes = free_bytes;
             let candidate = Candidate { node, free_bytes, largest_free_bytes, limit_bytes, locality };
-            BalancedNode { place: place(number), held_bytes, candidate }
+            NodeFill { place: place(number), held_bytes, candidate }
         }))
     }
 
@@ -211,7 +203,7 @@ mod tests {
             for segment in segments.iter_mut() {
                 if let Some(chosen) = balance.choose(segment) {
                     segment.chunks[chosen.chunk].place = Some(chosen.to);
-                    balance.note(&chosen);
+                    balance.apply_move(&chosen);
                     moves += 1;
                 }
             }
@@ -240,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn moves_end_keep_the_spread_and_are_never_taken_back((nodes, mut segments) in cluster()) {
+        fn rebalancing_terminates_and_preserves_spread((nodes, mut segments) in cluster()) {
             let mut balance = balance(&nodes, &segments);
             let before: Vec<usize> = segments.iter().map(|segment| datacenters(segment, &nodes)).collect();
             let moves = run(&mut balance, &mut segments);
@@ -254,30 +246,30 @@ mod tests {
         }
 
         #[test]
-        fn nodes_without_domains_end_within_a_few_percent((mut nodes, mut segments) in cluster(), limit in 2u64..4) {
+        fn nodes_without_domains_become_balanced((mut nodes, mut segments) in cluster(), limit in 2u64..4) {
             for node in &mut nodes {
                 *node = (limit * 1_000_000, None);
             }
             let mut balance = balance(&nodes, &segments);
             run(&mut balance, &mut segments);
             prop_assert!(balance.gap() <= STOP_GAP + 2000, "{}", balance.gap());
-            prop_assert!(!balance.is_uneven());
+            prop_assert!(!balance.needs_rebalancing());
         }
     }
 
     #[test]
-    fn small_differences_start_nothing() {
+    fn small_gap_does_not_start_rebalancing() {
         let nodes = [(1_000_000, None), (1_000_000, None)];
         let mut one = balance(&nodes, &[]);
-        assert!(one.is_even() && !one.is_uneven());
+        assert!(one.is_balanced() && !one.needs_rebalancing());
         one.0.get_mut(&place(0).node).unwrap().held_bytes = START_GAP;
-        assert!(!one.is_even() && !one.is_uneven());
+        assert!(!one.is_balanced() && !one.needs_rebalancing());
         one.0.get_mut(&place(0).node).unwrap().held_bytes = START_GAP + 1;
-        assert!(one.is_uneven());
+        assert!(one.needs_rebalancing());
     }
 
     #[test]
-    fn a_chunk_whose_move_would_cost_spread_stays() {
+    fn move_that_worsens_spread_is_not_chosen() {
         let nodes = [(1000, Some(0)), (1000, Some(1)), (1000, Some(2)), (1000, Some(1))];
         let segments = [(); 2].map(|()| segment(&[0, 1, 2], 300));
         let chosen = balance(&nodes, &segments).choose(&segments[0]).unwrap();

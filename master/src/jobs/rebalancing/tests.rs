@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{LOOK_INTERVAL, QUIET_LOOK_INTERVAL};
+use super::{QUIET_SCAN_INTERVAL, SCAN_INTERVAL};
 use crate::fakes::World;
 use crate::keys;
 
@@ -10,7 +10,7 @@ use crate::keys;
 const LIMIT_BYTES: u64 = 600_000;
 const BLOBS: u64 = 60;
 /// Tolerated difference between fill levels, in percent.
-const WITHIN: u64 = 5;
+const MAX_GAP_PERCENT: u64 = 5;
 
 /// Adds a node with a capacity of `LIMIT_BYTES`.
 async fn add(world: &World, number: u8) {
@@ -20,7 +20,7 @@ async fn add(world: &World, number: u8) {
 }
 
 /// Returns a cluster of six nodes with blobs and two empty nodes.
-async fn uneven() -> World {
+async fn unbalanced_cluster() -> World {
     let world = World::new(6).await;
     for number in 1..=6 {
         world.nodes.with(number, |node| node.limit_bytes = LIMIT_BYTES);
@@ -39,13 +39,13 @@ async fn uneven() -> World {
 
 /// Returns a cluster that was balanced at the last scan. By the records it is now unbalanced, but the reported fill
 /// levels have not changed.
-async fn uneven_since_the_last_look() -> World {
-    let world = uneven().await;
+async fn unbalanced_since_last_scan() -> World {
+    let world = unbalanced_cluster().await;
     for limit_bytes in [1000 * LIMIT_BYTES, LIMIT_BYTES] {
         for number in 1..=8 {
             world.nodes.with(number, |node| node.limit_bytes = limit_bytes);
         }
-        assert_eq!(moved_after(&world, LOOK_INTERVAL).await, 0);
+        assert_eq!(moved_after(&world, SCAN_INTERVAL).await, 0);
     }
     world
 }
@@ -58,7 +58,7 @@ async fn moved_after(world: &World, time: Duration) -> usize {
 }
 
 /// Runs rebalancing to completion and returns the number of chunks moved.
-async fn even_out(world: &World) -> usize {
+async fn rebalance(world: &World) -> usize {
     let mut moved = 0;
     // Rebalancing ends with the first pass that moves nothing.
     for _ in 0..20 {
@@ -78,12 +78,12 @@ async fn gap(world: &World) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_are_added_are_filled_from_the_others_and_then_all_stays_still() {
-    let world = uneven().await;
-    assert!(gap(&world).await > WITHIN);
-    assert!(even_out(&world).await > 0);
-    assert!(gap(&world).await <= WITHIN, "{}", gap(&world).await);
-    assert_eq!(even_out(&world).await, 0);
+async fn rebalancing_fills_new_nodes_and_then_stops() {
+    let world = unbalanced_cluster().await;
+    assert!(gap(&world).await > MAX_GAP_PERCENT);
+    assert!(rebalance(&world).await > 0);
+    assert!(gap(&world).await <= MAX_GAP_PERCENT, "{}", gap(&world).await);
+    assert_eq!(rebalance(&world).await, 0);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
     let listed = world.leader.administration().list().await.unwrap();
     assert!(listed.iter().all(|status| status.chunks == status.stored_chunks), "the source chunks should be deleted");
@@ -92,49 +92,49 @@ async fn nodes_that_are_added_are_filled_from_the_others_and_then_all_stays_stil
 
 #[tokio::test(start_paused = true)]
 async fn rebalancing_stop_and_resume_survive_elections() {
-    let world = uneven().await;
+    let world = unbalanced_cluster().await;
     world.leader.rebalancing().set_stopped(true).await.unwrap();
     let world = world.elect_again().await;
     assert!(world.leader.rebalancing().report().unwrap().stopped);
-    assert_eq!(even_out(&world).await, 0);
+    assert_eq!(rebalance(&world).await, 0);
     world.leader.rebalancing().set_stopped(false).await.unwrap();
     assert!(world.leader.rebalancing().round().await.unwrap() > 0);
     let world = world.elect_again().await;
     world.leader.reconstruction().round().await.unwrap();
-    even_out(&world).await;
-    assert!(gap(&world).await <= WITHIN);
+    rebalance(&world).await;
+    assert!(gap(&world).await <= MAX_GAP_PERCENT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn segments_are_rarely_scanned_while_nodes_report_no_change() {
-    let world = uneven_since_the_last_look().await;
+    let world = unbalanced_since_last_scan().await;
     world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 1000);
-    assert_eq!(moved_after(&world, QUIET_LOOK_INTERVAL / 2).await, 0);
-    assert!(moved_after(&world, QUIET_LOOK_INTERVAL / 2).await > 0);
+    assert_eq!(moved_after(&world, QUIET_SCAN_INTERVAL / 2).await, 0);
+    assert!(moved_after(&world, QUIET_SCAN_INTERVAL / 2).await > 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn segments_are_scanned_when_a_node_reports_another_fill() {
-    let world = uneven_since_the_last_look().await;
+async fn segments_are_scanned_when_a_fill_level_changes() {
+    let world = unbalanced_since_last_scan().await;
     world.nodes.with(1, |node| node.used_bytes = LIMIT_BYTES / 100);
-    assert!(moved_after(&world, LOOK_INTERVAL).await > 0);
+    assert!(moved_after(&world, SCAN_INTERVAL).await > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn segments_are_scanned_when_a_node_joins() {
-    let world = uneven_since_the_last_look().await;
+    let world = unbalanced_since_last_scan().await;
     add(&world, 9).await;
-    assert!(moved_after(&world, LOOK_INTERVAL).await > 0);
+    assert!(moved_after(&world, SCAN_INTERVAL).await > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn rebalancing_moves_nothing_while_repairs_are_pending() {
-    let world = uneven().await;
+    let world = unbalanced_cluster().await;
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
     world.hear_nodes().await;
     for number in 7..=8 {
-        world.nodes.with(number, |node| node.fails_rebuilds = true);
+        world.nodes.with(number, |node| node.fail_rebuilds = true);
     }
     world.leader.reconstruction().round().await.unwrap();
     assert!(world.leader.reconstruction().pending() > 0);

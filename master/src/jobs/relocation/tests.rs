@@ -15,14 +15,14 @@ use crate::store::{Command, Epoch, Store};
 const DEAD: Duration = Duration::from_secs(6);
 
 /// A test cluster with one 4+2 file.
-struct Stored {
+struct Fixture {
     world: World,
     segment: SegmentId,
     /// The node of each chunk, followed by the remaining nodes.
     nodes: Vec<u8>,
 }
 
-impl Stored {
+impl Fixture {
     async fn on(count: u8) -> Self {
         let world = World::new(count).await;
         let commit = world.put(world.session().await, 1, "a").await;
@@ -55,7 +55,7 @@ impl Stored {
     }
 
     /// Leaves a copy of chunk 0 as garbage on the first free node, and returns that node.
-    async fn condemn_copy(&self) -> u8 {
+    async fn add_garbage_copy(&self) -> u8 {
         self.world.nodes.copy_chunk(self.segment, self.nodes[0], self.nodes[6]);
         self.write(keys::garbage(self.segment), &garbage_record([self.place(self.nodes[6])])).await;
         self.nodes[6]
@@ -69,9 +69,9 @@ impl Stored {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_state_finds_chunks_that_moved_and_took_each_others_places() {
-    let stored = Stored::on(8).await;
-    let Stored { world, segment, nodes } = &stored;
+async fn sweep_relocates_moved_chunks_after_restore() {
+    let stored = Fixture::on(8).await;
+    let Fixture { world, segment, nodes } = &stored;
     for (from, to) in [(0, 6), (1, 0), (2, 1), (3, 7)] {
         world.nodes.move_chunk(*segment, nodes[from], nodes[to]);
     }
@@ -87,9 +87,9 @@ async fn an_older_state_finds_chunks_that_moved_and_took_each_others_places() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_place_that_another_chunk_has_taken_becomes_a_hole_and_is_repaired() {
-    let stored = Stored::on(6).await;
-    let Stored { world, segment, nodes } = &stored;
+async fn displaced_chunk_becomes_a_hole_and_is_repaired() {
+    let stored = Fixture::on(6).await;
+    let Fixture { world, segment, nodes } = &stored;
     world.nodes.move_chunk(*segment, nodes[1], nodes[0]);
     world.sweep().await;
     assert_eq!(stored.recorded().await[..2], [0, nodes[0]]);
@@ -98,9 +98,9 @@ async fn a_place_that_another_chunk_has_taken_becomes_a_hole_and_is_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_garbage_and_repair_records_delete_no_chunk_that_has_moved_there() {
-    let stored = Stored::on(8).await;
-    let Stored { world, segment, nodes } = &stored;
+async fn stale_garbage_and_repair_records_do_not_delete_moved_chunks() {
+    let stored = Fixture::on(8).await;
+    let Fixture { world, segment, nodes } = &stored;
     world.nodes.move_chunk(*segment, nodes[0], nodes[6]);
     world.nodes.move_chunk(*segment, nodes[1], nodes[7]);
     stored.write(keys::garbage(*segment), &garbage_record([stored.place(nodes[6])])).await;
@@ -114,9 +114,9 @@ async fn stale_garbage_and_repair_records_delete_no_chunk_that_has_moved_there()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_condemned_copy_waits_for_a_silent_holder_and_replaces_a_dead_one() {
-    let stored = Stored::on(7).await;
-    let copy = stored.condemn_copy().await;
+async fn garbage_copy_replaces_chunk_only_once_its_node_is_dead() {
+    let stored = Fixture::on(7).await;
+    let copy = stored.add_garbage_copy().await;
     stored.world.nodes.with(stored.nodes[0], |node| node.up = false);
     stored.collect_after(Duration::ZERO).await;
     assert_eq!((stored.recorded().await[0], stored.has(copy)), (stored.nodes[0], true));
@@ -129,7 +129,7 @@ async fn a_condemned_copy_waits_for_a_silent_holder_and_replaces_a_dead_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_relocated_segment_is_no_longer_counted_as_a_pending_repair() {
-    let stored = Stored::on(7).await;
+    let stored = Fixture::on(7).await;
     let repairs = stored.world.leader.reconstruction();
     stored.world.nodes.move_chunk(stored.segment, stored.nodes[0], stored.nodes[6]);
     stored.world.nodes.with(stored.nodes[0], |node| node.up = false);
@@ -143,10 +143,10 @@ async fn a_relocated_segment_is_no_longer_counted_as_a_pending_repair() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_duplicate_stays_while_another_chunk_is_missing_unless_it_blocks_the_repair() {
+async fn duplicate_in_degraded_segment_is_kept_unless_it_blocks_repair() {
     for (count, is_kept) in [(8, true), (7, false)] {
-        let stored = Stored::on(count).await;
-        let copy = stored.condemn_copy().await;
+        let stored = Fixture::on(count).await;
+        let copy = stored.add_garbage_copy().await;
         stored.world.nodes.with(stored.nodes[1], |node| node.up = false);
         stored.collect_after(DEAD).await;
         assert_eq!(stored.has(copy), is_kept, "{count} nodes");
@@ -157,9 +157,9 @@ async fn a_duplicate_stays_while_another_chunk_is_missing_unless_it_blocks_the_r
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_condemned_copy_replaces_a_damaged_chunk() {
-    let stored = Stored::on(7).await;
-    let copy = stored.condemn_copy().await;
+async fn garbage_copy_replaces_damaged_chunk() {
+    let stored = Fixture::on(7).await;
+    let copy = stored.add_garbage_copy().await;
     stored.world.nodes.with(stored.nodes[0], |node| node.damaged.insert(stored.segment, 0));
     stored.collect_after(Duration::ZERO).await;
     assert_eq!((stored.recorded().await[0], stored.has(copy)), (copy, true));

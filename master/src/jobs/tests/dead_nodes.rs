@@ -17,7 +17,7 @@ const RECORDS: u128 = 3000;
 const SPREAD: u128 = 1000;
 
 #[tokio::test(start_paused = true)]
-async fn garbage_that_waits_for_a_dead_node_does_not_hold_up_what_lies_between_and_behind_it() {
+async fn garbage_on_dead_node_does_not_block_other_garbage() {
     let world = World::new(2).await;
     world.nodes.with(2, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;

@@ -1,6 +1,6 @@
 use cairn_proto::wire::NodeEventKind;
 
-use super::{EventLog, Happening};
+use super::{EventLog, PendingEvent};
 use crate::nodes::health::Stats;
 
 /// Ongoing problems that a node reports in every heartbeat. Only the start and the end of a problem are logged.
@@ -13,16 +13,16 @@ pub(in crate::nodes) struct Conditions {
 impl Conditions {
     /// Extracts the conditions from a node's latest stats.
     pub(in crate::nodes) fn of(stats: &Stats) -> Self {
-        let is_damaged = stats.moving.scrub.unrepaired_chunks > 0 || !stats.moving.scrub.damaged_records.is_empty();
+        let is_damaged = stats.volatile.scrub.unrepaired_chunks > 0 || !stats.volatile.scrub.damaged_records.is_empty();
         Self { is_damaged, refuses_writes: !stats.refusing_writes.is_empty() }
     }
 
     /// Returns the events for conditions that have started or ended but are not in `log` yet.
-    pub(super) fn untold(self, stats: &Stats, log: &EventLog) -> Vec<Happening> {
+    pub(in crate::nodes) fn unlogged_events(self, stats: &Stats, log: &EventLog) -> Vec<PendingEvent> {
         let damage = || {
-            let records = &stats.moving.scrub.damaged_records;
+            let records = &stats.volatile.scrub.damaged_records;
             if records.is_empty() {
-                format!("chunks with missing or corrupt cells: {}", stats.moving.scrub.unrepaired_chunks)
+                format!("chunks with missing or corrupt cells: {}", stats.volatile.scrub.unrepaired_chunks)
             } else {
                 records.clone()
             }
@@ -33,10 +33,10 @@ impl Conditions {
             (self.refuses_writes, NodeEventKind::WritesRefused, NodeEventKind::WritesTaken, &refusal),
         ]
         .into_iter()
-        .filter(|(holds, begun, ended, _)| *holds != log.stands(*begun, *ended))
+        .filter(|(holds, begun, ended, _)| *holds != log.is_ongoing(*begun, *ended))
         .map(
             |(holds, begun, ended, detail)| {
-                if holds { Happening::new(begun, detail()) } else { Happening::new(ended, "") }
+                if holds { PendingEvent::new(begun, detail()) } else { PendingEvent::new(ended, "") }
             },
         )
         .collect()

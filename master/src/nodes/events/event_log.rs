@@ -1,7 +1,7 @@
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{NodeEvent, NodeEventKind};
 
-use super::Happening;
+use super::PendingEvent;
 use crate::failure::StateError;
 use crate::keys;
 use crate::records::NodeEventsRecord;
@@ -29,15 +29,15 @@ impl EventLog {
     pub(in crate::nodes) fn append(
         session: &mut StoreSession,
         node: NodeId,
-        happenings: &[Happening],
+        events: &[PendingEvent],
         at_ms: u64,
     ) -> Result<(), StateError> {
-        if happenings.is_empty() {
+        if events.is_empty() {
             return Ok(());
         }
         let mut log = Self::read(State(session), node)?;
-        for happening in happenings {
-            log.add(happening, at_ms);
+        for event in events {
+            log.add(event, at_ms);
         }
         session.put(keys::node_events(node), encode(&log.0));
         Ok(())
@@ -49,27 +49,27 @@ impl EventLog {
     }
 
     /// Returns true if the log has a `start` event that no `end` event follows.
-    pub(super) fn stands(&self, start: NodeEventKind, end: NodeEventKind) -> bool {
+    pub(super) fn is_ongoing(&self, start: NodeEventKind, end: NodeEventKind) -> bool {
         let last = self.0.events.iter().rev().map(NodeEvent::kind).find(|kind| [start, end].contains(kind));
         last == Some(start)
     }
 
     /// Returns true if the same event is already logged, and no event of another kind has been logged since.
-    pub(super) fn goes_on(&self, happening: &Happening) -> bool {
-        let since = self.0.events.iter().rev().take_while(|event| event.kind() == happening.kind);
-        since.into_iter().any(|event| event.detail == cut(&happening.detail))
+    pub(in crate::nodes) fn is_duplicate(&self, event: &PendingEvent) -> bool {
+        let since = self.0.events.iter().rev().take_while(|logged| logged.kind() == event.kind);
+        since.into_iter().any(|logged| logged.detail == truncate_detail(&event.detail))
     }
 
-    fn add(&mut self, happening: &Happening, at_ms: u64) {
+    fn add(&mut self, event: &PendingEvent, at_ms: u64) {
         let events = &mut self.0.events;
         let excess = (events.len() + 1).saturating_sub(EVENTS_LIMIT);
         events.drain(..excess);
-        let (kind, detail) = (happening.kind.into(), cut(&happening.detail).to_owned());
+        let (kind, detail) = (event.kind.into(), truncate_detail(&event.detail).to_owned());
         events.push(NodeEvent { at_ms, kind, detail });
     }
 }
 
-fn cut(detail: &str) -> &str {
+fn truncate_detail(detail: &str) -> &str {
     &detail[..detail.floor_char_boundary(DETAIL_LIMIT_BYTES)]
 }
 
@@ -77,13 +77,13 @@ fn cut(detail: &str) -> &str {
 mod tests {
     use cairn_proto::wire::NodeEventKind;
 
-    use super::{DETAIL_LIMIT_BYTES, EVENTS_LIMIT, EventLog, Happening};
+    use super::{DETAIL_LIMIT_BYTES, EVENTS_LIMIT, EventLog, PendingEvent};
 
     #[test]
-    fn the_oldest_go_and_no_detail_is_long() {
+    fn log_drops_oldest_events_and_truncates_details() {
         let mut log = EventLog::default();
         for number in 0..100 {
-            log.add(&Happening::new(NodeEventKind::Missed, "ä".repeat(number)), number as u64);
+            log.add(&PendingEvent::new(NodeEventKind::Missed, "ä".repeat(number)), number as u64);
         }
         let events = log.into_events();
         assert_eq!((events.len(), events[0].at_ms), (EVENTS_LIMIT, 100 - EVENTS_LIMIT as u64));
@@ -91,14 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn event_stands_until_its_counterpart_is_logged() {
+    fn condition_is_ongoing_until_its_end_is_logged() {
         let mut log = EventLog::default();
-        let stands = |log: &EventLog| log.stands(NodeEventKind::Damaged, NodeEventKind::Repaired);
-        assert!(!stands(&log));
-        log.add(&Happening::new(NodeEventKind::Damaged, ""), 1);
-        log.add(&Happening::new(NodeEventKind::Missed, ""), 2);
-        assert!(stands(&log));
-        log.add(&Happening::new(NodeEventKind::Repaired, ""), 3);
-        assert!(!stands(&log));
+        let is_ongoing = |log: &EventLog| log.is_ongoing(NodeEventKind::Damaged, NodeEventKind::Repaired);
+        assert!(!is_ongoing(&log));
+        log.add(&PendingEvent::new(NodeEventKind::Damaged, ""), 1);
+        log.add(&PendingEvent::new(NodeEventKind::Missed, ""), 2);
+        assert!(is_ongoing(&log));
+        log.add(&PendingEvent::new(NodeEventKind::Repaired, ""), 3);
+        assert!(!is_ongoing(&log));
     }
 }

@@ -27,7 +27,7 @@ async fn after(world: &World, seconds: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_dies_and_comes_back_leaves_a_trace_that_elections_neither_lose_nor_lengthen() {
+async fn election_neither_loses_nor_duplicates_events() {
     let world = World::new(2).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 3).await;
@@ -49,7 +49,7 @@ async fn a_node_that_dies_and_comes_back_leaves_a_trace_that_elections_neither_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_node_that_answers_again_is_back_although_it_never_died() {
+async fn recovery_of_suspect_node_is_logged() {
     let world = World::new(1).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 3).await;
@@ -59,7 +59,7 @@ async fn a_silent_node_that_answers_again_is_back_although_it_never_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_was_announced_and_data_that_was_lost_are_told() {
+async fn planned_stop_and_data_loss_are_logged() {
     let world = World::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(1))).await.unwrap();
@@ -121,7 +121,7 @@ async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damage_and_refused_writes_are_told_when_they_begin_and_when_they_end() {
+async fn start_and_end_of_conditions_are_logged() {
     let world = World::new(1).await;
     let segment = SegmentId::generate();
     world.nodes.with(1, |node| {
@@ -145,7 +145,7 @@ async fn damage_and_refused_writes_are_told_when_they_begin_and_when_they_end() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_fills_up_and_is_cleared_all_the_time_is_noted_seldom_and_its_log_stays_short() {
+async fn flapping_condition_is_rate_limited_and_log_is_bounded() {
     let world = World::new(1).await;
     after(&world, 11).await;
     for second in 0..20 {
@@ -161,7 +161,7 @@ async fn a_node_that_fills_up_and_is_cleared_all_the_time_is_noted_seldom_and_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_answers_before_it_has_joined_is_back_once() {
+async fn restart_is_logged_once_if_heartbeat_precedes_join() {
     let world = World::new(1).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 6).await;

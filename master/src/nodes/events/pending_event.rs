@@ -6,71 +6,75 @@ use cairn_proto::wire::{NodeEventKind, NodeState};
 
 /// A node event that has no timestamp yet, because it has not been appended to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::nodes) struct Happening {
+pub(in crate::nodes) struct PendingEvent {
     pub(super) kind: NodeEventKind,
     pub(super) detail: String,
 }
 
-impl Happening {
-    pub(super) fn new(kind: NodeEventKind, detail: impl Into<String>) -> Self {
+impl PendingEvent {
+    pub(in crate::nodes) fn new(kind: NodeEventKind, detail: impl Into<String>) -> Self {
         Self { kind, detail: detail.into() }
     }
 }
 
 /// In-memory facts about a node that determine which events a change of its record produces.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::nodes) struct Heard {
+pub(in crate::nodes) struct EventContext {
     /// The node has announced its shutdown.
-    pub(in crate::nodes) leaving: bool,
+    pub(in crate::nodes) stopping: bool,
     /// A restarted process responds but has not joined yet. Its join will log the node's return.
     pub(in crate::nodes) joins_soon: bool,
 }
 
 /// Returns the events for a change of a node's record. `before` is `None` for a new node.
-pub(in crate::nodes) fn happenings(before: Option<&Node>, after: &Node, heard: Heard) -> Vec<Happening> {
+pub(in crate::nodes) fn events_for_change(
+    before: Option<&Node>,
+    after: &Node,
+    context: EventContext,
+) -> Vec<PendingEvent> {
     let Some(before) = before else {
-        return vec![Happening::new(NodeEventKind::Joined, format!("registered at {}", after.address))];
+        return vec![PendingEvent::new(NodeEventKind::Joined, format!("registered at {}", after.address))];
     };
-    let is_next_life = before.boot != after.boot || before.incarnation != after.incarnation;
-    let life = is_next_life.then(|| next_life(before, after));
+    let has_restarted = before.boot != after.boot || before.incarnation != after.incarnation;
+    let restart = has_restarted.then(|| restart_event(before, after));
     let intent = (before.intended_state != after.intended_state || before.maintenance != after.maintenance)
-        .then(|| intended(before, after));
-    let state = (!is_next_life && before.state != after.state).then(|| state_changed(before, after, heard)).flatten();
-    [life, intent, state].into_iter().flatten().collect()
+        .then(|| intent_event(before, after));
+    let state = (!has_restarted && before.state != after.state).then(|| state_event(before, after, context)).flatten();
+    [restart, intent, state].into_iter().flatten().collect()
 }
 
-fn next_life(before: &Node, after: &Node) -> Happening {
+fn restart_event(before: &Node, after: &Node) -> PendingEvent {
     let place = if before.address == after.address {
         String::new()
     } else {
         format!("; address changed from {} to {}", before.address, after.address)
     };
     if before.incarnation == after.incarnation {
-        Happening::new(NodeEventKind::Back, format!("restarted{place}"))
+        PendingEvent::new(NodeEventKind::Back, format!("restarted{place}"))
     } else {
-        Happening::new(NodeEventKind::NewData, format!("restarted without its previous data{place}"))
+        PendingEvent::new(NodeEventKind::NewData, format!("restarted without its previous data{place}"))
     }
 }
 
-fn intended(before: &Node, after: &Node) -> Happening {
+fn intent_event(before: &Node, after: &Node) -> PendingEvent {
     match after.intended_state {
-        NodeState::ReadOnly => Happening::new(NodeEventKind::ReadOnly, ""),
+        NodeState::ReadOnly => PendingEvent::new(NodeEventKind::ReadOnly, ""),
         NodeState::Draining => {
             let size = ByteSize::b(after.drained_from_bytes).display().iec();
-            Happening::new(NodeEventKind::Draining, format!("{size} to move to other nodes"))
+            PendingEvent::new(NodeEventKind::Draining, format!("{size} to move to other nodes"))
         }
-        NodeState::Removed => Happening::new(NodeEventKind::Removed, ""),
+        NodeState::Removed => PendingEvent::new(NodeEventKind::Removed, ""),
         NodeState::Maintenance => {
             let maintenance = after.maintenance.unwrap_or_default();
             let by = if maintenance.until_joined { "planned stop, " } else { "" };
             let duration = Duration::from_millis(maintenance.duration_ms);
-            Happening::new(NodeEventKind::Maintenance, format!("{by}for up to {duration:?}"))
+            PendingEvent::new(NodeEventKind::Maintenance, format!("{by}for up to {duration:?}"))
         }
-        _ => Happening::new(NodeEventKind::InService, over(before.intended_state)),
+        _ => PendingEvent::new(NodeEventKind::InService, return_to_service_detail(before.intended_state)),
     }
 }
 
-fn over(before: NodeState) -> &'static str {
+fn return_to_service_detail(before: NodeState) -> &'static str {
     match before {
         NodeState::Maintenance => "maintenance ended",
         NodeState::Draining => "drain cancelled",
@@ -80,17 +84,19 @@ fn over(before: NodeState) -> &'static str {
     }
 }
 
-fn state_changed(before: &Node, after: &Node, heard: Heard) -> Option<Happening> {
+fn state_event(before: &Node, after: &Node, context: EventContext) -> Option<PendingEvent> {
     match (before.state, after.state) {
-        (_, NodeState::Suspect) if heard.leaving => {
-            Some(Happening::new(NodeEventKind::Stopping, "shutdown announced by the node"))
+        (_, NodeState::Suspect) if context.stopping => {
+            Some(PendingEvent::new(NodeEventKind::Stopping, "shutdown announced by the node"))
         }
-        (_, NodeState::Suspect) => Some(Happening::new(NodeEventKind::Missed, "not responding to heartbeats")),
-        (_, NodeState::Dead) => Some(Happening::new(NodeEventKind::Dead, "no response within the node_dead timeout")),
+        (_, NodeState::Suspect) => Some(PendingEvent::new(NodeEventKind::Missed, "not responding to heartbeats")),
+        (_, NodeState::Dead) => {
+            Some(PendingEvent::new(NodeEventKind::Dead, "no response within the node_dead timeout"))
+        }
         // A removal is already logged as a change of the intended state.
         (_, NodeState::Removed) => None,
-        (NodeState::Suspect | NodeState::Dead, _) if !heard.joins_soon => {
-            Some(Happening::new(NodeEventKind::Back, "responding to heartbeats again"))
+        (NodeState::Suspect | NodeState::Dead, _) if !context.joins_soon => {
+            Some(PendingEvent::new(NodeEventKind::Back, "responding to heartbeats again"))
         }
         _ => None,
     }
@@ -102,15 +108,15 @@ mod tests {
     use cairn_proto::records::Node;
     use cairn_proto::wire::{Maintenance, NodeEventKind, NodeState};
 
-    use super::{Heard, happenings};
+    use super::{EventContext, events_for_change};
     use crate::fakes::node_record;
 
     fn kinds(before: &Node, after: &Node) -> Vec<NodeEventKind> {
-        happenings(Some(before), after, Heard::default()).into_iter().map(|happening| happening.kind).collect()
+        events_for_change(Some(before), after, EventContext::default()).into_iter().map(|event| event.kind).collect()
     }
 
     #[test]
-    fn silence_and_its_end_are_told_once_each() {
+    fn each_state_change_emits_one_event() {
         let active = node_record();
         let in_state = |state| Node { state, ..active.clone() };
         let (suspect, dead) = (in_state(NodeState::Suspect), in_state(NodeState::Dead));
@@ -118,13 +124,17 @@ mod tests {
         assert_eq!(kinds(&suspect, &dead), [NodeEventKind::Dead]);
         assert_eq!(kinds(&dead, &active), [NodeEventKind::Back]);
         assert_eq!(kinds(&active, &active), []);
-        let said = happenings(Some(&active), &suspect, Heard { leaving: true, ..Heard::default() });
+        let said =
+            events_for_change(Some(&active), &suspect, EventContext { stopping: true, ..EventContext::default() });
         assert_eq!(said[0].kind, NodeEventKind::Stopping);
-        assert_eq!(happenings(Some(&dead), &active, Heard { joins_soon: true, ..Heard::default() }), []);
+        assert_eq!(
+            events_for_change(Some(&dead), &active, EventContext { joins_soon: true, ..EventContext::default() }),
+            []
+        );
     }
 
     #[test]
-    fn a_new_life_tells_where_it_is_and_what_it_lost() {
+    fn restart_event_reports_new_address_and_data_loss() {
         let mut dead = node_record();
         dead.state = NodeState::Dead;
         let moved = Node {
@@ -133,7 +143,7 @@ mod tests {
             state: NodeState::Active,
             ..dead.clone()
         };
-        let told = happenings(Some(&dead), &moved, Heard::default());
+        let told = events_for_change(Some(&dead), &moved, EventContext::default());
         assert_eq!((told.len(), told[0].kind), (1, NodeEventKind::Back));
         assert!(told[0].detail.contains("from 127.0.0.1:7101 to 127.0.0.1:7999"), "{}", told[0].detail);
         let wiped = Node { incarnation: IncarnationId::generate(), ..moved };
@@ -149,7 +159,7 @@ mod tests {
         assert_eq!(kinds(&draining, &active), [NodeEventKind::InService]);
         let maintenance = Some(Maintenance { duration_ms: 1000, until_ms: 5, until_joined: true });
         let away = Node { intended_state: NodeState::Maintenance, maintenance, ..active.clone() };
-        let told = happenings(Some(&active), &away, Heard::default());
+        let told = events_for_change(Some(&active), &away, EventContext::default());
         assert_eq!((told[0].kind, told[0].detail.as_str()), (NodeEventKind::Maintenance, "planned stop, for up to 1s"));
         let back = Node { boot: BootId::generate(), ..active };
         assert_eq!(kinds(&away, &back), [NodeEventKind::Back, NodeEventKind::InService]);

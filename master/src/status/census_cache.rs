@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::Domains;
-use super::census::{Census, take_census};
+use super::census::{Census, compute_census};
 use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::ledger::Ledger;
@@ -18,11 +18,11 @@ use crate::state::State;
 
 /// Minimum pause between censuses, as a multiple of the last one's duration. Counting thus uses at most a fifth of one
 /// thread.
-const PAUSE_PER_COST: u32 = 4;
+const PAUSE_FACTOR: u32 = 4;
 /// If the last census took longer than this, requests get the cached result while a new census runs in the background.
-const WAITED_FOR: Duration = Duration::from_millis(250);
+const BACKGROUND_THRESHOLD: Duration = Duration::from_millis(250);
 /// Maximum time that a request waits for a census before it fails with `NotReady`. Clients time out after 2 s.
-const FIRST_LIMIT: Duration = Duration::from_millis(1500);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A census with its completion time and duration.
 struct TimedCensus {
@@ -37,74 +37,74 @@ pub struct CensusTaker {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     last: Mutex<Option<TimedCensus>>,
-    taking: Arc<tokio::sync::Mutex<()>>,
+    compute_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-enum Last {
-    Good(Census),
-    Old(Census),
-    Useless,
+enum CachedCensus {
+    Fresh(Census),
+    Stale(Census),
+    Unusable,
 }
 
 impl CensusTaker {
     /// Creates an empty cache.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
-        Self { ledger, clock, nodes, last: Mutex::default(), taking: Arc::default() }
+        Self { ledger, clock, nodes, last: Mutex::default(), compute_lock: Arc::default() }
     }
 
     /// Returns a recent census. Its maximum age is proportional to the time that a census takes.
     pub async fn census(self: &Arc<Self>) -> Result<Census, Failure> {
         match self.last() {
-            Last::Good(census) => return Ok(census),
-            Last::Old(census) => {
-                if let Ok(taking) = Arc::clone(&self.taking).try_lock_owned() {
-                    self.begin(taking);
+            CachedCensus::Fresh(census) => return Ok(census),
+            CachedCensus::Stale(census) => {
+                if let Ok(compute_lock) = Arc::clone(&self.compute_lock).try_lock_owned() {
+                    self.spawn_census(compute_lock);
                 }
                 return Ok(census);
             }
-            Last::Useless => {}
+            CachedCensus::Unusable => {}
         }
-        timeout(FIRST_LIMIT, self.first()).await.unwrap_or_else(|_| {
+        timeout(WAIT_TIMEOUT, self.wait_for_census()).await.unwrap_or_else(|_| {
             let why =
                 "the master is still counting files, as it does after each election; try again shortly".to_owned();
             Err(Refusal::NotReady { why }.into())
         })
     }
 
-    async fn first(self: &Arc<Self>) -> Result<Census, Failure> {
-        let taking = Arc::clone(&self.taking).lock_owned().await;
+    async fn wait_for_census(self: &Arc<Self>) -> Result<Census, Failure> {
+        let compute_lock = Arc::clone(&self.compute_lock).lock_owned().await;
         match self.last() {
-            Last::Good(census) | Last::Old(census) => Ok(census),
-            Last::Useless => self.begin(taking).await.map_err(|_| stopping())?,
+            CachedCensus::Fresh(census) | CachedCensus::Stale(census) => Ok(census),
+            CachedCensus::Unusable => self.spawn_census(compute_lock).await.map_err(|_| stopping_refusal())?,
         }
     }
 
     /// Starts a census in its own task. The task continues if the request is cancelled, so that the next request can
     /// use the result.
-    fn begin(self: &Arc<Self>, taking: OwnedMutexGuard<()>) -> JoinHandle<Result<Census, Failure>> {
-        let taker = Arc::clone(self);
+    fn spawn_census(self: &Arc<Self>, compute_lock: OwnedMutexGuard<()>) -> JoinHandle<Result<Census, Failure>> {
+        let cache = Arc::clone(self);
         tokio::spawn(async move {
-            let _taking = taking;
-            taker.take().await.inspect_err(|error| tracing::warn!(%error, "cannot compute cluster statistics"))
+            let _guard = compute_lock;
+            cache.compute().await.inspect_err(|error| tracing::warn!(%error, "cannot compute cluster statistics"))
         })
     }
 
-    fn last(&self) -> Last {
+    fn last(&self) -> CachedCensus {
         match &*self.last.lock() {
-            Some(taken) if self.clock.now() < taken.at + taken.cost * PAUSE_PER_COST => {
-                Last::Good(taken.census.clone())
+            Some(taken) if self.clock.now() < taken.at + taken.cost * PAUSE_FACTOR => {
+                CachedCensus::Fresh(taken.census.clone())
             }
-            Some(taken) if taken.cost > WAITED_FOR => Last::Old(taken.census.clone()),
-            _ => Last::Useless,
+            Some(taken) if taken.cost > BACKGROUND_THRESHOLD => CachedCensus::Stale(taken.census.clone()),
+            _ => CachedCensus::Unusable,
         }
     }
 
-    async fn take(&self) -> Result<Census, Failure> {
+    async fn compute(&self) -> Result<Census, Failure> {
         let start = self.clock.now();
         let view = self.ledger.view()?;
         let (domains, absent) = (self.domains(), self.nodes.absent_chunks().clone());
-        let counting = tokio::task::spawn_blocking(move || take_census(&State(view.as_ref()), &domains, &absent));
-        let census = counting.await.map_err(|_| stopping())??;
+        let counting = tokio::task::spawn_blocking(move || compute_census(&State(view.as_ref()), &domains, &absent));
+        let census = counting.await.map_err(|_| stopping_refusal())??;
         let at = self.clock.now();
         *self.last.lock() = Some(TimedCensus { census: census.clone(), at, cost: at.saturating_duration_since(start) });
         Ok(census)
@@ -118,6 +118,6 @@ impl CensusTaker {
     }
 }
 
-fn stopping() -> Refusal {
+fn stopping_refusal() -> Refusal {
     Refusal::NotReady { why: "this master is stopping".to_owned() }
 }

@@ -1,8 +1,8 @@
 //! Tests for repair: target selection, waiting for dead nodes, and cleanup of surplus chunks.
 
 mod absent;
-mod repointing;
-mod returning;
+mod completion;
+mod grace_period;
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::store::Epoch;
 
 const DEAD: Duration = Duration::from_secs(6);
 /// Time from a node's last response until its repair grace period has expired.
-const GIVEN_UP: Duration = Duration::from_secs(66);
+const GRACE_EXPIRED: Duration = Duration::from_secs(66);
 
 /// Advances the clock, polls the nodes, and runs all repairs that are ready.
-async fn after(world: &World, time: Duration) {
+async fn repair_after(world: &World, time: Duration) {
     tokio::time::advance(time).await;
     world.hear_nodes().await;
     world.leader.reconstruction().round().await.unwrap();
@@ -50,7 +50,7 @@ async fn put_with_hole(world: &World, session: SessionId, key: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hole_is_filled_at_once() {
+async fn hole_is_repaired_immediately() {
     let world = World::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
@@ -63,25 +63,25 @@ async fn a_hole_is_filled_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn chunks_of_a_dead_node_are_made_elsewhere_and_its_own_cleared_when_it_is_back() {
+async fn dead_node_chunks_are_rebuilt_and_deleted_when_it_returns() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = nodes_of(&segment_of(&world, "a").await);
     let (dead, spare) = (before[2], (1..=7).find(|number| !before.contains(number)).unwrap());
     world.nodes.with(dead, |node| node.up = false);
-    after(&world, Duration::from_secs(3)).await;
+    repair_after(&world, Duration::from_secs(3)).await;
     assert_eq!(
         nodes_of(&segment_of(&world, "a suspect node should not trigger a repair").await),
         before,
         "it is not dead yet"
     );
-    after(&world, GIVEN_UP).await;
+    repair_after(&world, GRACE_EXPIRED).await;
     let segment = segment_of(&world, "a").await;
     assert!(nodes_of(&segment).contains(&spare) && !nodes_of(&segment).contains(&dead));
     assert_eq!(world.nodes.holders(id_of(&segment)), 7);
     world.nodes.with(dead, |node| node.up = true);
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     world.heartbeat(session).unwrap();
     world.leader.collection().round().await.unwrap();
     assert_eq!(world.nodes.holders(id_of(&segment)), 6);
@@ -89,21 +89,21 @@ async fn chunks_of_a_dead_node_are_made_elsewhere_and_its_own_cleared_when_it_is
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_free_node_it_waits_and_a_node_that_returns_needs_no_repair() {
+async fn pending_repair_is_dropped_when_node_returns() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     world.nodes.with(3, |node| node.up = false);
-    after(&world, DEAD).await;
+    repair_after(&world, DEAD).await;
     assert_eq!((segment_of(&world, "a").await, world.leader.reconstruction().pending()), (before.clone(), 1));
     world.nodes.with(3, |node| node.up = true);
-    after(&world, Duration::from_secs(10)).await;
+    repair_after(&world, Duration::from_secs(10)).await;
     assert_eq!((segment_of(&world, "a").await, world.leader.reconstruction().pending()), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_lost_its_data_gets_its_chunks_again_without_any_grace() {
+async fn wiped_node_is_repaired_without_grace_period() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -112,7 +112,7 @@ async fn a_node_that_lost_its_data_gets_its_chunks_again_without_any_grace() {
         node.sealed.clear();
     });
     world.leader.nodes().join(None, world.nodes.info(4)).await.unwrap();
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     let segment = segment_of(&world, "a").await;
     assert_eq!(nodes_of(&segment), [1, 2, 3, 4, 5, 6]);
     assert_eq!(world.nodes.holders(id_of(&segment)), 6);
@@ -120,18 +120,18 @@ async fn a_node_that_lost_its_data_gets_its_chunks_again_without_any_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_cannot_make_it_is_given_up_and_cleared() {
+async fn failed_rebuild_target_is_replaced_and_cleaned_up() {
     let world = World::new(8).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let kept = nodes_of(&segment_of(&world, "a").await);
     let free: Vec<u8> = (1..=8).filter(|number| !kept.contains(number)).collect();
     for number in &free[1..] {
-        world.nodes.with(*number, |node| node.fails_rebuilds = true);
+        world.nodes.with(*number, |node| node.fail_rebuilds = true);
     }
     // Each attempt picks a random free node, other than the node that just failed.
     for _ in 0..20 {
-        after(&world, Duration::from_secs(6)).await;
+        repair_after(&world, Duration::from_secs(6)).await;
         world.heartbeat(session).unwrap();
         if nodes_of(&segment_of(&world, "a").await).len() == 6 {
             break;
@@ -145,21 +145,21 @@ async fn a_node_that_cannot_make_it_is_given_up_and_cleared() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repair_that_breaks_off_is_tried_again_without_a_survey() {
+async fn interrupted_repair_is_retried_without_a_survey() {
     let world = World::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let job = world.leader.reconstruction();
-    job.look(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
+    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
     world.store.depose(Epoch(2));
-    assert!(job.clone().repair(id).await.is_err());
+    assert!(job.clone().repair_segment(id).await.is_err());
     world.store.depose(Epoch(1));
     assert_eq!((job.take(), job.pending()), (None, 1));
     tokio::time::advance(Duration::from_secs(6)).await;
     world.hear_nodes().await;
     assert_eq!(job.take(), Some(id));
-    job.clone().repair(id).await.unwrap();
+    job.clone().repair_segment(id).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 3, 4, 5, 6]);
 }
 
@@ -172,20 +172,20 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
     for number in &before[..3] {
         world.nodes.with(*number, |node| node.up = false);
     }
-    after(&world, DEAD).await;
+    repair_after(&world, DEAD).await;
     assert_eq!(
         (nodes_of(&segment_of(&world, "a").await), world.leader.reconstruction().pending()),
         (before.clone(), 1)
     );
     world.nodes.with(before[0], |node| node.up = true);
-    after(&world, Duration::from_secs(6)).await;
+    repair_after(&world, Duration::from_secs(6)).await;
     let left = async || {
         let healed = nodes_of(&segment_of(&world, "a").await);
         assert!(healed.contains(&before[0]), "{healed:?}");
         before[1..3].iter().filter(|number| healed.contains(number)).count()
     };
     assert_eq!(left().await, 1, "only one chunk should be rebuilt, which restores one spare chunk");
-    after(&world, GIVEN_UP).await;
+    repair_after(&world, GRACE_EXPIRED).await;
     assert_eq!(left().await, 0);
 }
 
@@ -201,13 +201,13 @@ async fn damage_chunks(world: &World, key: &str, chunks: &[usize]) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_chunks_are_put_right_where_they_are() {
+async fn damaged_chunks_are_repaired_in_place() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     let damaged = damage_chunks(&world, "a", &[1, 4]).await;
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     for number in damaged {
         assert!(world.nodes.with(number, |node| node.damaged.is_empty()), "node {number} still has a damaged chunk");
     }
@@ -220,34 +220,34 @@ async fn damaged_chunks_are_put_right_where_they_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_is_missing_comes_before_one_that_is_damaged() {
+async fn missing_chunk_is_repaired_before_damaged_chunk() {
     let world = World::new(7).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let damaged = damage_chunks(&world, "a", &[3]).await[0];
     world.hear_nodes().await;
     let job = world.leader.reconstruction();
-    job.look(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
+    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
-    job.clone().repair(id).await.unwrap();
+    job.clone().repair_segment(id).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await).len(), 6);
     assert!(!world.nodes.with(damaged, |node| node.damaged.is_empty()));
     assert_eq!(job.take(), Some(id), "the damaged chunk should be repaired next");
-    job.clone().repair(id).await.unwrap();
+    job.clone().repair_segment(id).await.unwrap();
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chunk_that_could_not_be_put_right_is_tried_again() {
+async fn failed_repair_in_place_is_retried() {
     let world = World::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let damaged = damage_chunks(&world, "a", &[2]).await[0];
-    world.nodes.with(damaged, |node| node.fails_rebuilds = true);
-    after(&world, Duration::from_secs(1)).await;
+    world.nodes.with(damaged, |node| node.fail_rebuilds = true);
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.leader.reconstruction().pending(), 1);
-    world.nodes.with(damaged, |node| node.fails_rebuilds = false);
-    after(&world, Duration::from_secs(6)).await;
+    world.nodes.with(damaged, |node| node.fail_rebuilds = false);
+    repair_after(&world, Duration::from_secs(6)).await;
     assert_eq!(world.leader.reconstruction().pending(), 0);
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
@@ -260,15 +260,15 @@ async fn postponed_repair_is_retried_on_start_healing() {
     let kept = nodes_of(&segment_of(&world, "a").await);
     let free = (1..=6).find(|number| !kept.contains(number)).unwrap();
     world.nodes.with(free, |node| node.refusing_writes = "busy".to_owned());
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     let job = world.leader.reconstruction();
     world.nodes.with(free, |node| node.refusing_writes.clear());
     world.hear_nodes().await;
-    job.look(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
+    job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     assert_eq!((job.take(), job.pending()), (None, 1), "a node that accepts writes again should not trigger a survey");
     let begun = world.leader.start_healing().await.unwrap();
     assert_eq!(begun.pending, 1);
-    job.clone().repair(job.take().unwrap()).await.unwrap();
+    job.clone().repair_segment(job.take().unwrap()).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 3, 4, 5, 6]);
 }
 
@@ -285,13 +285,13 @@ async fn damage_report_for_chunks_not_recorded_on_the_node_is_ignored() {
         node.damaged.insert(id_of(&segment), 250);
         node.damaged.insert(SegmentId::generate(), 0);
     });
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.leader.reconstruction().pending(), 0);
     assert_eq!(segment_of(&world, "a").await, segment);
 }
 
 #[tokio::test(start_paused = true)]
-async fn scrubs_begin_on_the_nodes_that_are_named_or_on_all_that_serve() {
+async fn scrub_starts_on_requested_or_all_responsive_nodes() {
     let world = World::new(3).await;
     let start = |nodes: &[&str]| wire::StartScrubsRequest {
         nodes: nodes.iter().map(ToString::to_string).collect(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::ids::{IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 
-use super::{GIVEN_UP, after, id_of, nodes_of, segment_of};
+use super::{GRACE_EXPIRED, id_of, nodes_of, repair_after, segment_of};
 use crate::fakes::World;
 use crate::nodes::DamagedChunk;
 
@@ -21,26 +21,26 @@ async fn lose_chunk(world: &World, key: &str, chunk: usize) -> (ChunkPlace, Dama
 }
 
 #[tokio::test(start_paused = true)]
-async fn absent_chunk_is_rebuilt_in_place_once_noted() {
+async fn reported_absent_chunk_is_rebuilt_in_place() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the master has not detected the absent chunk yet");
     let job = world.leader.reconstruction();
     job.note_absent(place, damaged);
     job.note_absent(place, DamagedChunk { chunk: 3, ..damaged });
     job.note_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 });
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!((world.nodes.holders(damaged.segment), segment_of(&world, "a").await), (6, before));
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!((job.pending(), job.report().rebuilt_chunks), (0, 1), "reports that match no record should be ignored");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_of_which_nodes_do_not_have_enough_is_said_to_be_lost() {
+async fn file_with_too_many_absent_chunks_is_reported_lost() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -49,7 +49,7 @@ async fn a_file_of_which_nodes_do_not_have_enough_is_said_to_be_lost() {
         let (place, damaged) = lose_chunk(&world, "a", chunk).await;
         world.leader.reconstruction().note_absent(place, damaged);
     }
-    after(&world, Duration::from_secs(10)).await;
+    repair_after(&world, Duration::from_secs(10)).await;
     let report = world.leader.reconstruction().report();
     assert_eq!((report.pending, report.unreadable), (1, 1));
     let status = world.leader.status().await.unwrap();
@@ -57,14 +57,14 @@ async fn a_file_of_which_nodes_do_not_have_enough_is_said_to_be_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_lacks_a_chunk_and_dies_is_not_asked_for_it() {
+async fn absent_chunk_of_dead_node_is_rebuilt_elsewhere() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     world.nodes.with(place.node.as_bytes()[0], |node| node.up = false);
     world.leader.reconstruction().note_absent(place, damaged);
-    after(&world, GIVEN_UP).await;
+    repair_after(&world, GRACE_EXPIRED).await;
     let healed = segment_of(&world, "a").await;
     assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "the chunk should be rebuilt on another node");
     assert_eq!((world.nodes.holders(damaged.segment), world.leader.reconstruction().pending()), (6, 0));
@@ -77,7 +77,7 @@ fn fill(world: &World, place: ChunkPlace) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_lacks_more_than_can_be_remembered_is_looked_through_again_once_there_is_room() {
+async fn node_is_swept_again_after_absent_chunk_table_overflows() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -85,10 +85,10 @@ async fn a_node_that_lacks_more_than_can_be_remembered_is_looked_through_again_o
     fill(&world, place);
     let mut sweep = world.leader.orphan_sweep().unwrap();
     while sweep.round().await.unwrap() {}
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the full table should have dropped the chunk");
     while sweep.round().await.unwrap() {}
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }
 
@@ -99,9 +99,9 @@ async fn absent_chunks_of_a_wiped_node_free_their_table_slots() {
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     fill(&world, ChunkPlace { incarnation: IncarnationId::generate(), ..place });
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     world.leader.reconstruction().note_absent(place, damaged);
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }
 
@@ -121,6 +121,6 @@ async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
     let world = world.elect_again().await;
     let mut sweep = world.leader.orphan_sweep().unwrap();
     while sweep.round().await.unwrap() {}
-    after(&world, Duration::from_secs(1)).await;
+    repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }

@@ -6,12 +6,12 @@ use tokio::sync::Notify;
 
 /// Nodes that have just joined and must be polled immediately. Bounded by the number of registered nodes.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers {
+pub(super) struct JoinedNodes {
     ids: Mutex<BTreeSet<NodeId>>,
     arrival: Notify,
 }
 
-impl Newcomers {
+impl JoinedNodes {
     /// Adds a node that has joined, and wakes the heartbeat loop.
     pub(super) fn add(&self, id: NodeId) {
         self.ids.lock().insert(id);

@@ -11,21 +11,21 @@ use crate::lineage::StateGuard;
 use crate::store::Epoch;
 
 /// Timeout for admitting a session. It is short because a client is waiting to open a file.
-const ADMIT_DEADLINE: Duration = Duration::from_secs(1);
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reserved session id that selects the chunks of all sessions in a listing.
-pub const EVERY_SESSION: SessionId = SessionId(0);
+pub const ALL_SESSIONS: SessionId = SessionId(0);
 /// Timeout for the commands of background jobs.
-const JOB_DEADLINE: Duration = Duration::from_secs(10);
+const JOB_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error from a command to a node. Unless the node refused, the command may still have taken effect.
 #[derive(Debug, thiserror::Error)]
-pub enum OrderError {
+pub enum NodeCommandError {
     /// The node refused the command, or the RPC failed.
     #[error(transparent)]
     Refused(#[from] WireRefusal),
     /// The node did not respond in time.
     #[error("no response within {0:?}")]
-    Silent(Duration),
+    Timeout(Duration),
 }
 
 /// Sends the elected master's commands to nodes. Each command carries the master's epochs, so that nodes can refuse
@@ -39,8 +39,11 @@ pub struct Orders {
     tokens: Arc<SegmentTokens>,
 }
 
-async fn within<T>(deadline: Duration, call: impl Future<Output = Result<T, WireRefusal>>) -> Result<T, OrderError> {
-    Ok(timeout(deadline, call).await.map_err(|_| OrderError::Silent(deadline))??)
+async fn with_timeout<T>(
+    deadline: Duration,
+    call: impl Future<Output = Result<T, WireRefusal>>,
+) -> Result<T, NodeCommandError> {
+    Ok(timeout(deadline, call).await.map_err(|_| NodeCommandError::Timeout(deadline))??)
 }
 
 impl Orders {
@@ -82,7 +85,7 @@ impl Orders {
     }
 
     /// Builds the header of a command that is based on the metadata at log index `record_version`.
-    fn order_of(&self, node: &Node, record_version: u64) -> wire::Order {
+    fn order_at_index(&self, node: &Node, record_version: u64) -> wire::Order {
         wire::Order { record_version, ..self.order(node) }
     }
 
@@ -95,37 +98,38 @@ impl Orders {
         node: &Node,
         known_version: u64,
         deadline: Duration,
-    ) -> Result<wire::GetStatsResponse, OrderError> {
+    ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
         let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys: self.tokens.for_nodes() };
-        within(deadline, self.client.get_stats(&node.address, request)).await
+        with_timeout(deadline, self.client.get_stats(&node.address, request)).await
     }
 
     /// Allows a session to write to a node. Returns the boot id for which the admission is valid.
-    pub async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, OrderError> {
-        within(ADMIT_DEADLINE, self.client.admit(&node.address, self.order(node), session)).await
+    pub async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, NodeCommandError> {
+        with_timeout(ADMIT_TIMEOUT, self.client.admit(&node.address, self.order(node), session)).await
     }
 
     /// Revokes a session on a node.
-    pub async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), OrderError> {
-        within(JOB_DEADLINE, self.client.revoke(&node.address, self.order(node), session)).await
+    pub async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), NodeCommandError> {
+        with_timeout(JOB_TIMEOUT, self.client.revoke(&node.address, self.order(node), session)).await
     }
 
     /// Deletes a node's chunks of `segments`, based on the metadata at log index `decided_at`. The node keeps chunks
     /// that were rebuilt for a later log index.
-    pub async fn delete(&self, node: &Node, segments: &[SegmentId], decided_at: u64) -> Result<(), OrderError> {
-        within(JOB_DEADLINE, self.client.delete(&node.address, self.order_of(node, decided_at), segments)).await
+    pub async fn delete(&self, node: &Node, segments: &[SegmentId], decided_at: u64) -> Result<(), NodeCommandError> {
+        with_timeout(JOB_TIMEOUT, self.client.delete(&node.address, self.order_at_index(node, decided_at), segments))
+            .await
     }
 
-    /// Lists a node's sealed chunks of one session, or of [`EVERY_SESSION`].
+    /// Lists a node's sealed chunks of one session, or of [`ALL_SESSIONS`].
     pub async fn list(
         &self,
         node: &Node,
         session: SessionId,
         start_after: Option<SegmentId>,
         limit: u32,
-    ) -> Result<wire::ListBlobsResponse, OrderError> {
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
         self.list_as(node, session, start_after, limit, false).await
     }
 
@@ -135,8 +139,8 @@ impl Orders {
         node: &Node,
         start_after: Option<SegmentId>,
         limit: u32,
-    ) -> Result<wire::ListBlobsResponse, OrderError> {
-        self.list_as(node, EVERY_SESSION, start_after, limit, true).await
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
+        self.list_as(node, ALL_SESSIONS, start_after, limit, true).await
     }
 
     async fn list_as(
@@ -146,7 +150,7 @@ impl Orders {
         start_after: Option<SegmentId>,
         limit: u32,
         with_commits: bool,
-    ) -> Result<wire::ListBlobsResponse, OrderError> {
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
         let request = wire::ListBlobsRequest {
             order: Some(self.order(node)),
             session: session.0,
@@ -154,12 +158,17 @@ impl Orders {
             limit,
             with_commits,
         };
-        within(JOB_DEADLINE, self.client.list(&node.address, request)).await
+        with_timeout(JOB_TIMEOUT, self.client.list(&node.address, request)).await
     }
 
     /// Starts a scrub of all chunks on a node.
-    pub async fn start_scrub(&self, node: &Node, bytes_per_second: u64, deadline: Duration) -> Result<(), OrderError> {
-        within(deadline, self.client.start_scrub(&node.address, self.order(node), bytes_per_second)).await
+    pub async fn start_scrub(
+        &self,
+        node: &Node,
+        bytes_per_second: u64,
+        deadline: Duration,
+    ) -> Result<(), NodeCommandError> {
+        with_timeout(deadline, self.client.start_scrub(&node.address, self.order(node), bytes_per_second)).await
     }
 
     /// Rebuilds a chunk on a node, based on the metadata at log index `decided_at`. Returns the chunk as stored.
@@ -170,7 +179,7 @@ impl Orders {
         decided_at: u64,
         progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
     ) -> Result<wire::Chunk, WireRefusal> {
-        let request = wire::RebuildChunkRequest { order: Some(self.order_of(node, decided_at)), ..request };
+        let request = wire::RebuildChunkRequest { order: Some(self.order_at_index(node, decided_at)), ..request };
         self.client.rebuild(&node.address, request, progress).await
     }
 }

@@ -10,7 +10,7 @@ use super::rate::Rate;
 
 /// The progress of one chunk's rebuild.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RepairItem {
+pub(super) struct RebuildProgress {
     pub(super) segment: SegmentId,
     /// Index of the chunk within its segment.
     pub(super) chunk: usize,
@@ -29,9 +29,9 @@ pub(super) struct RepairItem {
     pub(super) corrupt: bool,
 }
 
-impl RepairItem {
+impl RebuildProgress {
     /// Estimates the bytes that remain to be rebuilt.
-    pub(super) fn left_bytes(&self) -> u64 {
+    pub(super) fn remaining_bytes(&self) -> u64 {
         self.length_bytes / self.total_cells.max(1) * self.total_cells.saturating_sub(self.cells)
     }
 }
@@ -39,7 +39,7 @@ impl RepairItem {
 /// The rebuilds in flight and the repair counters since this master was elected.
 #[derive(Debug, Default)]
 pub(super) struct RepairStatus {
-    under_way: Mutex<BTreeMap<SegmentId, RepairItem>>,
+    in_flight: Mutex<BTreeMap<SegmentId, RebuildProgress>>,
     rebuilt_chunks: AtomicU64,
     rebuilt_bytes: AtomicU64,
     moved_chunks: AtomicU64,
@@ -49,8 +49,8 @@ pub(super) struct RepairStatus {
 
 impl RepairStatus {
     /// Returns the rebuilds in flight.
-    pub(super) fn items(&self) -> Vec<RepairItem> {
-        self.under_way.lock().values().cloned().collect()
+    pub(super) fn items(&self) -> Vec<RebuildProgress> {
+        self.in_flight.lock().values().cloned().collect()
     }
 
     /// Returns the number and total size of the chunks rebuilt since the election.
@@ -69,10 +69,10 @@ impl RepairStatus {
     }
 
     /// Lists `item` as in flight until the returned guard is dropped.
-    pub(super) fn begin(&self, item: RepairItem) -> UnderWay<'_> {
+    pub(super) fn begin(&self, item: RebuildProgress) -> RebuildGuard<'_> {
         let segment = item.segment;
-        self.under_way.lock().insert(segment, item);
-        UnderWay { status: self, segment }
+        self.in_flight.lock().insert(segment, item);
+        RebuildGuard { status: self, segment }
     }
 
     /// Returns the number of chunks moved since the election.
@@ -81,11 +81,11 @@ impl RepairStatus {
     }
 
     /// Counts a completed move.
-    pub(super) fn moved_one(&self) {
+    pub(super) fn count_move(&self) {
         self.moved_chunks.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn rebuilt_one(&self, length_bytes: u64, read_bytes: u64) {
+    pub(super) fn count_rebuild(&self, length_bytes: u64, read_bytes: u64) {
         self.rebuilt_chunks.fetch_add(1, Ordering::Relaxed);
         self.rebuilt_bytes.fetch_add(length_bytes, Ordering::Relaxed);
         self.read_bytes.fetch_add(read_bytes, Ordering::Relaxed);
@@ -94,30 +94,30 @@ impl RepairStatus {
 
 /// A guard that lists a rebuild as in flight until it is dropped.
 #[derive(Debug)]
-pub(super) struct UnderWay<'a> {
+pub(super) struct RebuildGuard<'a> {
     status: &'a RepairStatus,
     segment: SegmentId,
 }
 
-impl UnderWay<'_> {
+impl RebuildGuard<'_> {
     /// Updates the total number of cells rebuilt so far.
     pub(super) fn advance(&self, cells: u64, now: Instant) {
-        let mut under_way = self.status.under_way.lock();
-        let Some(item) = under_way.get_mut(&self.segment).filter(|item| item.cells < cells) else { return };
+        let mut in_flight = self.status.in_flight.lock();
+        let Some(item) = in_flight.get_mut(&self.segment).filter(|item| item.cells < cells) else { return };
         let cell_bytes = item.length_bytes / item.total_cells.max(1);
         self.status.rate.lock().add((cells - item.cells) * cell_bytes, now);
         item.cells = cells;
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for RebuildGuard<'_> {
     fn drop(&mut self) {
-        self.status.under_way.lock().remove(&self.segment);
+        self.status.in_flight.lock().remove(&self.segment);
     }
 }
 
-impl From<RepairItem> for wire::HealItem {
-    fn from(item: RepairItem) -> Self {
+impl From<RebuildProgress> for wire::HealItem {
+    fn from(item: RebuildProgress) -> Self {
         Self {
             segment: item.segment.to_wire(),
             chunk_index: u32::try_from(item.chunk).expect("a layout has at most 255 chunks"),

@@ -15,7 +15,7 @@ pub(super) struct RepairQueue {
     order: BTreeSet<(Urgency, SegmentId)>,
     waiting: HashMap<SegmentId, QueuedRepair>,
     /// Segments in flight. The value is true for a move.
-    taken: HashMap<SegmentId, bool>,
+    in_flight: HashMap<SegmentId, bool>,
     /// Number of segments that need a repair only if a dead node does not return.
     awaited: u64,
     overflowed: bool,
@@ -47,7 +47,7 @@ impl RepairQueue {
     /// Queues a segment or updates its urgency. A postponed segment keeps its delay. A segment in flight is ignored,
     /// because it is checked again when its repair ends.
     pub(super) fn push(&mut self, segment: SegmentId, damage: &Damage, now: Instant) {
-        if self.taken.contains_key(&segment) {
+        if self.in_flight.contains_key(&segment) {
             return;
         }
         let not_before = self.remove(segment).map_or(now, |waiting| waiting.not_before);
@@ -55,41 +55,41 @@ impl RepairQueue {
     }
 
     /// Queues a segment that must not be retried before `not_before`.
-    pub(super) fn put_off(&mut self, segment: SegmentId, damage: &Damage, not_before: Instant) {
+    pub(super) fn postpone(&mut self, segment: SegmentId, damage: &Damage, not_before: Instant) {
         self.remove(segment);
         self.insert(segment, QueuedRepair::new(damage, not_before));
     }
 
     /// Takes the most endangered segment that is ready. Skips moves if `moves_limit` moves are already in flight.
     pub(super) fn take(&mut self, now: Instant, moves_limit: usize) -> Option<SegmentId> {
-        let may_move = self.taken.values().filter(|is_move| **is_move).count() < moves_limit;
+        let may_move = self.in_flight.values().filter(|is_move| **is_move).count() < moves_limit;
         let is_ready = |segment: &SegmentId| self.waiting[segment].not_before <= now;
         let mut allowed = self.order.iter().take_while(|(urgency, _)| may_move || !urgency.is_move);
         let (urgency, segment) = *allowed.find(|(_, segment)| is_ready(segment))?;
         self.remove(segment);
-        self.taken.insert(segment, urgency.is_move);
+        self.in_flight.insert(segment, urgency.is_move);
         Some(segment)
     }
 
     /// Marks a segment as in flight for a rebalancing move. Returns false if the segment is already queued or in
     /// flight.
     pub(super) fn claim(&mut self, segment: SegmentId) -> bool {
-        let is_free = !self.has(segment) && !self.taken.contains_key(&segment);
+        let is_free = !self.has(segment) && !self.in_flight.contains_key(&segment);
         if is_free {
-            self.taken.insert(segment, true);
+            self.in_flight.insert(segment, true);
         }
         is_free
     }
 
     /// Marks a segment as no longer in flight.
     pub(super) fn done(&mut self, segment: SegmentId) {
-        self.taken.remove(&segment);
+        self.in_flight.remove(&segment);
     }
 
     /// Drops all queued segments before a survey's results are added. `awaited` is the number of segments that only
     /// wait for a node to return.
     pub(super) fn clear(&mut self, awaited: u64) {
-        *self = Self { taken: std::mem::take(&mut self.taken), awaited, ..Self::default() };
+        *self = Self { in_flight: std::mem::take(&mut self.in_flight), awaited, ..Self::default() };
     }
 
     /// Returns the number of segments that only wait for a node to return, as of the last survey.
@@ -109,7 +109,7 @@ impl RepairQueue {
 
     /// Returns the number of queued and in-flight segments, excluding moves.
     pub(super) fn pending(&self) -> usize {
-        self.waiting.len() + self.taken.len() - self.moves()
+        self.waiting.len() + self.in_flight.len() - self.moves()
     }
 
     /// Returns the number of queued segments with too few chunks left for a rebuild.
@@ -120,7 +120,7 @@ impl RepairQueue {
     /// Returns the number of queued and in-flight segments that only need a chunk moved.
     pub(super) fn moves(&self) -> usize {
         let waiting = self.waiting.values().filter(|waiting| waiting.urgency.is_move).count();
-        waiting + self.taken.values().filter(|is_move| **is_move).count()
+        waiting + self.in_flight.values().filter(|is_move| **is_move).count()
     }
 
     /// Returns the bytes to rebuild for all queued segments.
@@ -134,9 +134,9 @@ impl RepairQueue {
     }
 
     /// Returns the number of repairs that are in flight or ready to start, clamped to `1..=slots`.
-    pub(super) fn busy(&self, now: Instant, hands: usize) -> usize {
-        let ready = self.waiting.values().filter(|waiting| waiting.not_before <= now).take(hands).count();
-        (self.taken.len() + ready).clamp(1, hands)
+    pub(super) fn active_repairs(&self, now: Instant, slots: usize) -> usize {
+        let ready = self.waiting.values().filter(|waiting| waiting.not_before <= now).take(slots).count();
+        (self.in_flight.len() + ready).clamp(1, slots)
     }
 
     /// Returns true if no segment is queued.
@@ -146,7 +146,7 @@ impl RepairQueue {
 
     /// Returns true if no segment is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.taken.is_empty()
+        self.waiting.is_empty() && self.in_flight.is_empty()
     }
 
     fn insert(&mut self, segment: SegmentId, waiting: QueuedRepair) {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn moves_come_last_and_leave_hands_free_for_repairs() {
+    fn moves_come_last_and_leave_slots_for_repairs() {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
         let [first, second, missing, late] = [(); 4].map(|()| SegmentId::generate());
         queue.push(first, &to_move(0), now);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_endangered_comes_first_and_once() {
+    fn most_endangered_segment_is_taken_first_and_only_once() {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
         let [safe, endangered, lost] = [(); 3].map(|()| SegmentId::generate());
         queue.push(safe, &damage(1), now);
@@ -225,7 +225,7 @@ mod tests {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
         let [failed, other] = [(); 2].map(|()| SegmentId::generate());
         let later = now + Duration::from_secs(10);
-        queue.put_off(failed, &damage(0), later);
+        queue.postpone(failed, &damage(0), later);
         queue.push(other, &damage(1), now);
         queue.push(failed, &damage(0), now);
         assert_eq!((queue.take(now, 1), queue.take(now, 1)), (Some(other), None));
@@ -233,20 +233,23 @@ mod tests {
     }
 
     #[test]
-    fn hands_are_busy_as_far_as_there_is_work_for_them_now() {
+    fn active_repairs_counts_in_flight_and_ready_segments() {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
-        assert_eq!(queue.busy(now, 8), 1);
+        assert_eq!(queue.active_repairs(now, 8), 1);
         let later = now + Duration::from_secs(10);
-        queue.put_off(SegmentId::generate(), &damage(0), later);
+        queue.postpone(SegmentId::generate(), &damage(0), later);
         for _ in 0..3 {
             queue.push(SegmentId::generate(), &damage(1), now);
         }
         assert!(queue.take(now, 1).is_some());
-        assert_eq!((queue.busy(now, 8), queue.busy(later, 8), queue.busy(now, 2)), (3, 4, 2));
+        assert_eq!(
+            (queue.active_repairs(now, 8), queue.active_repairs(later, 8), queue.active_repairs(now, 2)),
+            (3, 4, 2)
+        );
     }
 
     #[test]
-    fn a_full_queue_leaves_the_safest_out_and_says_so() {
+    fn full_queue_drops_safest_segment_and_reports_overflow() {
         let (mut queue, now) = (RepairQueue::default(), Instant::now());
         for _ in 0..QUEUE_LIMIT {
             queue.push(SegmentId::generate(), &damage(1), now);

@@ -3,7 +3,7 @@ use cairn_proto::wire::Device;
 /// The capacity and free space of one node's devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[allow(clippy::struct_field_names, reason = "names end in their unit")]
-pub(super) struct DeviceRoom {
+pub(super) struct DeviceSpace {
     /// Total capacity of all devices.
     pub(super) limit_bytes: u64,
     /// Total free space on all devices.
@@ -12,7 +12,7 @@ pub(super) struct DeviceRoom {
     pub(super) largest_bytes: u64,
 }
 
-impl DeviceRoom {
+impl DeviceSpace {
     /// Computes the space on `devices` after subtracting the node's `reserved_bytes`.
     pub(super) fn of(devices: &[Device], reserved_bytes: u64) -> Self {
         let mut room = Self::default();
@@ -56,7 +56,7 @@ mod tests {
     use cairn_proto::wire::Device;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{DeviceRoom, free, reserve};
+    use super::{DeviceSpace, free, reserve};
 
     fn device((limit_bytes, used_bytes): (u64, u64)) -> Device {
         Device { name: String::new(), limit_bytes, used_bytes, reserved_bytes: 7 }
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn each_device_is_reserved_its_part_of_what_is_free() {
+    fn reservation_is_split_in_proportion_to_free_space() {
         assert_eq!(reserved(&[(100, 40)], 20), [20]);
         assert_eq!(reserved(&[(100, 40), (100, 70), (50, 60)], 30), [20, 10, 0]);
         assert_eq!(reserved(&[(100, 100), (50, 50)], 8), [8, 0]);
@@ -77,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_fits_where_one_device_has_room_for_it() {
-        let room = DeviceRoom::of(&[(100, 40), (100, 70)].map(device), 30);
-        assert_eq!(room, DeviceRoom { limit_bytes: 200, free_bytes: 60, largest_bytes: 40 });
+    fn largest_free_space_is_computed_per_device() {
+        let room = DeviceSpace::of(&[(100, 40), (100, 70)].map(device), 30);
+        assert_eq!(room, DeviceSpace { limit_bytes: 200, free_bytes: 60, largest_bytes: 40 });
     }
 
     proptest! {
         #[test]
-        fn all_of_it_is_reserved_and_no_device_more_than_it_has_free(
+        fn shares_sum_to_reservation_and_fit_their_devices(
             devices in proptest::collection::vec((any::<u64>(), any::<u64>()), 1..9),
             bytes: u64,
         ) {
@@ -95,8 +95,8 @@ mod tests {
             let free_in_all: u128 = all.iter().map(|device| u128::from(free(device))).sum();
             if u128::from(bytes) <= free_in_all {
                 // The first device gets the rounding remainder, which is less than one byte per device.
-                let over = all.iter().map(|device| device.reserved_bytes.saturating_sub(free(device))).max();
-                prop_assert!(over.unwrap_or(0) <= all.len() as u64);
+                let excess = all.iter().map(|device| device.reserved_bytes.saturating_sub(free(device))).max();
+                prop_assert!(excess.unwrap_or(0) <= all.len() as u64);
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::inventory::ListedChunk;
 
 /// One node's response to a query for its chunk of a segment.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Holding {
+pub(super) struct ChunkReport {
     pub(super) place: ChunkPlace,
     /// The node's chunk of the segment, if it has one.
     pub(super) chunk: Option<ListedChunk>,
@@ -16,9 +16,9 @@ pub(super) struct Holding {
 
 /// The responses for one segment. A place without a response is unknown, not empty.
 #[derive(Debug, Default)]
-pub(super) struct Holdings(Vec<Holding>);
+pub(super) struct ChunkReports(Vec<ChunkReport>);
 
-impl Holding {
+impl ChunkReport {
     fn has(&self, segment: &Segment, index: usize) -> bool {
         self.chunk.is_some_and(|chunk| chunk.is_chunk(segment, index))
     }
@@ -30,20 +30,20 @@ impl Holding {
     }
 }
 
-impl Extend<Holding> for Holdings {
-    fn extend<I: IntoIterator<Item = Holding>>(&mut self, holdings: I) {
-        self.0.extend(holdings);
+impl Extend<ChunkReport> for ChunkReports {
+    fn extend<I: IntoIterator<Item = ChunkReport>>(&mut self, reports: I) {
+        self.0.extend(reports);
     }
 }
 
-impl Holdings {
-    pub(super) fn knows(&self, place: ChunkPlace) -> bool {
+impl ChunkReports {
+    pub(super) fn has_response(&self, place: ChunkPlace) -> bool {
         self.at(Some(place)).is_some()
     }
 
     /// Returns true if any node has a usable chunk of the segment.
     pub(super) fn has_copy(&self, segment: &Segment) -> bool {
-        self.0.iter().any(|holding| holding.usable_index(segment).is_some())
+        self.0.iter().any(|report| report.usable_index(segment).is_some())
     }
 
     /// Returns the place to record for each chunk. A chunk is reassigned to a copy unless its recorded node has it
@@ -58,7 +58,7 @@ impl Holdings {
             if holder.is_none() && recorded.is_some_and(&is_awaited) {
                 return recorded;
             }
-            let copies = self.0.iter().filter(|holding| holding.usable_index(segment) == Some(index));
+            let copies = self.0.iter().filter(|report| report.usable_index(segment) == Some(index));
             let best = copies.min_by_key(|copy| (copy.is_damaged, Some(copy.place) != recorded));
             let is_occupied = holder.is_some_and(|holder| holder.chunk.is_some() && !holder.has(segment, index));
             best.map(|copy| copy.place).or(recorded.filter(|_| !is_occupied))
@@ -72,8 +72,8 @@ impl Holdings {
     /// A duplicate of a confirmed chunk is also surplus if `blocks_repair` returns true. The segment could otherwise
     /// never regain its redundancy, because a node stores only one chunk per segment.
     pub(super) fn is_surplus(&self, segment: &Segment, place: ChunkPlace, blocks_repair: impl Fn() -> bool) -> bool {
-        let Some(holding) = self.at(Some(place)) else { return false };
-        let Some(index) = holding.usable_index(segment) else { return true };
+        let Some(report) = self.at(Some(place)) else { return false };
+        let Some(index) = report.usable_index(segment) else { return true };
         let is_confirmed = |index: usize| {
             let chunk = &segment.chunks[index];
             chunk.cells == 0
@@ -84,7 +84,7 @@ impl Holdings {
         confirmed == segment.chunks.len() || (is_confirmed(index) && is_repairable && blocks_repair())
     }
 
-    fn at(&self, place: Option<ChunkPlace>) -> Option<&Holding> {
-        self.0.iter().find(|holding| Some(holding.place) == place)
+    fn at(&self, place: Option<ChunkPlace>) -> Option<&ChunkReport> {
+        self.0.iter().find(|report| Some(report.place) == place)
     }
 }

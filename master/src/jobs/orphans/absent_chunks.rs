@@ -23,7 +23,7 @@ impl OrphanSweep {
     ///
     /// A chunk committed after the listing only appears to be absent, so the range is listed again to confirm. That is
     /// sufficient because a node seals a chunk before any record references it.
-    pub(super) async fn look_for_absent(&self, range: SegmentRange, listed: &[NodeChunks]) -> Result<(), Failure> {
+    pub(super) async fn find_absent(&self, range: SegmentRange, listed: &[NodeChunks]) -> Result<(), Failure> {
         let segments = listed.iter().map(|listed| (listed.place(), ids(&listed.chunks))).collect();
         let view = self.ledger.view()?;
         let looking = tokio::task::spawn_blocking(move || unlisted(view.as_ref(), range, &segments));
@@ -41,11 +41,11 @@ impl OrphanSweep {
             Ok(again) => {
                 let again = ids(&again);
                 for damaged in suspected.into_iter().filter(|damaged| !again.contains(&damaged.segment)) {
-                    self.reconstruction.note_absent(place, damaged);
+                    self.repair.note_absent(place, damaged);
                 }
             }
             Err(error) => {
-                tracing::warn!(node = %node.name, %error, "cannot confirm a node's absent chunks; leaving them for a later sweep")
+                tracing::warn!(node = %node.name, %error, "cannot confirm absent chunks; will retry in a later sweep");
             }
         }
     }

@@ -5,9 +5,9 @@ use cairn_proto::ids::NodeId;
 use tokio::time::Instant;
 
 /// Maximum number of nodes polled in one batch.
-const ASKED_AT_ONCE: usize = 64;
+const MAX_BATCH_SIZE: usize = 64;
 /// Minimum time between batches. Nodes that become due in between are polled together.
-const SLOT: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The schedule of heartbeat requests to the nodes.
 ///
@@ -20,26 +20,26 @@ const SLOT: Duration = Duration::from_millis(10);
 /// Each node has a fixed offset within the interval, derived from its id, which spreads the requests evenly. A node is
 /// not polled again until its previous request has completed or timed out.
 #[derive(Debug)]
-pub(super) struct BeatSchedule {
+pub(super) struct HeartbeatSchedule {
     start: Instant,
     interval: Duration,
     due: BTreeSet<(Instant, NodeId)>,
     waiting: HashMap<NodeId, Instant>,
     /// Nodes with a request in flight. The value is true if the node must be polled again as soon as it completes.
-    asked: HashMap<NodeId, bool>,
+    in_flight: HashMap<NodeId, bool>,
     not_before: Instant,
 }
 
-impl BeatSchedule {
+impl HeartbeatSchedule {
     /// Creates an empty schedule.
     pub(super) fn new(start: Instant, interval: Duration) -> Self {
-        let (due, waiting, asked) = (BTreeSet::new(), HashMap::new(), HashMap::new());
-        Self { start, interval, due, waiting, asked, not_before: start }
+        let (due, waiting, in_flight) = (BTreeSet::new(), HashMap::new(), HashMap::new());
+        Self { start, interval, due, waiting, in_flight, not_before: start }
     }
 
     /// Makes a node due immediately, and adds it to the schedule if it is new.
-    pub(super) fn hurry(&mut self, id: NodeId, now: Instant) {
-        match self.asked.get_mut(&id) {
+    pub(super) fn poll_now(&mut self, id: NodeId, now: Instant) {
+        match self.in_flight.get_mut(&id) {
             Some(again) => *again = true,
             None => self.wait_until(id, now),
         }
@@ -53,7 +53,7 @@ impl BeatSchedule {
     /// Returns the next batch of due nodes, most overdue first, and marks them as in flight.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<NodeId> {
         let mut taken = Vec::new();
-        while taken.len() < ASKED_AT_ONCE
+        while taken.len() < MAX_BATCH_SIZE
             && let Some((at, id)) = self.due.pop_first()
         {
             if at > now {
@@ -61,25 +61,25 @@ impl BeatSchedule {
                 break;
             }
             self.waiting.remove(&id);
-            self.asked.insert(id, false);
+            self.in_flight.insert(id, false);
             taken.push(id);
         }
-        self.not_before = now + SLOT;
+        self.not_before = now + BATCH_INTERVAL;
         taken
     }
 
     /// Reschedules a node whose request has completed or timed out.
-    pub(super) fn answered(&mut self, id: NodeId, now: Instant) {
-        if let Some(again) = self.asked.remove(&id) {
-            let at = if again { now } else { self.place_after(id, now) };
+    pub(super) fn complete(&mut self, id: NodeId, now: Instant) {
+        if let Some(again) = self.in_flight.remove(&id) {
+            let at = if again { now } else { self.next_poll_time(id, now) };
             self.wait_until(id, at);
         }
     }
 
     /// Reschedules all nodes in flight. Used when a task has failed and its node is unknown.
-    pub(super) fn all_answered(&mut self, now: Instant) {
-        for id in self.asked.keys().copied().collect::<Vec<_>>() {
-            self.answered(id, now);
+    pub(super) fn complete_all(&mut self, now: Instant) {
+        for id in self.in_flight.keys().copied().collect::<Vec<_>>() {
+            self.complete(id, now);
         }
     }
 
@@ -91,7 +91,7 @@ impl BeatSchedule {
     }
 
     /// Returns the first time after `now` that falls on the node's offset in the interval.
-    fn place_after(&self, id: NodeId, now: Instant) -> Instant {
+    fn next_poll_time(&self, id: NodeId, now: Instant) -> Instant {
         // The last bytes of an id are random.
         let share = u64::from(id.as_bytes().last_chunk().map_or(0, |last| u32::from_be_bytes(*last)));
         let interval = u64::try_from(self.interval.as_nanos()).unwrap_or(u64::MAX).max(1);
@@ -111,7 +111,7 @@ mod tests {
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
     use tokio::time::Instant;
 
-    use super::{ASKED_AT_ONCE, BeatSchedule, SLOT};
+    use super::{BATCH_INTERVAL, HeartbeatSchedule, MAX_BATCH_SIZE};
 
     const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -126,12 +126,12 @@ mod tests {
     /// Simulates the schedule from `from` to `until` and returns each batch with its time. `answer_after` gives each
     /// node's response time.
     fn run(
-        beats: &mut BeatSchedule,
+        beats: &mut HeartbeatSchedule,
         from: Instant,
         until: Instant,
         answer_after: impl Fn(NodeId) -> Duration,
     ) -> Vec<(Instant, Vec<NodeId>)> {
-        let mut goes = Vec::new();
+        let mut batches = Vec::new();
         let mut answers: BTreeSet<(Instant, NodeId)> = BTreeSet::new();
         let mut now = from;
         loop {
@@ -139,55 +139,59 @@ mod tests {
             let next = [beats.next_wake(), answer.map(|(at, _)| at)].into_iter().flatten().min();
             now = now.max(next.expect("a node should be waiting or in flight"));
             if now >= until {
-                return goes;
+                return batches;
             }
             if let Some((at, id)) = answer.filter(|(at, _)| *at <= now) {
                 answers.remove(&(at, id));
-                beats.answered(id, now);
+                beats.complete(id, now);
             } else {
                 let taken = beats.take_due(now);
                 answers.extend(taken.iter().map(|id| (now + answer_after(*id), *id)));
-                goes.push((now, taken));
+                batches.push((now, taken));
             }
         }
     }
 
     #[test]
-    fn a_thousand_nodes_are_asked_evenly_and_each_once_an_interval() {
+    fn heartbeats_to_1000_nodes_are_spread_over_the_interval() {
         let start = Instant::now();
-        let mut beats = BeatSchedule::new(start, INTERVAL);
+        let mut beats = HeartbeatSchedule::new(start, INTERVAL);
         for n in 0..1000 {
-            beats.hurry(spread(n, 1000), start);
+            beats.poll_now(spread(n, 1000), start);
         }
         let first = run(&mut beats, start, start + INTERVAL, |_| Duration::from_millis(1));
-        let at_first: HashSet<NodeId> =
-            first.iter().take_while(|(at, _)| *at < start + SLOT * 16).flat_map(|(_, ids)| ids).copied().collect();
+        let at_first: HashSet<NodeId> = first
+            .iter()
+            .take_while(|(at, _)| *at < start + BATCH_INTERVAL * 16)
+            .flat_map(|(_, ids)| ids)
+            .copied()
+            .collect();
         assert_eq!(at_first.len(), 1000, "all nodes should be polled soon after an election");
-        let goes = run(&mut beats, start + INTERVAL, start + 5 * INTERVAL, |_| Duration::from_millis(1));
-        let asked: usize = goes.iter().map(|(_, ids)| ids.len()).sum();
-        assert!((3980..=4020).contains(&asked), "{asked} heartbeats in four intervals");
-        let most = goes.iter().map(|(_, ids)| ids.len()).max().unwrap();
+        let batches = run(&mut beats, start + INTERVAL, start + 5 * INTERVAL, |_| Duration::from_millis(1));
+        let polled: usize = batches.iter().map(|(_, ids)| ids.len()).sum();
+        assert!((3980..=4020).contains(&polled), "{polled} heartbeats in four intervals");
+        let most = batches.iter().map(|(_, ids)| ids.len()).max().unwrap();
         assert!(most <= 25, "{most} nodes in one batch, expected about 20");
     }
 
     #[test]
-    fn a_node_that_joins_is_asked_at_once_and_once_more_if_it_was_being_asked() {
+    fn poll_now_polls_immediately_or_after_request_in_flight() {
         let start = Instant::now();
-        let mut beats = BeatSchedule::new(start, INTERVAL);
+        let mut beats = HeartbeatSchedule::new(start, INTERVAL);
         let id = spread(1, 2);
-        beats.hurry(id, start);
+        beats.poll_now(id, start);
         assert_eq!(beats.take_due(start), [id]);
-        beats.hurry(id, start);
+        beats.poll_now(id, start);
         assert_eq!(beats.next_wake(), None, "a request is still in flight");
         let later = start + Duration::from_millis(40);
-        beats.answered(id, later);
+        beats.complete(id, later);
         assert_eq!(beats.next_wake(), Some(later));
         beats.take_due(later);
-        beats.answered(id, later);
+        beats.complete(id, later);
         assert_eq!(beats.next_wake(), Some(start + INTERVAL / 2), "the node should be due at its offset");
-        beats.hurry(id, later);
-        assert_eq!(beats.next_wake(), Some(later + SLOT));
-        assert_eq!(beats.take_due(later + SLOT), [id]);
+        beats.poll_now(id, later);
+        assert_eq!(beats.next_wake(), Some(later + BATCH_INTERVAL));
+        assert_eq!(beats.take_due(later + BATCH_INTERVAL), [id]);
         assert!(beats.take_due(later + INTERVAL).is_empty(), "the node should be scheduled only once");
     }
 
@@ -198,24 +202,24 @@ mod tests {
             places in proptest::collection::vec(any::<u32>(), 40),
         ) {
             let start = Instant::now();
-            let mut beats = BeatSchedule::new(start, INTERVAL);
+            let mut beats = HeartbeatSchedule::new(start, INTERVAL);
             let id = |n: usize| {
                 let mut bytes = [u8::try_from(n).unwrap(); 16];
                 bytes[12..].copy_from_slice(&places[n].to_be_bytes());
                 NodeId::from_bytes(bytes)
             };
             for n in 0..delays.len() {
-                beats.hurry(id(n), start);
+                beats.poll_now(id(n), start);
             }
             let delay = |id: NodeId| Duration::from_millis(delays[usize::from(id.as_bytes()[0])]);
             let mut last: BTreeMap<NodeId, Instant> = BTreeMap::new();
             for (at, ids) in run(&mut beats, start, start + 10 * INTERVAL, delay) {
-                prop_assert!(ids.len() <= ASKED_AT_ONCE);
+                prop_assert!(ids.len() <= MAX_BATCH_SIZE);
                 for id in ids {
                     if let Some(before) = last.insert(id, at) {
                         let apart = at - before;
                         prop_assert!(apart >= delay(id), "polled again before the previous response");
-                        prop_assert!(apart <= delay(id) + INTERVAL + SLOT, "not polled for {apart:?}");
+                        prop_assert!(apart <= delay(id) + INTERVAL + BATCH_INTERVAL, "not polled for {apart:?}");
                     }
                 }
             }

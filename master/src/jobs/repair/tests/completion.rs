@@ -8,8 +8,7 @@ use cairn_proto::wire::NodeState;
 
 use super::{id_of, nodes_of, put_with_hole, segment_of};
 use crate::fakes::World;
-use crate::jobs::rebalancing::Move;
-use crate::jobs::reconstruction::planning::{Need, plan_move, plan_rebuilding, plan_repointing};
+use crate::jobs::repair::plan::{ChunkMove, RepairPlan, plan_completion, plan_move, plan_rebuild};
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::PlaceState;
@@ -24,7 +23,7 @@ fn place(world: &World, number: u8) -> ChunkPlace {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blob_deleted_during_its_repair_leaves_nothing() {
+async fn blob_deleted_during_repair_leaves_no_chunks() {
     let world = World::new(7).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
@@ -34,8 +33,8 @@ async fn a_blob_deleted_during_its_repair_leaves_nothing() {
     let used = nodes_of(&segment_of(&world, "a").await);
     let free = (1..=7).find(|number| !used.contains(number)).unwrap();
     let target = place(&world, free);
-    let begun = ledger.transact(|session| plan_rebuilding(session, id, here, |_, _, _| Some(target), 1)).await;
-    let Need::Rebuild(rebuilding) = begun.unwrap().result else {
+    let begun = ledger.transact(|session| plan_rebuild(session, id, here, |_, _, _| Some(target), 1)).await;
+    let RepairPlan::Rebuild(rebuild) = begun.unwrap().result else {
         panic!("a segment with a hole should need a rebuild")
     };
     world.nodes.seal(id, SessionId(u64::MAX), &[target.node]);
@@ -48,28 +47,28 @@ async fn a_blob_deleted_during_its_repair_leaves_nothing() {
         world.hear_nodes().await;
         world.heartbeat(session).unwrap();
     }
-    assert!(!ledger.transact(|session| plan_repointing(session, &rebuilding, here)).await.unwrap().result);
+    assert!(!ledger.transact(|session| plan_completion(session, &rebuild, here)).await.unwrap().result);
     collection.round().await.unwrap();
     assert_eq!(world.nodes.holders(id), 0);
     assert_eq!((world.count(keys::SEGMENTS), world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_moved_chunk_counts_on_no_node_that_was_removed_meanwhile_and_on_a_draining_one_only_in_need() {
+async fn move_to_removed_or_draining_target_is_discarded_unless_needed() {
     let world = World::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     let free = (1..=7).find(|number| !nodes_of(&before).contains(number)).unwrap();
     let (from, to) = (place(&world, before.chunks[0].node[0]), place(&world, free));
-    let wanted = Move { chunk: 0, from, to, length_bytes: before.chunks[0].length_bytes };
+    let wanted = ChunkMove { chunk: 0, from, to, length_bytes: before.chunks[0].length_bytes };
     let ledger = Ledger::new(world.store.clone(), Epoch(1));
     let here = |_| PlaceState::Present;
     let planned = ledger.transact(|session| plan_move(session, id_of(&before), &wanted, here, 1)).await;
     let moving = planned.unwrap().result.unwrap();
     let counts = |old: PlaceState| {
         let mut session = StoreSession::new(world.store.view().unwrap());
-        plan_repointing(&mut session, &moving, |_| old).unwrap()
+        plan_completion(&mut session, &moving, |_| old).unwrap()
     };
     let old_states = [PlaceState::Present, PlaceState::Leaving, PlaceState::Away, PlaceState::Gone];
     assert_eq!(old_states.map(counts), [true; 4]);
@@ -79,6 +78,6 @@ async fn a_moved_chunk_counts_on_no_node_that_was_removed_meanwhile_and_on_a_dra
     world.heartbeat(session).unwrap();
     administration.remove(to.node, false).await.unwrap();
     assert_eq!(old_states.map(counts), [false; 4]);
-    assert!(!ledger.transact(|session| plan_repointing(session, &moving, here)).await.unwrap().result);
+    assert!(!ledger.transact(|session| plan_completion(session, &moving, here)).await.unwrap().result);
     assert_eq!((segment_of(&world, "a").await, world.count(keys::REPAIRS)), (before, 0));
 }

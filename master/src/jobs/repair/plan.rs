@@ -6,19 +6,28 @@ use cairn_proto::records::{ChunkPlace, Segment};
 use cairn_proto::wire::{self, NodeState};
 
 use super::Damage;
-use super::damage::idle_places;
+use super::damage::empty_chunks_on_draining_nodes;
 use crate::failure::{Failure, StateError};
-use crate::garbage::{add_garbage, garbage_of, place_record, recorded_place};
-use crate::jobs::rebalancing::Move;
+use crate::garbage::{add_garbage, garbage_of, place_record};
+use crate::inventory::started_rebuild;
 use crate::keys;
 use crate::nodes::PlaceState;
 use crate::records::RepairRecord;
-use crate::state::{State, damaged, encode};
+use crate::state::{State, encode};
 use crate::store::StoreSession;
+
+/// A planned move of one chunk from a fuller node to an emptier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::jobs) struct ChunkMove {
+    pub(in crate::jobs) chunk: usize,
+    pub(in crate::jobs) from: ChunkPlace,
+    pub(in crate::jobs) to: ChunkPlace,
+    pub(in crate::jobs) length_bytes: u64,
+}
 
 /// A planned rebuild or move of one chunk.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Rebuilding {
+pub(super) struct Rebuild {
     /// The segment's record at the time of planning.
     pub(super) segment: Segment,
     /// Index of the chunk to rebuild or move.
@@ -29,14 +38,14 @@ pub(super) struct Rebuilding {
     pub(super) damage: Damage,
 }
 
-impl Rebuilding {
+impl Rebuild {
     /// Returns true if the chunk is still readable at its old place and is only being moved.
     pub(super) fn is_move(&self) -> bool {
         self.damage.leaving.contains(&self.chunk)
     }
 
     /// Returns the damage that remains after this rebuild succeeds.
-    pub(super) fn left(&self) -> Damage {
+    pub(super) fn remaining_damage(&self) -> Damage {
         let (mut left, length_bytes) = (self.damage.clone(), self.segment.chunks[self.chunk].length_bytes);
         if self.is_move() {
             left.leaving.retain(|chunk| *chunk != self.chunk);
@@ -52,72 +61,72 @@ impl Rebuilding {
 
 /// The outcome of planning a segment's repair.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Need {
+pub(super) enum RepairPlan {
     /// The segment is healthy, was deleted, or lacks only chunks whose nodes may return.
     Nothing,
     /// Too few source nodes or no target node is available. The survey after the next node change retries.
-    Nodes(Damage),
+    WaitForNodes(Damage),
     /// A target becomes available once garbage collection deletes the segment's old chunk there.
-    Clearing(Damage),
+    WaitForGarbage(Damage),
     /// A chunk can be rebuilt or moved now.
-    Rebuild(Box<Rebuilding>),
+    Rebuild(Box<Rebuild>),
 }
 
 /// Plans the rebuild of a segment's next chunk. Reuses the recorded target if it is still valid. Otherwise calls
 /// `choose` with the segment, the chunk index and the places to exclude.
 ///
 /// The target is recorded before any data is written there, so that it is cleaned up after any failure.
-pub(super) fn plan_rebuilding(
+pub(super) fn plan_rebuild(
     session: &mut StoreSession,
     id: SegmentId,
     place_state: impl Fn(ChunkPlace) -> PlaceState,
     choose: impl Fn(&Segment, usize, &[ChunkPlace]) -> Option<ChunkPlace>,
     now_ms: u64,
-) -> Result<Need, Failure> {
+) -> Result<RepairPlan, Failure> {
     let key = keys::repair(id);
     let record = State(session).message::<RepairRecord>(&key)?.map(|found| found.record);
-    let Some(found) = State(session).segment(id)? else { return Ok(Need::Nothing) };
+    let Some(found) = State(session).segment(id)? else { return Ok(RepairPlan::Nothing) };
     let mut segment = found.record;
-    let begun = begun(&key, record.as_ref())?;
-    let_idle_places_go(session, &mut segment, &place_state)?;
+    let started_rebuild = started_rebuild(&key, record.as_ref())?;
+    unassign_empty_chunks(session, &mut segment, &place_state)?;
     let Some(damage) = Damage::of(&segment, &place_state).filter(Damage::has_work) else {
-        give_up(session, id, record.is_some(), begun.map(|(_, place)| place))?;
-        return Ok(Need::Nothing);
+        abort_repair(session, id, record.is_some(), started_rebuild.map(|(_, place)| place))?;
+        return Ok(RepairPlan::Nothing);
     };
-    let Some(chunk) = damage.next() else { return Ok(Need::Nodes(damage)) };
-    if let Some((chunk, target)) = begun
-        && damage.wants(chunk)
+    let Some(chunk) = damage.next() else { return Ok(RepairPlan::WaitForNodes(damage)) };
+    if let Some((chunk, target)) = started_rebuild
+        && damage.needs_rebuild(chunk)
         && place_state(target) == PlaceState::Present
     {
-        return Ok(Need::Rebuild(Box::new(Rebuilding { segment, chunk, target, damage })));
+        return Ok(RepairPlan::Rebuild(Box::new(Rebuild { segment, chunk, target, damage })));
     }
     // Exclude places with pending garbage: the deletion could otherwise remove the newly rebuilt chunk.
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    let to_clear = garbage_of(&State(session), id)?.into_iter().chain(begun.map(|(_, place)| place));
-    let barred: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
-    let Some(target) = choose(&segment, chunk, &barred) else {
+    let to_clear = garbage_of(&State(session), id)?.into_iter().chain(started_rebuild.map(|(_, place)| place));
+    let excluded: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
+    let Some(target) = choose(&segment, chunk, &excluded) else {
         let can_be_cleared = choose(&segment, chunk, &named).is_some();
-        return Ok(if can_be_cleared { Need::Clearing(damage) } else { Need::Nodes(damage) });
+        return Ok(if can_be_cleared { RepairPlan::WaitForGarbage(damage) } else { RepairPlan::WaitForNodes(damage) });
     };
-    add_garbage(session, id, begun.map(|(_, place)| place))?;
+    add_garbage(session, id, started_rebuild.map(|(_, place)| place))?;
     let noticed_at_ms = record.map_or(now_ms, |record| record.noticed_at_ms);
     put_record(session, id, &damage.due, noticed_at_ms, Some((chunk, target)));
-    Ok(Need::Rebuild(Box::new(Rebuilding { segment, chunk, target, damage })))
+    Ok(RepairPlan::Rebuild(Box::new(Rebuild { segment, chunk, target, damage })))
 }
 
 /// Points the segment record at a rebuilt or moved chunk, and returns true.
 ///
 /// Returns false if the segment was deleted, the old node has returned, the repair has a different target by now, or
 /// the target is no longer eligible. The new chunk then becomes garbage.
-pub(super) fn plan_repointing(
+pub(super) fn plan_completion(
     session: &mut StoreSession,
-    rebuilt: &Rebuilding,
+    rebuilt: &Rebuild,
     place_state: impl Fn(ChunkPlace) -> PlaceState,
 ) -> Result<bool, Failure> {
     let (id, key) = (rebuilt.segment.id, keys::repair(rebuilt.segment.id));
     let record = State(session).message::<RepairRecord>(&key)?.map(|found| found.record);
     // The command that ended this repair, such as a deletion, has already marked the target as garbage.
-    if begun(&key, record.as_ref())? != Some((rebuilt.chunk, rebuilt.target)) {
+    if started_rebuild(&key, record.as_ref())? != Some((rebuilt.chunk, rebuilt.target)) {
         return Ok(false);
     }
     let Some(found) = State(session).segment(id)? else { return Ok(false) };
@@ -126,22 +135,22 @@ pub(super) fn plan_repointing(
     let is_rebalanced = record.as_ref().is_some_and(|record| record.is_rebalanced);
     let old_state = old.map_or(PlaceState::Gone, &place_state);
     let is_back = !is_rebalanced && old_state == PlaceState::Present;
-    if is_back || !may_count(&State(session), rebuilt.target, old_state)? {
+    if is_back || !is_eligible_target(&State(session), rebuilt.target, old_state)? {
         add_garbage(session, id, [rebuilt.target])?;
-        settle_record(session, id, Damage::of(&segment, place_state).as_ref(), record.as_ref());
+        reset_record(session, id, Damage::of(&segment, place_state).as_ref(), record.as_ref());
         return Ok(false);
     }
     segment.chunks[rebuilt.chunk].place = Some(rebuilt.target);
     segment.version += 1;
     session.put(keys::segment(id), encode(&wire::Segment::from(&segment)));
     add_garbage(session, id, old)?;
-    settle_record(session, id, Damage::of(&segment, place_state).as_ref(), record.as_ref());
+    reset_record(session, id, Damage::of(&segment, place_state).as_ref(), record.as_ref());
     Ok(true)
 }
 
 /// Returns true if a new chunk may be recorded at `target`: the node must be registered with the same incarnation. A
 /// draining node is eligible only if the chunk is unreadable at its old place.
-fn may_count(state: &State<'_>, target: ChunkPlace, old_state: PlaceState) -> Result<bool, StateError> {
+fn is_eligible_target(state: &State<'_>, target: ChunkPlace, old_state: PlaceState) -> Result<bool, StateError> {
     let node = state.node(target.node)?.map(|found| found.record);
     let node = node.filter(|node| node.incarnation == target.incarnation);
     Ok(node.is_some_and(|node| match node.intended_state {
@@ -156,20 +165,20 @@ fn may_count(state: &State<'_>, target: ChunkPlace, old_state: PlaceState) -> Re
 pub(super) fn plan_move(
     session: &mut StoreSession,
     id: SegmentId,
-    wanted: &Move,
+    wanted: &ChunkMove,
     place_state: impl Fn(ChunkPlace) -> PlaceState,
     now_ms: u64,
-) -> Result<Option<Rebuilding>, Failure> {
+) -> Result<Option<Rebuild>, Failure> {
     if State(session).exists(&keys::repair(id))? {
         return Ok(None);
     }
     let Some(found) = State(session).segment(id)? else { return Ok(None) };
     let segment = found.record;
-    let Move { chunk, from, to, length_bytes } = *wanted;
+    let ChunkMove { chunk, from, to, length_bytes } = *wanted;
     let is_there = segment.chunks.get(chunk).is_some_and(|chunk| chunk.place == Some(from));
-    let mut barred: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    barred.extend(garbage_of(&State(session), id)?);
-    let is_free = barred.iter().all(|place| place.node != to.node) && place_state(to) == PlaceState::Present;
+    let mut excluded: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
+    excluded.extend(garbage_of(&State(session), id)?);
+    let is_free = excluded.iter().all(|place| place.node != to.node) && place_state(to) == PlaceState::Present;
     if !is_there || !is_free || Damage::of(&segment, &place_state).is_some() {
         return Ok(None);
     }
@@ -177,17 +186,17 @@ pub(super) fn plan_move(
     let damage = Damage { spare, leaving: vec![chunk], leaving_bytes: length_bytes, ..Damage::default() };
     let record = RepairRecord { is_rebalanced: true, ..repair_record(&[], now_ms, Some((chunk, to))) };
     session.put(keys::repair(id), encode(&record));
-    Ok(Some(Rebuilding { segment, chunk, target: to, damage }))
+    Ok(Some(Rebuild { segment, chunk, target: to, damage }))
 }
 
 /// Removes draining nodes from the segment's empty chunks. An empty chunk needs no replacement, but its place becomes
 /// garbage because the node may store an empty chunk.
-fn let_idle_places_go(
+fn unassign_empty_chunks(
     session: &mut StoreSession,
     segment: &mut Segment,
     place_state: &impl Fn(ChunkPlace) -> PlaceState,
 ) -> Result<(), StateError> {
-    let idle: Vec<usize> = idle_places(segment, place_state).collect();
+    let idle: Vec<usize> = empty_chunks_on_draining_nodes(segment, place_state).collect();
     if idle.is_empty() {
         return Ok(());
     }
@@ -198,36 +207,17 @@ fn let_idle_places_go(
 }
 
 /// Marks the target of a failed rebuild as garbage, so that the next attempt chooses another node.
-pub(super) fn plan_giving_up(session: &mut StoreSession, failed: &Rebuilding) -> Result<(), Failure> {
+pub(super) fn plan_abort(session: &mut StoreSession, failed: &Rebuild) -> Result<(), Failure> {
     let (id, key) = (failed.segment.id, keys::repair(failed.segment.id));
     let record = State(session).message::<RepairRecord>(&key)?.map(|found| found.record);
-    if begun(&key, record.as_ref())? == Some((failed.chunk, failed.target)) {
+    if started_rebuild(&key, record.as_ref())? == Some((failed.chunk, failed.target)) {
         add_garbage(session, id, [failed.target])?;
-        settle_record(session, id, Some(&failed.damage), record.as_ref());
+        reset_record(session, id, Some(&failed.damage), record.as_ref());
     }
     Ok(())
 }
 
-/// Returns the chunk index and target of the rebuild in a repair record, if a rebuild has started.
-pub(in crate::jobs) fn begun(
-    key: &[u8],
-    record: Option<&RepairRecord>,
-) -> Result<Option<(usize, ChunkPlace)>, StateError> {
-    let Some((record, target)) = record.and_then(|record| Some((record, record.target.as_ref()?))) else {
-        return Ok(None);
-    };
-    let place = recorded_place(target).map_err(|error| damaged(key, &error))?;
-    Ok(Some((record.target_chunk as usize, place)))
-}
-
-/// Returns the target of the segment's current rebuild, if any.
-pub(crate) fn rebuilt_at(state: &State<'_>, segment: SegmentId) -> Result<Option<ChunkPlace>, StateError> {
-    let key = keys::repair(segment);
-    let record = state.message::<RepairRecord>(&key)?.map(|found| found.record);
-    Ok(begun(&key, record.as_ref())?.map(|(_, place)| place))
-}
-
-fn give_up(
+fn abort_repair(
     session: &mut StoreSession,
     id: SegmentId,
     is_recorded: bool,
@@ -241,7 +231,7 @@ fn give_up(
 }
 
 /// Rewrites the repair record without a target, or deletes the record if no chunk is due.
-fn settle_record(session: &mut StoreSession, id: SegmentId, damage: Option<&Damage>, before: Option<&RepairRecord>) {
+fn reset_record(session: &mut StoreSession, id: SegmentId, damage: Option<&Damage>, before: Option<&RepairRecord>) {
     match damage.filter(|damage| !damage.due.is_empty()) {
         None => session.delete(keys::repair(id)),
         Some(damage) => {
@@ -256,18 +246,18 @@ fn put_record(
     id: SegmentId,
     missing: &[usize],
     noticed_at_ms: u64,
-    begun: Option<(usize, ChunkPlace)>,
+    started_rebuild: Option<(usize, ChunkPlace)>,
 ) {
-    session.put(keys::repair(id), encode(&repair_record(missing, noticed_at_ms, begun)));
+    session.put(keys::repair(id), encode(&repair_record(missing, noticed_at_ms, started_rebuild)));
 }
 
-fn repair_record(missing: &[usize], noticed_at_ms: u64, begun: Option<(usize, ChunkPlace)>) -> RepairRecord {
+fn repair_record(missing: &[usize], noticed_at_ms: u64, started_rebuild: Option<(usize, ChunkPlace)>) -> RepairRecord {
     let narrow = |chunk: usize| u32::try_from(chunk).expect("a layout has at most 255 chunks");
     RepairRecord {
         chunks: missing.iter().copied().map(narrow).collect(),
         noticed_at_ms,
-        target: begun.map(|(_, place)| place_record(place)),
-        target_chunk: begun.map_or(0, |(chunk, _)| narrow(chunk)),
+        target: started_rebuild.map(|(_, place)| place_record(place)),
+        target_chunk: started_rebuild.map_or(0, |(chunk, _)| narrow(chunk)),
         is_rebalanced: false,
     }
 }

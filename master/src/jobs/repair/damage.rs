@@ -19,7 +19,7 @@ pub(super) struct Damage {
     /// Total size of the chunks in `leaving`.
     pub(super) leaving_bytes: u64,
     /// Whether an empty chunk is recorded on a draining node.
-    pub(super) is_named_idly: bool,
+    pub(super) has_empty_chunk_to_unassign: bool,
 }
 
 impl Damage {
@@ -37,8 +37,8 @@ impl Damage {
         let there = place_states.iter().filter(|place_state| place_state.is_none_or(PlaceState::is_readable)).count();
         let leaving: Vec<usize> =
             (0..place_states.len()).filter(|chunk| place_states[*chunk] == Some(PlaceState::Leaving)).collect();
-        let is_named_idly = idle_places(segment, &place_state).next().is_some();
-        if there == segment.chunks.len() && leaving.is_empty() && !is_named_idly {
+        let has_empty_chunk_to_unassign = empty_chunks_on_draining_nodes(segment, &place_state).next().is_some();
+        if there == segment.chunks.len() && leaving.is_empty() && !has_empty_chunk_to_unassign {
             return None;
         }
         let spare = i64::try_from(there).unwrap_or(i64::MAX) - i64::from(segment.layout.data);
@@ -50,12 +50,12 @@ impl Damage {
         let due: Vec<usize> = (0..place_states.len()).filter(|chunk| is_due(place_states[*chunk])).collect();
         let bytes = |chunks: &[usize]| chunks.iter().map(|chunk| segment.chunks[*chunk].length_bytes).sum();
         let (due_bytes, leaving_bytes) = (bytes(&due), bytes(&leaving));
-        Some(Self { spare, due, due_bytes, leaving, leaving_bytes, is_named_idly })
+        Some(Self { spare, due, due_bytes, leaving, leaving_bytes, has_empty_chunk_to_unassign })
     }
 
     /// Returns true if there is work to do, other than waiting for a node to return.
     pub(super) fn has_work(&self) -> bool {
-        !self.due.is_empty() || !self.leaving.is_empty() || self.is_named_idly
+        !self.due.is_empty() || !self.leaving.is_empty() || self.has_empty_chunk_to_unassign
     }
 
     /// Returns the next chunk to rebuild or move. Missing chunks come first, provided that enough chunks remain to
@@ -66,18 +66,18 @@ impl Damage {
     }
 
     /// Returns true if `chunk` still has to be rebuilt or moved, and that is possible.
-    pub(super) fn wants(&self, chunk: usize) -> bool {
+    pub(super) fn needs_rebuild(&self, chunk: usize) -> bool {
         (self.spare >= 0 && self.due.contains(&chunk)) || self.leaving.contains(&chunk)
     }
 
     /// Returns true if the only work is for a drain, which is not urgent.
     pub(super) fn is_move(&self) -> bool {
-        self.due.is_empty() && (!self.leaving.is_empty() || self.is_named_idly)
+        self.due.is_empty() && (!self.leaving.is_empty() || self.has_empty_chunk_to_unassign)
     }
 }
 
 /// Returns the indexes of the empty chunks that are recorded on draining nodes.
-pub(super) fn idle_places<'a>(
+pub(super) fn empty_chunks_on_draining_nodes<'a>(
     segment: &'a Segment,
     place_state: &'a impl Fn(ChunkPlace) -> PlaceState,
 ) -> impl Iterator<Item = usize> + 'a {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_and_places_that_are_gone_are_due_at_once() {
+    fn holes_and_lost_chunks_are_due_immediately() {
         let hole = segment([
             (Some(1), true),
             (None, true),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_node_is_waited_for_until_nothing_is_to_spare() {
+    fn repair_waits_for_dead_node_while_a_spare_chunk_remains() {
         let away = damage(&whole(), &[2], &[]).unwrap();
         assert_eq!((&away, away.next(), away.has_work()), (&missing(1, &[]), None, false));
         assert_eq!(damage(&whole(), &[2, 3], &[]), Some(missing(0, &[1, 2])));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_chunk_counts_as_readable_and_moves_after_missing_ones() {
+    fn draining_chunk_is_readable_and_moves_after_missing_chunks() {
         let leaving = |segment: &Segment, leaving: &[u8], gone: &[u8]| {
             Damage::of(segment, |place| match place.node.as_bytes()[0] {
                 number if leaving.contains(&number) => Leaving,
@@ -192,17 +192,17 @@ mod tests {
         assert_eq!((moved.spare, moved.next(), moved.is_move(), moved.leaving_bytes), (2, Some(2), true, 10));
         let both = leaving(&whole(), &[3], &[5]).unwrap();
         assert_eq!((both.spare, both.next(), both.is_move()), (1, Some(4), false));
-        assert!(both.wants(2) && both.wants(4) && !both.wants(0));
+        assert!(both.needs_rebuild(2) && both.needs_rebuild(4) && !both.needs_rebuild(0));
         let lost = leaving(&whole(), &[3], &[1, 2, 5]).unwrap();
         assert_eq!(
-            (lost.spare, lost.next(), lost.wants(0)),
+            (lost.spare, lost.next(), lost.needs_rebuild(0)),
             (-1, Some(2), false),
             "a draining chunk can be copied although the segment is unreadable"
         );
     }
 
     #[test]
-    fn a_leaving_node_is_not_named_for_nothing() {
+    fn empty_chunk_on_draining_node_counts_as_a_move() {
         let small = segment([
             (Some(1), true),
             (Some(2), false),
@@ -213,6 +213,6 @@ mod tests {
         ]);
         let place_state = |place: ChunkPlace| if place.node.as_bytes()[0] == 2 { Leaving } else { Present };
         let idle = Damage::of(&small, place_state).unwrap();
-        assert_eq!((idle.next(), idle.is_move(), idle.is_named_idly), (None, true, true));
+        assert_eq!((idle.next(), idle.is_move(), idle.has_empty_chunk_to_unassign), (None, true, true));
     }
 }

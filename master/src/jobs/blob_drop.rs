@@ -3,9 +3,9 @@ use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
 use cairn_proto::wire;
 
-use super::reconstruction::begun;
 use crate::failure::{DamagedRecord, StateError};
 use crate::garbage::{add_garbage, garbage_places};
+use crate::inventory::started_rebuild;
 use crate::keys;
 use crate::records::{DeletedRecord, GarbageRecord, RepairRecord};
 use crate::state::{State, damaged, decode_deleted, encode};
@@ -61,7 +61,7 @@ fn drop_blob(
     }
     session.delete(keys::blob(id));
     for segment in segments {
-        release(session, segment)?;
+        release_segment(session, segment)?;
     }
     Ok(true)
 }
@@ -75,7 +75,7 @@ fn segments_of(blob: &Blob) -> Vec<SegmentId> {
 
 /// Decrements a segment's use count. At zero, deletes the segment record and any repair record, and marks the chunks as
 /// garbage, including a chunk that is being rebuilt.
-fn release(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> {
+fn release_segment(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> {
     let Some(found) = State(session).segment(id)? else {
         return Err(damaged(&keys::segment(id), &"the segment is missing, but a blob still uses it").into());
     };
@@ -88,7 +88,7 @@ fn release(session: &mut StoreSession, id: SegmentId) -> Result<(), StateError> 
     session.delete(keys::segment(id));
     let repair = keys::repair(id);
     let record = State(session).message::<RepairRecord>(&repair)?.map(|found| found.record);
-    let target = begun(&repair, record.as_ref())?.map(|(_, place)| place);
+    let target = started_rebuild(&repair, record.as_ref())?.map(|(_, place)| place);
     session.delete(repair);
     let places = segment.chunks.iter().filter_map(|chunk| chunk.place);
     add_garbage(session, id, places.chain(target))

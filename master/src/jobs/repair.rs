@@ -1,16 +1,14 @@
 //! The repair job, which rebuilds missing and damaged chunks and moves chunks off draining nodes.
 
 mod damage;
-mod damaged_chunks;
-mod moving;
-mod planning;
+mod plan;
 mod queue;
 mod rate;
+mod rebuild;
 mod status;
 mod survey;
 #[cfg(test)]
 mod tests;
-mod work;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -26,11 +24,10 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use damage::Damage;
-pub(super) use planning::begun;
-pub(crate) use planning::rebuilt_at;
+pub(super) use plan::ChunkMove;
 use queue::RepairQueue;
-use status::{RepairItem, RepairStatus};
-use survey::Surveys;
+use status::{RebuildProgress, RepairStatus};
+use survey::LastSurvey;
 
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
@@ -43,7 +40,7 @@ use crate::state::{State, damaged};
 /// Interval between checks of the node states and repair records.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds on the number of concurrent rebuilds and moves. Within them, the limit is the number of nodes.
-const REBUILDINGS: RangeInclusive<usize> = 8..=256;
+const CONCURRENT_REPAIRS: RangeInclusive<usize> = 8..=256;
 /// Maximum number of repair records examined per round.
 const RECORDS_PER_ROUND: usize = 1024;
 
@@ -71,7 +68,7 @@ pub struct Reconstruction {
     grace: Mutex<Duration>,
     queue: Mutex<RepairQueue>,
     status: RepairStatus,
-    surveys: Mutex<Surveys>,
+    last_survey: Mutex<LastSurvey>,
     /// Wakes the job before the next round is due.
     wanted: Notify,
     /// Signals that a node's state may have changed, so that rebuilds in flight check whether they are still needed.
@@ -88,9 +85,9 @@ impl Reconstruction {
         grace: Duration,
     ) -> Self {
         let grace = Mutex::new(grace);
-        let (queue, status, surveys) = (Mutex::default(), RepairStatus::default(), Mutex::default());
+        let (queue, status, last_survey) = (Mutex::default(), RepairStatus::default(), Mutex::default());
         let (wanted, nodes_changed) = (Notify::new(), watch::Sender::new(()));
-        Self { ledger, clock, nodes, settings, grace, queue, status, surveys, wanted, nodes_changed }
+        Self { ledger, clock, nodes, settings, grace, queue, status, last_survey, wanted, nodes_changed }
     }
 
     /// Returns the time to wait for a dead node before rebuilding its chunks.
@@ -114,17 +111,17 @@ impl Reconstruction {
     /// Returns the repair backlog and progress.
     pub fn report(&self) -> wire::GetHealStatusResponse {
         let items = self.status.items();
-        let left_bytes = |moved: bool| -> u64 {
-            items.iter().filter(|item| item.is_move == moved).map(RepairItem::left_bytes).sum()
+        let remaining_bytes = |moved: bool| -> u64 {
+            items.iter().filter(|item| item.is_move == moved).map(RebuildProgress::remaining_bytes).sum()
         };
         let (rebuilt_chunks, rebuilt_bytes) = self.status.rebuilt();
-        let patience = self.nodes.shortest_patience(self.grace());
+        let remaining_grace = self.nodes.shortest_remaining_grace(self.grace());
         let queue = self.queue.lock();
         wire::GetHealStatusResponse {
             pending: queue.pending() as u64 + queue.awaited(),
-            pending_bytes: queue.due_bytes() + left_bytes(false),
+            pending_bytes: queue.due_bytes() + remaining_bytes(false),
             moving: queue.moves() as u64,
-            moving_bytes: queue.leaving_bytes() + left_bytes(true),
+            moving_bytes: queue.leaving_bytes() + remaining_bytes(true),
             rate_bytes_per_s: self.status.bytes_per_second(self.clock.now()),
             rebuilt_chunks,
             rebuilt_bytes,
@@ -133,7 +130,7 @@ impl Reconstruction {
             items: items.into_iter().map(wire::HealItem::from).collect(),
             awaited: queue.awaited(),
             unreadable: queue.unreadable() as u64,
-            awaited_s: patience.filter(|_| queue.awaited() > 0).map(|patience| patience.as_secs()),
+            awaited_s: remaining_grace.filter(|_| queue.awaited() > 0).map(|remaining_grace| remaining_grace.as_secs()),
         }
     }
 
@@ -142,24 +139,24 @@ impl Reconstruction {
         let mut records_from = Bytes::from_static(keys::REPAIRS);
         let mut ticks = tokio::time::interval(ROUND_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                _ = ticks.tick() => self.look_and_tell(&mut records_from).await,
-                () = self.wanted.notified() => self.look_and_tell(&mut records_from).await,
-                Some(done) = under_way.join_next() => Self::note(done),
+                _ = ticks.tick() => self.scan_or_log(&mut records_from).await,
+                () = self.wanted.notified() => self.scan_or_log(&mut records_from).await,
+                Some(done) = in_flight.join_next() => Self::log_failure(done),
             }
-            while under_way.len() < self.hands()
+            while in_flight.len() < self.max_concurrent_repairs()
                 && let Some(segment) = self.take()
             {
-                under_way.spawn(Arc::clone(&self).repair(segment));
+                in_flight.spawn(Arc::clone(&self).repair_segment(segment));
             }
         }
     }
 
-    async fn look_and_tell(&self, records_from: &mut Bytes) {
-        if let Err(error) = self.look(records_from).await {
+    async fn scan_or_log(&self, records_from: &mut Bytes) {
+        if let Err(error) = self.scan(records_from).await {
             tracing::warn!(%error, "cannot scan for missing chunks; retrying in the next round");
         }
     }
@@ -174,28 +171,28 @@ impl Reconstruction {
     /// Runs one scan and then all repairs that are ready, sequentially. Used only by tests.
     #[cfg(test)]
     pub async fn round(self: &Arc<Self>) -> Result<(), Failure> {
-        self.look(&mut Bytes::from_static(keys::REPAIRS)).await?;
+        self.scan(&mut Bytes::from_static(keys::REPAIRS)).await?;
         while let Some(segment) = self.take() {
-            Arc::clone(self).repair(segment).await?;
+            Arc::clone(self).repair_segment(segment).await?;
         }
         Ok(())
     }
 
     /// Returns the maximum number of chunks that are rebuilt or moved concurrently.
-    fn hands(&self) -> usize {
-        self.nodes.table().len().clamp(*REBUILDINGS.start(), *REBUILDINGS.end())
+    fn max_concurrent_repairs(&self) -> usize {
+        self.nodes.table().len().clamp(*CONCURRENT_REPAIRS.start(), *CONCURRENT_REPAIRS.end())
     }
 
     /// Takes the next segment from the queue. Moves may use at most half of the slots, so that a newly missing chunk
     /// does not have to wait for a move to finish.
     fn take(&self) -> Option<SegmentId> {
-        if self.nodes.are_held() {
+        if self.nodes.jobs_are_paused() {
             return None;
         }
-        self.queue.lock().take(self.clock.now(), self.hands() / 2)
+        self.queue.lock().take(self.clock.now(), self.max_concurrent_repairs() / 2)
     }
 
-    fn note(done: Result<Result<(), Failure>, tokio::task::JoinError>) {
+    fn log_failure(done: Result<Result<(), Failure>, tokio::task::JoinError>) {
         let failed = match done {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
@@ -206,18 +203,18 @@ impl Reconstruction {
 
     /// Queues the segments that need a repair or a move. Surveys all segments if a survey is due, then checks one page
     /// of repair records at `records_from` and the known damaged chunks.
-    async fn look(&self, records_from: &mut Bytes) -> Result<(), Failure> {
+    async fn scan(&self, records_from: &mut Bytes) -> Result<(), Failure> {
         let place_states = self.current_place_states()?;
         if self.survey_is_due(&place_states) {
             self.survey(place_states).await?;
         }
-        *records_from = self.look_at_records(records_from)?;
-        self.look_at_damaged_chunks()?;
+        *records_from = self.queue_recorded_repairs(records_from)?;
+        self.queue_damaged_chunks()?;
         Ok(())
     }
 
     /// Queues the segments of one page of repair records, and returns the cursor for the next page.
-    fn look_at_records(&self, start: &Bytes) -> Result<Bytes, StateError> {
+    fn queue_recorded_repairs(&self, start: &Bytes) -> Result<Bytes, StateError> {
         let view = self.ledger.view()?;
         let state = State(view.as_ref());
         let page = state.page(keys::REPAIRS, start, RECORDS_PER_ROUND)?;

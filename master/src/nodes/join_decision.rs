@@ -11,7 +11,7 @@ pub enum JoinDecision {
     /// Write this node record only if the node no longer responds at its recorded address.
     RegisterUnlessAlive(Node),
     /// The stored record is already up to date.
-    Known(Node),
+    AlreadyRegistered(Node),
 }
 
 /// Validates a join request against the cluster id and the node's existing record, and returns the action to take.
@@ -24,12 +24,12 @@ pub fn decide_join(
     if let Some(theirs) = theirs.filter(|theirs| *theirs != ours) {
         return Err(Refusal::ForeignCluster { ours: ours.to_string(), theirs: theirs.to_string() });
     }
-    let mut node = checked(joining)?;
+    let mut node = validate_node(joining)?;
     node.intended_state = recorded.map_or(NodeState::Active, |recorded| recorded.intended_state);
     node.maintenance = recorded.and_then(|recorded| recorded.maintenance);
     node.drained_from_bytes = recorded.map_or(0, |recorded| recorded.drained_from_bytes);
-    let is_next_life = recorded.is_some_and(|recorded| recorded.boot != node.boot);
-    if is_next_life && node.maintenance.is_some_and(|maintenance| maintenance.until_joined) {
+    let has_restarted = recorded.is_some_and(|recorded| recorded.boot != node.boot);
+    if has_restarted && node.maintenance.is_some_and(|maintenance| maintenance.until_joined) {
         (node.intended_state, node.maintenance) = (NodeState::Active, None);
     }
     node.state = node.intended_state;
@@ -42,13 +42,13 @@ pub fn decide_join(
             );
             Err(Refusal::NodeRefused { why })
         }
-        Some(recorded) if *recorded == node => Ok(JoinDecision::Known(node)),
+        Some(recorded) if *recorded == node => Ok(JoinDecision::AlreadyRegistered(node)),
         Some(recorded) if recorded.address != node.address => Ok(JoinDecision::RegisterUnlessAlive(node)),
         _ => Ok(JoinDecision::Register(node)),
     }
 }
 
-fn checked(joining: wire::NodeInfo) -> Result<Node, Refusal> {
+fn validate_node(joining: wire::NodeInfo) -> Result<Node, Refusal> {
     let node = Node::try_from(joining)?;
     let texts = node.locality.iter().flat_map(|label| [&label.key, &label.value]).chain([&node.name, &node.address]);
     for text in texts {
@@ -114,10 +114,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_moves_must_not_be_alive_where_it_was() {
+    fn address_change_requires_check_of_old_address() {
         let mut info = joining();
         let recorded = registered(&info);
-        assert_eq!(decide(Some(&recorded), &info), Ok(JoinDecision::Known(recorded.clone())));
+        assert_eq!(decide(Some(&recorded), &info), Ok(JoinDecision::AlreadyRegistered(recorded.clone())));
         info.address = "127.0.0.1:7999".to_owned();
         assert!(matches!(decide(Some(&recorded), &info), Ok(JoinDecision::RegisterUnlessAlive(_))));
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maintenance_for_a_stop_ends_with_the_next_life_and_one_for_a_time_does_not() {
+    fn restart_ends_planned_stop_but_not_timed_maintenance() {
         let mut info = joining();
         let mut recorded = registered(&info);
         recorded.intended_state = NodeState::Maintenance;
