@@ -1,22 +1,21 @@
-//! Which cell of the store some bytes are.
+//! Cell identifiers.
 
 use std::fmt;
 
-/// Identity of one cell: every cell ever written has another one, but for a row that is written again before
-/// its segment is sealed.
+/// The unique identifier of a cell. An id is reused only when a row is rewritten before its segment is sealed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CellId {
-    /// UUID of the segment, in network order.
+    /// Segment UUID, in network byte order.
     pub segment: [u8; 16],
-    /// Number of the stripe in the segment.
+    /// Index of the stripe within the segment.
     pub stripe: u32,
-    /// Number of the row in the stripe.
+    /// Index of the row within the stripe.
     pub row: u32,
     /// Index of the chunk: data chunks first, then code chunks.
     pub chunk: u8,
 }
 
-/// `<segment uuid>:<stripe>:<row>/<chunk>`
+/// Formats the id as `<segment uuid>:<stripe>:<row>/<chunk>`.
 impl fmt::Display for CellId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, byte) in self.segment.iter().enumerate() {

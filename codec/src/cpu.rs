@@ -1,25 +1,25 @@
-//! What the processor must be able to do for this build to run.
+//! Startup check for the CPU features that this build requires.
 
-/// The processor lacks instructions that this build uses without asking.
+/// Error returned when the CPU lacks instructions that this build uses unconditionally.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this processor lacks {}, which this build of cairn needs; build it from source on or for this processor, \
-     with RUST_REED_SOLOMON_ERASURE_ARCH=native in the environment and -Ctarget-cpu=native in place of \
-     -Ctarget-cpu=x86-64-v2 in .cargo/config.toml (or with the names of that processor)",
+    "this processor lacks {}, which this build of cairn needs; rebuild from source for this processor: set \
+     RUST_REED_SOLOMON_ERASURE_ARCH=native and replace -Ctarget-cpu=x86-64-v2 with -Ctarget-cpu=native in \
+     .cargo/config.toml (when cross-compiling, use the processor's name instead of native)",
     missing.join(", ")
 )]
 pub struct MissingCpuFeature {
-    /// Names as in /proc/cpuinfo or close to it.
+    /// Names of the missing features, mostly as in `/proc/cpuinfo`.
     pub missing: Vec<&'static str>,
 }
 
-/// To be called at the start of every program, before any coding: without it a lacking processor ends the process
-/// by an illegal instruction.
+/// Checks that the CPU supports this build. Call it at startup, before any coding; otherwise an unsupported CPU kills
+/// the process with an illegal instruction.
 pub fn require_cpu_features() -> Result<(), MissingCpuFeature> {
     check(required())
 }
 
-/// A name, and whether the processor has it.
+/// A CPU feature's name, and whether the CPU supports it.
 type Feature = (&'static str, bool);
 
 fn check(required: Vec<Feature>) -> Result<(), MissingCpuFeature> {
@@ -27,7 +27,7 @@ fn check(required: Vec<Feature>) -> Result<(), MissingCpuFeature> {
     if missing.is_empty() { Ok(()) } else { Err(MissingCpuFeature { missing }) }
 }
 
-/// The code kernel of other processors uses only what each of them has.
+/// Returns no features: on other architectures the coding kernel uses only baseline instructions.
 #[cfg(not(target_arch = "x86_64"))]
 fn required() -> Vec<Feature> {
     Vec::new()
@@ -38,8 +38,8 @@ fn required() -> Vec<Feature> {
     [compiler_features(), kernel_features()].concat()
 }
 
-/// What the Rust code was compiled for. Read from the processor itself: for a feature that the compiler may use
-/// anyway, the standard library's detection answers "yes" without looking.
+/// Returns the features that the Rust code was compiled for. Queries CPUID directly, because the standard library's
+/// detection reports features enabled at compile time as present without checking.
 #[cfg(target_arch = "x86_64")]
 fn compiler_features() -> Vec<Feature> {
     let bits = std::arch::x86_64::__cpuid(1).ecx;
@@ -58,7 +58,7 @@ fn compiler_features() -> Vec<Feature> {
     .collect()
 }
 
-/// What the C compiler may use in the code kernel (-march=haswell), unless whoever built it named another processor.
+/// Returns the features that the C coding kernel may use (`-march=haswell`), or none if the build selected another CPU.
 #[cfg(target_arch = "x86_64")]
 fn kernel_features() -> Vec<Feature> {
     if option_env!("RUST_REED_SOLOMON_ERASURE_ARCH").is_some() {

@@ -1,26 +1,30 @@
-//! One row with cells lost: which of the others to use, and how much of each goes into a lost one.
+//! Reconstruction of the lost cells of a row.
 
 use reed_solomon_erasure::galois_8::{ReedSolomon, mul_slice_xor};
 
 use crate::Layout;
-use crate::coder::CODING_SLICE_BYTES;
 
-/// A row cannot be decoded: fewer than N of its cells are there.
+
+/// Cells are coded in slices of this size, so that the output slices stay in the CPU cache while each input is added to
+/// them. The size does not affect the coded bytes.
+pub(crate) const CODING_SLICE_BYTES: usize = 32 << 10;
+
+/// Error returned when fewer than N cells of a row are available for decoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("decoding a row needs {needed} of its cells, and only {usable} are there ({unusable} more do not fit the row)")]
+#[error("too few cells to decode the row: {needed} needed, {usable} usable, {unusable} invalid")]
 pub struct TooFewCells {
-    /// N.
+    /// Number of cells needed for decoding (N).
     pub needed: usize,
-    /// Cells that are there, those included that do not exist in a short row and are known to be zeros.
+    /// Number of available cells, including those past the end of a short row, which are known to be zeros.
     pub usable: usize,
-    /// Cells given whose chunk or length does not fit the row, or whose chunk was given twice.
+    /// Number of cells ignored because of an invalid chunk index, a wrong length or a duplicate chunk index.
     pub unusable: usize,
 }
 
 pub(crate) struct Decoder<'a> {
     layout: &'a Layout,
     row_length: usize,
-    /// By chunk; None is lost. A cell that does not exist is there, and empty.
+    /// The cells by chunk index; `None` if lost. A cell past the end of a short row is present and empty.
     cells: Vec<Option<&'a [u8]>>,
     unusable: usize,
 }
@@ -39,7 +43,7 @@ impl<'a> Decoder<'a> {
         Self { layout, row_length, cells, unusable }
     }
 
-    /// `reed_solomon` is that of the layout; None if it has no code chunk.
+    /// Returns the cells of the chunks in `want`. `reed_solomon` is `None` if the layout has no code chunks.
     pub(crate) fn decode(
         &self,
         reed_solomon: Option<&ReedSolomon>,
@@ -51,7 +55,7 @@ impl<'a> Decoder<'a> {
             return Ok(cells);
         }
         let used = self.used_chunks()?;
-        let reed_solomon = reed_solomon.expect("N cells are there and another is not, so there are more than N");
+        let reed_solomon = reed_solomon.expect("a layout with N available cells and a lost cell has code chunks");
         let factors = factors(reed_solomon, &used);
         for index in &lost {
             cells[*index] = vec![0; self.layout.cell_length(self.row_length, want[*index])];
@@ -60,7 +64,7 @@ impl<'a> Decoder<'a> {
         Ok(cells)
     }
 
-    /// The first N chunks whose cells are there, so that data comes before code.
+    /// Selects the first N available chunks, which prefers data chunks to code chunks.
     fn used_chunks(&self) -> Result<Vec<usize>, TooFewCells> {
         let needed = self.layout.data();
         let mut usable: Vec<usize> = (0..self.cells.len()).filter(|chunk| self.cells[*chunk].is_some()).collect();
@@ -71,7 +75,7 @@ impl<'a> Decoder<'a> {
         Ok(usable)
     }
 
-    /// Adds to each lost cell, slice by slice, its share of each used one. `outputs` start as zeros.
+    /// Adds the weighted input cells to each lost cell, slice by slice. `outputs` must start zeroed.
     fn accumulate(&self, used: &[usize], factors: &[u8], lost: &[usize], want: &[usize], outputs: &mut [Vec<u8>]) {
         let inputs = || used.iter().map(|chunk| self.cells[*chunk].unwrap_or(&[])).enumerate();
         for start in (0..self.layout.cell_length(self.row_length, 0)).step_by(CODING_SLICE_BYTES) {
@@ -89,8 +93,8 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// For every chunk, how much of each used cell goes into it. Decoding is linear: with unit vectors in the place of
-/// the used cells, the lost ones come out as the factors.
+/// Computes the weight of each input cell in every chunk. Decoding is linear, so decoding unit vectors yields the
+/// coefficients.
 fn factors(reed_solomon: &ReedSolomon, used: &[usize]) -> Vec<u8> {
     let mut factors = vec![0; reed_solomon.total_shard_count() * used.len()];
     for (place, chunk) in used.iter().enumerate() {
@@ -101,6 +105,6 @@ fn factors(reed_solomon: &ReedSolomon, used: &[usize]) -> Vec<u8> {
         .enumerate()
         .map(|(chunk, vector)| (vector, used.contains(&chunk)))
         .collect();
-    reed_solomon.reconstruct(&mut vectors).expect("N vectors of N bytes are there, none empty");
+    reed_solomon.reconstruct(&mut vectors).expect("there are N non-empty input vectors");
     factors
 }

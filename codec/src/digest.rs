@@ -1,10 +1,10 @@
-//! Digests of sets: a sum of BLAKE3 outputs, to which members are added and from which they are removed in any order.
+//! Order-independent set digests: sums of BLAKE3 hashes that support adding and removing members.
 
 use std::fmt;
 
 use crate::CellId;
 
-/// Keys of the two uses of BLAKE3, so that no cell digest can equal a row digest.
+/// BLAKE3 contexts for domain separation, so that a cell digest never equals a row digest.
 const CELL_CONTEXT: &str = "cairn v1 cell digest";
 const ROW_CONTEXT: &str = "cairn v1 row digest";
 
@@ -15,15 +15,15 @@ const LIMB_BYTES: usize = 8;
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// Of the empty set.
+    /// The digest of the empty set.
     pub const ZERO: Self = Self([0; 32]);
 
-    /// From its 32 bytes.
+    /// Creates a digest from its 32 bytes.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// Its 32 bytes.
+    /// Returns the digest's 32 bytes.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -37,7 +37,7 @@ impl Digest {
         });
     }
 
-    /// Removes what was added once.
+    /// Removes a member that was added earlier.
     pub fn remove(&mut self, other: &Self) {
         self.combine(other, |left, right, borrow| {
             let (difference, first) = left.overflowing_sub(right);
@@ -46,7 +46,7 @@ impl Digest {
         });
     }
 
-    /// Limb by limb from the lowest; what is carried out of the highest falls away (modulo 2^256).
+    /// Applies `step` to each 64-bit limb, least significant first. The final carry is discarded (modulo 2^256).
     fn combine(&mut self, other: &Self, step: impl Fn(u64, u64, bool) -> (u64, bool)) {
         let mut carry = false;
         let (own_limbs, _) = self.0.as_chunks_mut::<LIMB_BYTES>();
@@ -71,7 +71,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// What one cell adds to the digest of its chunk.
+/// Returns a cell's contribution to the digest of its chunk.
 pub fn cell_digest(id: &CellId, payload_len: u32, crc: u32) -> Digest {
     let mut hasher = blake3::Hasher::new_derive_key(CELL_CONTEXT);
     hasher.update(&id.segment);
@@ -83,10 +83,10 @@ pub fn cell_digest(id: &CellId, payload_len: u32, crc: u32) -> Digest {
     Digest(*hasher.finalize().as_bytes())
 }
 
-/// What one row adds to the digest of its blob. `row` counts over the whole blob.
+/// Returns a row's contribution to the digest of its blob. `row` is the row's index within the blob.
 pub fn row_digest(row: u64, user_bytes: &[u8]) -> Digest {
     let mut hasher = blake3::Hasher::new_derive_key(ROW_CONTEXT);
-    // The number stands behind the bytes: in front it would shift them off BLAKE3's block boundaries.
+    // Hash the row index last: as a prefix it would misalign the data with BLAKE3's blocks.
     hasher.update(user_bytes);
     hasher.update(&row.to_be_bytes());
     Digest(*hasher.finalize().as_bytes())

@@ -1,11 +1,11 @@
-//! The cell frame: 32 bytes of header and the payload, unchanged from the writing client over the wire and the
-//! disk to the reading client.
+//! Cell frames: a 32-byte header followed by the payload. The same bytes are sent by the writer, stored on disk and
+//! returned to the reader.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{CellId, Digest, LARGEST_CELL_BYTES, cell_digest};
 
-/// Bytes before the payload.
+/// Size of the frame header.
 pub const FRAME_HEADER_BYTES: usize = 32;
 
 const VERSION: u8 = 1;
@@ -19,75 +19,75 @@ const SEGMENT_AT: usize = 8;
 const STRIPE_AT: usize = 24;
 const ROW_AT: usize = 28;
 
-/// What stands before the payload of a frame.
+/// The parsed header of a cell frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     id: CellId,
     crc: u32,
 }
 
-/// A cell whose version, length and checksum were found right.
+/// A cell frame whose version, length and checksum have been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     bytes: Bytes,
     header: FrameHeader,
 }
 
-/// Why some bytes are no frame.
+/// Error returned when bytes do not form a valid cell frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DamagedFrame {
-    /// No payload, or not even a header. A cell without bytes does not exist and has no frame.
-    #[error("a cell frame of {length} bytes has no payload behind its header of {FRAME_HEADER_BYTES}")]
+    /// The frame has no payload or an incomplete header. Empty cells are never framed.
+    #[error("cell frame is too short: length is {length}, but the header alone takes {FRAME_HEADER_BYTES} bytes")]
     TooShort {
-        /// Bytes found.
+        /// Length of the frame in bytes.
         length: usize,
     },
-    /// More payload than the largest cell.
-    #[error("a cell frame of {length} bytes is longer than the largest one of {LARGEST_FRAME_BYTES}")]
+    /// The payload exceeds the maximum cell size.
+    #[error("cell frame is too long: {length} bytes exceed the maximum of {LARGEST_FRAME_BYTES}")]
     TooLong {
-        /// Bytes found.
+        /// Length of the frame in bytes.
         length: usize,
     },
-    /// A version that this program does not know.
-    #[error("a cell frame of version {version}: this program knows version {VERSION}")]
+    /// The frame has an unsupported format version.
+    #[error("unsupported cell frame version {version} (expected {VERSION})")]
     UnknownVersion {
-        /// Version found.
+        /// The version in the header.
         version: u8,
     },
-    /// The reserved bytes are in use.
-    #[error("a cell frame has {reserved:#06x} in its reserved bytes")]
+    /// The reserved header bytes are not zero.
+    #[error("cell frame has non-zero reserved bytes: {reserved:#06x}")]
     ReservedInUse {
-        /// The two bytes found.
+        /// The value of the two reserved bytes.
         reserved: u16,
     },
-    /// The checksum is not that of the bytes.
-    #[error("a cell frame carries CRC32C {stated:#010x}, but its bytes give {computed:#010x}")]
+    /// The checksum does not match the frame's contents.
+    #[error("cell frame checksum mismatch: header has CRC32C {stated:#010x}, computed {computed:#010x}")]
     Checksum {
-        /// In the header.
+        /// The checksum stored in the header.
         stated: u32,
-        /// Of the bytes.
+        /// The checksum computed from the frame's contents.
         computed: u32,
     },
 }
 
-/// A sound frame of another cell than the one asked for.
+/// Error returned when a valid frame belongs to a different cell than the requested one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected cell {expected}, found cell {found}")]
 pub struct WrongCell {
-    /// The cell asked for.
+    /// The requested cell.
     pub expected: CellId,
-    /// The cell that came.
+    /// The cell named in the frame's header.
     pub found: CellId,
 }
 
-/// Writes the header in front of a payload that lies at `frame[32..]` already, and gives the CRC32C it wrote.
+/// Writes the header for a payload that is already at `frame[32..]`, and returns the frame's CRC32C.
 ///
 /// # Panics
-/// If there is no payload, or more than the largest cell.
+/// Panics if the payload is empty or exceeds the maximum cell size.
 pub fn write_header(frame: &mut [u8], id: &CellId) -> u32 {
     assert!(
         (FRAME_HEADER_BYTES + 1..=LARGEST_FRAME_BYTES).contains(&frame.len()),
-        "a cell has 1 to {LARGEST_CELL_BYTES} bytes"
+        "cell payload must be 1 to {LARGEST_CELL_BYTES} bytes long"
     );
     let (header, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
     header[VERSION_AT] = VERSION;
@@ -103,7 +103,7 @@ pub fn write_header(frame: &mut [u8], id: &CellId) -> u32 {
 }
 
 impl FrameHeader {
-    /// Reads the header of a frame. Whether the checksum it states is that of the bytes is not looked at.
+    /// Parses the header of a frame without verifying the checksum.
     pub fn parse(frame: &[u8]) -> Result<Self, DamagedFrame> {
         let length = frame.len();
         let (header, _) = frame
@@ -129,17 +129,17 @@ impl FrameHeader {
         Ok(Self { id, crc: u32::from_be_bytes(field(header, CRC_AT)) })
     }
 
-    /// Refuses the frame of another cell than the one asked for.
+    /// Fails with [`WrongCell`] unless the header names the cell `expected`.
     pub fn check_id(&self, expected: &CellId) -> Result<(), WrongCell> {
         if self.id == *expected { Ok(()) } else { Err(WrongCell { expected: *expected, found: self.id }) }
     }
 }
 
 impl Frame {
-    /// Copies a payload behind a new header.
+    /// Builds a frame from a copy of `payload`.
     ///
     /// # Panics
-    /// If the payload is empty, or larger than the largest cell.
+    /// Panics if the payload is empty or exceeds the maximum cell size.
     pub fn from_payload(id: &CellId, payload: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(FRAME_HEADER_BYTES + payload.len());
         bytes.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
@@ -148,7 +148,7 @@ impl Frame {
         Self { bytes: bytes.freeze(), header: FrameHeader { id: *id, crc } }
     }
 
-    /// Checks bytes from a disk or from the wire.
+    /// Parses and verifies a frame read from disk or from the network.
     pub fn parse(bytes: Bytes) -> Result<Self, DamagedFrame> {
         let header = FrameHeader::parse(&bytes)?;
         let computed = checksum(&bytes);
@@ -158,49 +158,49 @@ impl Frame {
         Ok(Self { bytes, header })
     }
 
-    /// The cell that this is.
+    /// Returns the id of the cell.
     pub const fn id(&self) -> CellId {
         self.header.id
     }
 
-    /// The payload, sharing the frame's memory.
+    /// Returns the payload without copying it.
     pub fn payload(&self) -> Bytes {
         self.bytes.slice(FRAME_HEADER_BYTES..)
     }
 
-    /// Bytes of the payload, at least 1.
+    /// Returns the payload length in bytes, which is at least 1.
     pub fn payload_len(&self) -> usize {
         self.bytes.len() - FRAME_HEADER_BYTES
     }
 
-    /// CRC32C of header and payload.
+    /// Returns the CRC32C of the header and payload.
     pub const fn crc(&self) -> u32 {
         self.header.crc
     }
 
-    /// What this cell adds to the digest of its chunk.
+    /// Returns this cell's contribution to the digest of its chunk.
     pub fn digest(&self) -> Digest {
-        let payload_len = u32::try_from(self.payload_len()).expect("a payload is at most the largest cell");
+        let payload_len = u32::try_from(self.payload_len()).expect("the payload length was checked against the maximum cell size");
         cell_digest(&self.header.id, payload_len, self.header.crc)
     }
 
-    /// The whole frame, as it is sent and stored.
+    /// Returns the encoded frame, including the header.
     pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The whole frame, as it is sent and stored.
+    /// Converts the frame into its encoded bytes, including the header.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 
-    /// Refuses a frame of another cell than the one asked for.
+    /// Fails with [`WrongCell`] unless the frame contains the cell `expected`.
     pub fn check_id(&self, expected: &CellId) -> Result<(), WrongCell> {
         self.header.check_id(expected)
     }
 }
 
-/// CRC32C of a frame, its own field taken as zero.
+/// Computes the CRC32C of a frame, treating the checksum field as zero.
 fn checksum(frame: &[u8]) -> u32 {
     let (header, payload) = frame.split_first_chunk::<FRAME_HEADER_BYTES>().expect("a frame has a header");
     let mut header = *header;
@@ -209,5 +209,5 @@ fn checksum(frame: &[u8]) -> u32 {
 }
 
 fn field<const LENGTH: usize>(header: &[u8; FRAME_HEADER_BYTES], at: usize) -> [u8; LENGTH] {
-    *header[at..].first_chunk().expect("every field lies within the header")
+    *header[at..].first_chunk().expect("every field is within the header")
 }

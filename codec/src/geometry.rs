@@ -1,80 +1,81 @@
-//! From positions of user bytes to rows, cells and chunks, and back. Row numbers count over the whole segment.
+//! Conversions between byte offsets and rows, cells and chunks. Row indexes are relative to the segment.
 
 use std::ops::Range;
 
 use crate::Layout;
 
-/// Lengths above this are never handled, so that sums of an offset and a length stay in 64 bits.
+/// Upper bound on any length, so that an offset plus a length cannot overflow 64 bits.
 const LARGEST_LENGTH_BYTES: u64 = u64::MAX / 2;
 
-/// Where a row lies: its stripe, and its number within that stripe.
+/// The position of a row: its stripe and its index within that stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowPosition {
-    /// Number of the stripe in the segment.
+    /// Index of the stripe within the segment.
     pub stripe: u32,
-    /// Number of the row in the stripe.
+    /// Index of the row within the stripe.
     pub row: u32,
 }
 
-/// Consecutive user bytes within one cell.
+/// A contiguous range of user bytes within one cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Number of the row in the segment.
+    /// Index of the row within the segment.
     pub row: u64,
     /// Index of the data chunk.
     pub chunk: usize,
-    /// Bytes of the cell's payload; never empty.
+    /// Byte range within the cell's payload; never empty.
     pub within: Range<usize>,
 }
 
-/// What one chunk of a segment holds.
+/// The size of one chunk of a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkSize {
-    /// Cells that exist.
+    /// Number of cells in the chunk.
     pub cells: u64,
-    /// Payload bytes of those cells.
+    /// Total payload bytes of the chunk's cells.
     pub length_bytes: u64,
 }
 
 impl Layout {
-    /// The largest segment or blob: 2^32 stripes of whole rows, and never over `u64::MAX / 2` bytes.
+    /// Returns the maximum length of a segment or blob: 2^32 full stripes, capped at `u64::MAX / 2` bytes.
     pub fn largest_length_bytes(&self) -> u64 {
         let rows = (u64::from(u32::MAX) + 1).saturating_mul(u64::from(self.rows_per_stripe()));
         rows.saturating_mul(self.row_size_u64()).min(LARGEST_LENGTH_BYTES)
     }
 
-    /// Rows of `length` user bytes.
+    /// Returns the number of rows needed for `length` user bytes.
     pub fn row_count(&self, length: u64) -> u64 {
         length.div_ceil(self.row_size_u64())
     }
 
-    /// User bytes in row `row` of `length` user bytes: 0 behind the last row.
+    /// Returns the number of user bytes in row `row` of a segment of `length` bytes, or 0 past the last row.
     pub fn row_length(&self, length: u64, row: u64) -> usize {
         let start = row.saturating_mul(self.row_size_u64());
         narrow(length.saturating_sub(start).min(self.row_size_u64()))
     }
 
-    /// Stripe and row-in-stripe of a row.
+    /// Converts a row index into a stripe and a row within that stripe.
     ///
     /// # Panics
-    /// If the row lies behind the largest length of the layout, which callers check when they learn a length.
+    /// Panics if the row is beyond [`Layout::largest_length_bytes`]. Callers must validate untrusted lengths first.
     pub fn position(&self, row: u64) -> RowPosition {
         let rows_per_stripe = u64::from(self.rows_per_stripe());
         RowPosition {
-            stripe: u32::try_from(row / rows_per_stripe).expect("the row lies within the largest length"),
+            stripe: u32::try_from(row / rows_per_stripe).expect("the row is within the layout's maximum length"),
             row: u32::try_from(row % rows_per_stripe).expect("a remainder is less than its 32-bit divisor"),
         }
     }
 
-    /// The row at a position: the inverse of [`Layout::position`]. None if the stripe has no such row.
+    /// Converts a position into a row index; the inverse of [`Layout::position`]. Returns `None` if the stripe has no
+    /// such row.
     pub fn row_at(&self, position: RowPosition) -> Option<u64> {
         let rows_per_stripe = self.rows_per_stripe();
         (position.row < rows_per_stripe)
             .then(|| u64::from(position.stripe) * u64::from(rows_per_stripe) + u64::from(position.row))
     }
 
-    /// Payload bytes of the cell of chunk `chunk` in a row of `row_length` user bytes. 0: the cell does not exist.
-    /// Code cells are as long as the row's longest data cell.
+    /// Returns the payload length of chunk `chunk`'s cell in a row of `row_length` user bytes, or 0 if that cell does
+    /// not exist. Code cells are as long as the row's longest data cell.
     pub fn cell_length(&self, row_length: usize, chunk: usize) -> usize {
         let before = match chunk {
             data if data < self.data() => data * self.cell_size_bytes(),
@@ -84,12 +85,12 @@ impl Layout {
         row_length.saturating_sub(before).min(self.cell_size_bytes())
     }
 
-    /// Data cells that exist in a row of `row_length` user bytes.
+    /// Returns the number of non-empty data cells in a row of `row_length` user bytes.
     pub fn data_cells(&self, row_length: usize) -> usize {
         row_length.div_ceil(self.cell_size_bytes()).min(self.data())
     }
 
-    /// What chunk `chunk` of a segment of `length` user bytes holds.
+    /// Returns the size of chunk `chunk` in a segment of `length` user bytes.
     pub fn chunk_size(&self, length: u64, chunk: usize) -> ChunkSize {
         if chunk >= self.chunks() {
             return ChunkSize::default();
@@ -102,8 +103,7 @@ impl Layout {
         }
     }
 
-    /// The cells that hold `range` of `length` user bytes, in the order of the bytes. What lies behind `length`
-    /// is left out.
+    /// Splits the byte range `range` into one piece per cell, in order. The range is clamped to `length`.
     pub fn pieces(&self, length: u64, range: Range<u64>) -> impl Iterator<Item = Piece> + use<> {
         Pieces { layout: *self, next: range.start, end: range.end.min(length) }
     }
@@ -134,7 +134,7 @@ impl Iterator for Pieces {
     }
 }
 
-/// A number of bytes within one row.
+/// Converts a byte count within one row to `usize`.
 fn narrow(bytes_in_row: u64) -> usize {
     usize::try_from(bytes_in_row).expect("a row is at most 255 cells of 4 MiB")
 }

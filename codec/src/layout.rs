@@ -1,13 +1,13 @@
-//! How a segment is cut and coded: the checked numbers behind every position of a byte.
+//! Erasure coding layouts and their validation.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Most chunks (data and code together) of a layout: a chunk's index fits in one byte and 255 stays free.
+/// Maximum number of data plus code chunks. A chunk index fits in one byte, and index 255 is never used.
 pub const MOST_CHUNKS: u32 = 255;
-/// Smallest cell.
+/// Minimum cell size.
 pub const SMALLEST_CELL_BYTES: u32 = 4 << 10;
-/// Largest cell.
+/// Maximum cell size.
 pub const LARGEST_CELL_BYTES: u32 = 4 << 20;
 /// Every cell size is a multiple of this, so that cells start on cache lines.
 const CELL_MULTIPLE_BYTES: u32 = 64;
@@ -15,7 +15,7 @@ const CELL_MULTIPLE_BYTES: u32 = 64;
 const DEFAULT_CELL_SIZE_BYTES: u32 = 64 << 10;
 const DEFAULT_STRIPE_SIZE_BYTES: u64 = 64 << 20;
 
-/// N data and M code chunks, the size of a cell and of a stripe. Every value of this type is valid.
+/// An erasure coding layout: N data chunks, M code chunks, a cell size and a stripe size. Validated on construction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Layout {
     data: u32,
@@ -24,54 +24,55 @@ pub struct Layout {
     stripe_size_bytes: u64,
 }
 
-/// Why four numbers are no layout.
+/// Error returned for invalid layout parameters.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLayout {
-    /// N is 0.
-    #[error("a layout needs at least one data chunk")]
+    /// The number of data chunks is 0.
+    #[error("the number of data chunks must be at least 1")]
     NoDataChunk,
-    /// N + M is over [`MOST_CHUNKS`].
-    #[error("{data} data and {code} code chunks are more than {MOST_CHUNKS} together")]
+    /// The total number of chunks exceeds [`MOST_CHUNKS`].
+    #[error("{data}+{code} has too many chunks; the maximum is {MOST_CHUNKS} in total")]
     TooManyChunks {
-        /// N as given.
+        /// The requested number of data chunks.
         data: u32,
-        /// M as given.
+        /// The requested number of code chunks.
         code: u32,
     },
-    /// The cell is too small, too large or of an odd size.
+    /// The cell size is out of range or not a multiple of 64.
     #[error(
-        "a cell of {cell_size_bytes} bytes: it must be a multiple of {CELL_MULTIPLE_BYTES} from {SMALLEST_CELL_BYTES} to {LARGEST_CELL_BYTES}"
+        "cell size {cell_size_bytes} is not allowed; use a multiple of {CELL_MULTIPLE_BYTES} from \
+         {SMALLEST_CELL_BYTES} to {LARGEST_CELL_BYTES} bytes"
     )]
     CellSize {
-        /// The size as given.
+        /// The requested cell size.
         cell_size_bytes: u32,
     },
-    /// Not one row of cells fits in a stripe.
-    #[error("a stripe of {stripe_size_bytes} bytes is smaller than one row of {row_size_bytes}")]
+    /// The stripe is smaller than one row.
+    #[error("stripe size {stripe_size_bytes} is too small; it must hold at least one row ({row_size_bytes} bytes)")]
     StripeTooSmall {
-        /// The size as given.
+        /// The requested stripe size.
         stripe_size_bytes: u64,
-        /// Bytes of one row of this layout.
+        /// The size of one row in this layout.
         row_size_bytes: u64,
     },
-    /// A stripe has so many rows that their numbers do not fit in 32 bits.
-    #[error("a stripe of {stripe_size_bytes} bytes has more than 2^32 - 1 rows of {row_size_bytes} bytes")]
+    /// The number of rows per stripe does not fit in 32 bits.
+    #[error("stripe size {stripe_size_bytes} is too large; it must hold at most 2^32 - 1 rows of {row_size_bytes} bytes")]
     StripeTooLarge {
-        /// The size as given.
+        /// The requested stripe size.
         stripe_size_bytes: u64,
-        /// Bytes of one row of this layout.
+        /// The size of one row in this layout.
         row_size_bytes: u64,
     },
-    /// A text that is not two numbers with a plus sign between.
-    #[error("'{text}' is no layout: write data+code, such as 4+2")]
+    /// The text is not of the form `N+M`.
+    #[error("'{text}' is not a valid layout; write data+code, such as 4+2")]
     Text {
-        /// The text as given.
+        /// The text that failed to parse.
         text: String,
     },
 }
 
 impl Layout {
-    /// 4+2, cells of 64 KiB, stripes of 64 MiB.
+    /// The default layout: 4+2 with 64 KiB cells and 64 MiB stripes.
     pub const DEFAULT: Self = Self {
         data: 4,
         code: 2,
@@ -79,7 +80,7 @@ impl Layout {
         stripe_size_bytes: DEFAULT_STRIPE_SIZE_BYTES,
     };
 
-    /// Checks the four numbers of a layout.
+    /// Validates the parameters and creates a layout.
     pub fn new(data: u32, code: u32, cell_size_bytes: u32, stripe_size_bytes: u64) -> Result<Self, InvalidLayout> {
         if data == 0 {
             return Err(InvalidLayout::NoDataChunk);
@@ -102,56 +103,56 @@ impl Layout {
         }
     }
 
-    /// The same layout with another cell size.
+    /// Returns this layout with a different cell size.
     pub fn with_cell_size(self, cell_size_bytes: u32) -> Result<Self, InvalidLayout> {
         Self::new(self.data, self.code, cell_size_bytes, self.stripe_size_bytes)
     }
 
-    /// The same layout with another stripe size.
+    /// Returns this layout with a different stripe size.
     pub fn with_stripe_size(self, stripe_size_bytes: u64) -> Result<Self, InvalidLayout> {
         Self::new(self.data, self.code, self.cell_size_bytes, stripe_size_bytes)
     }
 
-    /// N: chunks that hold user bytes.
+    /// Returns the number of data chunks (N).
     pub const fn data(&self) -> usize {
         self.data as usize
     }
 
-    /// M: chunks that hold code; any M chunks of the N + M may be lost.
+    /// Returns the number of code chunks (M). Data survives the loss of any M chunks.
     pub const fn code(&self) -> usize {
         self.code as usize
     }
 
-    /// N + M.
+    /// Returns the total number of chunks (N + M).
     pub const fn chunks(&self) -> usize {
         self.data() + self.code()
     }
 
-    /// Chunks that a segment may lack at its commit. One code chunk is always spare, so that the next lost node costs
-    /// no data.
+    /// Returns how many chunks a segment may be missing when it is committed: M - 1, or 0 without code chunks. One code
+    /// chunk is kept spare so that the next node failure loses no data.
     pub const fn most_holes(&self) -> usize {
         self.code().saturating_sub(1)
     }
 
-    /// User bytes of a full data cell.
+    /// Returns the payload size of a full cell.
     pub const fn cell_size_bytes(&self) -> usize {
         self.cell_size_bytes as usize
     }
 
-    /// User bytes of a stripe, as given; its rows use the whole rows in it.
+    /// Returns the configured stripe size. A stripe holds as many whole rows as fit in this size.
     pub const fn stripe_size_bytes(&self) -> u64 {
         self.stripe_size_bytes
     }
 
-    /// User bytes of a full row: N cells.
+    /// Returns the number of user bytes in a full row of N cells.
     pub const fn row_size_bytes(&self) -> usize {
         self.data() * self.cell_size_bytes()
     }
 
-    /// Rows of a full stripe, at least one.
+    /// Returns the number of rows in a full stripe, which is at least 1.
     pub fn rows_per_stripe(&self) -> u32 {
         u32::try_from(self.stripe_size_bytes / self.row_size_u64())
-            .expect("`new` refuses more rows than fit in 32 bits")
+            .expect("`new` checked that the row count fits in 32 bits")
     }
 
     pub(crate) fn row_size_u64(&self) -> u64 {
@@ -165,14 +166,14 @@ impl Default for Layout {
     }
 }
 
-/// Writes the numbers of data and code chunks, such as `4+2`; the sizes are left out.
+/// Formats the data and code chunk counts, such as `4+2`. Omits the cell and stripe sizes.
 impl fmt::Display for Layout {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}+{}", self.data, self.code)
     }
 }
 
-/// Reads `4+2` or `4 + 2`, with the default cell and stripe sizes.
+/// Parses `4+2` or `4 + 2`, using the default cell and stripe sizes.
 impl FromStr for Layout {
     type Err = InvalidLayout;
 

@@ -1,4 +1,4 @@
-//! Digests: sums in any order, bound to every part of what they stand for.
+//! Tests that digests are order-independent and depend on every input.
 
 use cairn_codec::{CellId, Digest, cell_digest, row_digest};
 use proptest::prelude::{Just, Strategy, any};
@@ -6,7 +6,7 @@ use proptest::{collection, prop_assert_eq, proptest};
 
 const ID: CellId = CellId { segment: [7; 16], stripe: 1, row: 2, chunk: 3 };
 
-/// The sum modulo 2^256, byte by byte with a carry, as one adds on paper.
+/// Adds two numbers modulo 2^256 byte by byte, as a reference implementation.
 fn sum_on_paper(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
     let mut carry = 0;
     std::array::from_fn(|index| {
@@ -24,7 +24,7 @@ fn sum(digests: &[Digest]) -> Digest {
     total
 }
 
-/// Among them bytes of 0x00 and 0xFF in runs, so that carries go far.
+/// Generates digests with many 0x00 and 0xFF bytes, to exercise long carry chains.
 fn digests() -> impl Strategy<Value = Digest> {
     let byte = proptest::prop_oneof![Just(0_u8), Just(0xFF_u8), any::<u8>()];
     collection::vec(byte, 32).prop_map(|bytes| Digest::from_bytes(bytes.try_into().expect("32 bytes")))
@@ -81,7 +81,7 @@ fn a_cell_digest_depends_on_every_part_of_the_cell() {
         cell_digest(&ID, 5, 100),
     ];
     for (index, digest) in all.iter().enumerate() {
-        assert!(!all[..index].contains(digest), "case {index} equals another");
+        assert!(!all[..index].contains(digest), "case {index} collides with an earlier case");
     }
 }
 
@@ -93,7 +93,7 @@ fn swapped_rows_give_another_blob_digest() {
     assert_ne!(row_digest(0, b""), row_digest(0, &[0; 8]));
 }
 
-/// Digests are kept for ever: what they are computed from must never change.
+/// Digests are stored permanently, so their computation must never change.
 #[test]
 fn digests_of_known_members_are_the_known_ones() {
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Every row of a blob is cut, coded, and decoded from what an erasure pattern leaves; each cell must come back.
+//! Tests that encode rows, erase cells in every pattern, and check that decoding restores each cell.
 
 use cairn_codec::{Coder, Layout, TooFewCells};
 use proptest::prelude::{Just, ProptestConfig, Strategy};
@@ -7,7 +7,7 @@ use reed_solomon_erasure::galois_8::ReedSolomon;
 
 const CELL_BYTES: usize = 4096;
 
-/// One row of a blob: all cells by chunk index, those that do not exist left empty.
+/// An encoded row: all cells by chunk index. Cells past the end of a short row are empty.
 struct Row {
     length: usize,
     cells: Vec<Vec<u8>>,
@@ -40,7 +40,7 @@ impl Row {
     }
 }
 
-/// Bytes that differ at every position and seed (a xorshift generator).
+/// Generates pseudo-random bytes with a xorshift generator.
 fn noise(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut next = || {
@@ -52,7 +52,7 @@ fn noise(length: usize, seed: u64) -> Vec<u8> {
     std::iter::repeat_with(&mut next).flatten().take(length).collect()
 }
 
-/// All sets of at most `most` of `count` chunks.
+/// Returns all subsets of `count` chunks with at most `most` members.
 fn patterns(count: usize, most: usize) -> Vec<Vec<usize>> {
     let mut found = vec![Vec::new()];
     let mut from = 0;
@@ -72,11 +72,11 @@ fn patterns(count: usize, most: usize) -> Vec<Vec<usize>> {
 fn coder(data: u32, code: u32, cell_bytes: usize) -> Coder {
     let cell_bytes = u32::try_from(cell_bytes).expect("cells of tests are small");
     let row_bytes = u64::from(data) * u64::from(cell_bytes);
-    // Two rows and a rest that is no whole row.
+    // The stripe holds two rows plus a remainder.
     Coder::new(Layout::new(data, code, cell_bytes, 2 * row_bytes + 64).expect("a valid layout"))
 }
 
-/// 0, and one byte less, the same and one more at 1 byte, each cell, the row, the stripe and two stripes.
+/// Returns blob lengths at, one below and one above each byte, cell, row and stripe boundary.
 fn boundary_lengths(layout: &Layout) -> Vec<u64> {
     let cell = layout.cell_size_bytes() as u64;
     let row = layout.row_size_bytes() as u64;
@@ -90,7 +90,7 @@ fn boundary_lengths(layout: &Layout) -> Vec<u64> {
     lengths
 }
 
-/// The lengths of row that occur in blobs of all boundary lengths.
+/// Returns the distinct row lengths that occur in blobs of the boundary lengths.
 fn boundary_rows(layout: &Layout) -> Vec<usize> {
     let rows = |length: u64| (0..layout.row_count(length)).map(move |row| layout.row_length(length, row));
     let mut lengths: Vec<usize> = boundary_lengths(layout).into_iter().flat_map(rows).collect();
@@ -164,7 +164,7 @@ fn code_cells_are_those_of_the_row_filled_up_with_zeros() {
     }
 }
 
-/// The matrix decides what old stores mean: it must never change.
+/// Stored data depends on the coding matrix, so the matrix must never change.
 #[test]
 fn the_code_of_4_plus_2_is_the_systematic_vandermonde_one() {
     let coder = coder(4, 2, CELL_BYTES);
@@ -198,7 +198,7 @@ fn wanted_cells_come_in_the_order_asked_for_had_lost_and_absent_ones_alike() {
     let coder = coder(4, 2, CELL_BYTES);
     let row = Row::encoded(&coder, 2 * CELL_BYTES, 1);
     let want = [5, 3, 0, 1, 0];
-    let found = coder.reconstruct(row.length, &row.without(&[0, 5]), &want).expect("one data and one code cell");
+    let found = coder.reconstruct(row.length, &row.without(&[0, 5]), &want).expect("one data cell and one code cell are enough");
     assert_eq!(found, want.map(|chunk| row.cells[chunk].clone()));
 }
 
@@ -226,7 +226,7 @@ fn cells_that_do_not_fit_the_row_count_as_lost() {
     let refused = coder.reconstruct(row.length, &have, &[2]);
     assert_eq!(refused, Err(TooFewCells { needed: 4, usable: 3, unusable: 4 }));
     let have = [too_short, cell(0), cell(1), cell(4), cell(5)];
-    let found = coder.reconstruct(row.length, &have, &[2, 3]).expect("four cells fit");
+    let found = coder.reconstruct(row.length, &have, &[2, 3]).expect("four cells are valid");
     assert_eq!(found, [row.cells[2].as_slice(), &row.cells[3]]);
 }
 

@@ -1,4 +1,4 @@
-//! Cell frames: their exact bytes, and that nothing but those bytes is taken for one.
+//! Tests for the exact encoding of cell frames and for the rejection of invalid frames.
 
 use bytes::Bytes;
 use cairn_codec::{
@@ -14,13 +14,13 @@ const ID: CellId = CellId {
     chunk: 5,
 };
 
-/// CRC32C bit by bit, from its definition.
+/// Computes CRC32C bit by bit, as a reference implementation.
 fn crc_by_definition(bytes: &[u8]) -> u32 {
     let shifted = |crc: u32| if crc & 1 == 1 { (crc >> 1) ^ 0x82F6_3B78 } else { crc >> 1 };
     !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), |crc, _| shifted(crc)))
 }
 
-/// The frame of `ID` and `payload`, written field by field.
+/// Builds the frame for `ID` and `payload` field by field.
 fn frame_by_definition(payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![1, 5, 0, 0, 0, 0, 0, 0];
     frame.extend(0xA0..=0xAF);
@@ -68,7 +68,7 @@ fn every_flipped_bit_is_found() {
         for bit in 0..8 {
             let mut flipped = sound.clone();
             flipped[byte] ^= 1 << bit;
-            let found = Frame::parse(Bytes::from(flipped)).expect_err("one bit is wrong");
+            let found = Frame::parse(Bytes::from(flipped)).expect_err("a flipped bit must be detected");
             match byte {
                 0 => assert_eq!(found, DamagedFrame::UnknownVersion { version: 1 ^ (1 << bit) }),
                 2 | 3 => assert!(matches!(found, DamagedFrame::ReservedInUse { .. })),
@@ -78,7 +78,7 @@ fn every_flipped_bit_is_found() {
     }
 }
 
-/// With a right checksum, so that it is the field that is refused.
+/// The checksum is recomputed, so that the altered field is the cause of the error.
 #[test]
 fn unknown_versions_and_reserved_bytes_in_use_are_refused() {
     let altered = |at: usize, value: u8| {
@@ -118,7 +118,7 @@ fn the_largest_cell_has_a_frame_and_one_byte_more_has_none() {
 }
 
 #[test]
-#[should_panic(expected = "a cell has 1 to")]
+#[should_panic(expected = "cell payload must be 1 to")]
 fn a_cell_without_bytes_gets_no_header() {
     write_header(&mut [0; FRAME_HEADER_BYTES], &ID);
 }
@@ -161,7 +161,7 @@ proptest! {
         if plausible && bytes.len() > 4 {
             bytes[..4].copy_from_slice(&[1, 0, 0, 0]);
         }
-        // A right checksum by luck has a chance of one in 2^32 for each case.
+        // Random bytes have a valid checksum with probability 2^-32.
         prop_assert!(Frame::parse(Bytes::from(bytes)).is_err());
     }
 }

@@ -1,10 +1,10 @@
-//! The closed formulas of the geometry against a model that deals the bytes of a blob out one by one.
+//! Tests that compare the geometry formulas with a model that places a blob's bytes one at a time.
 
 use cairn_codec::{ChunkSize, InvalidLayout, Layout, RowPosition};
 use proptest::prelude::{Just, ProptestConfig, Strategy, any};
 use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 
-/// Where one user byte lies.
+/// The location of one user byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     position: RowPosition,
@@ -13,7 +13,7 @@ struct Place {
     offset: usize,
 }
 
-/// Deals `length` bytes out one after the other.
+/// Assigns a location to each of `length` bytes, one at a time.
 fn dealt(layout: &Layout, length: usize) -> Vec<Place> {
     let mut place = Place { position: RowPosition { stripe: 0, row: 0 }, row: 0, chunk: 0, offset: 0 };
     let mut stripe_bytes_left = layout.stripe_size_bytes();
@@ -43,7 +43,7 @@ fn count(places: &[Place], wanted: impl Fn(&Place) -> bool) -> usize {
     places.iter().filter(|place| wanted(place)).count()
 }
 
-/// Bytes of each chunk in one row of the model; a code chunk has as many as the fullest data chunk.
+/// Returns the model's cell length for each chunk of a row. Code cells are as long as the longest data cell.
 fn dealt_cells(layout: &Layout, places: &[Place], row: u64) -> Vec<usize> {
     let data = (0..layout.data()).map(|chunk| count(places, |place| place.row == row && place.chunk == chunk));
     let mut cells: Vec<usize> = data.collect();
@@ -62,7 +62,8 @@ fn layouts() -> impl Strategy<Value = Layout> {
     })
 }
 
-/// Lengths up to two stripes and a bit: half of them at a boundary, one byte before or one behind it.
+/// Generates a layout and a length of up to two stripes plus a row. Half of the lengths are within one byte of a
+/// boundary.
 fn blobs() -> impl Strategy<Value = (Layout, usize)> {
     layouts().prop_flat_map(|layout| {
         let row = layout.row_size_bytes();
@@ -161,7 +162,7 @@ proptest! {
     }
 }
 
-/// Layouts over the whole range of what is valid.
+/// Generates layouts across the whole valid range.
 fn any_layout() -> impl Strategy<Value = Layout> {
     (1_u32..=255, 0_u32..=254, 64_u32..=1 << 16, any::<u64>(), 0_u32..64).prop_map(
         |(data, code, cell_in_64, stripe, shift)| {

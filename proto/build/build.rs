@@ -1,4 +1,4 @@
-//! Compiles the contract without a system `protoc`.
+//! Build script that compiles the `.proto` files without a system `protoc`.
 
 mod services;
 
@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     prost_build::Config::new()
         .bytes(["."])
-        // Its secrets are in no log: `security::segment_tokens` writes it.
+        // `security::segment_tokens` implements `Debug` by hand to keep the secrets out of logs.
         .skip_debug(["cairn.v1.TokenKeys"])
         .service_generator(Box::new(Services::default()))
         .compile_fds(descriptors)?;

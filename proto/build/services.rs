@@ -1,6 +1,7 @@
-//! Writes the clients and servers of the contract. tonic's own generator makes each call generic over its messages, so
-//! that every crate that uses one compiles all of tonic again for it: half of the time that a build took. Here a message
-//! loses its type where a call begins (`transport::WireMessage`).
+//! Code generator for the gRPC clients and servers.
+//!
+//! tonic's generator makes each call generic over its messages, so every calling crate compiles tonic again, which took
+//! half of the build time. This generator erases the message type at the start of a call (`transport::WireMessage`).
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use prost_build::{Method, Service, ServiceGenerator};
 
 #[derive(Default)]
 pub(crate) struct Services {
-    /// Messages that some call carries alone, not in a stream.
+    /// Message types that unary calls use.
     messages: BTreeSet<String>,
     paths: Vec<String>,
 }
@@ -25,7 +26,7 @@ impl ServiceGenerator for Services {
     }
 
     fn finalize_package(&mut self, _: &str, code: &mut String) {
-        code.push_str("/// Paths of all calls.\npub const PATHS: &[&str] = &[");
+        code.push_str("/// The paths of all RPC methods.\npub const PATHS: &[&str] = &[");
         code.extend(self.paths.iter().map(|path| format!("{path:?},")));
         code.push_str("];\n");
     }
@@ -43,12 +44,12 @@ fn each(service: &Service, write: impl Fn(&Method) -> String) -> String {
     service.methods.iter().map(write).collect()
 }
 
-/// The messages of a method, as modules of services see them.
+/// Returns a method's request and response types, as paths relative to the generated service module.
 fn messages(method: &Method) -> (String, String) {
     (format!("super::{}", method.input_type), format!("super::{}", method.output_type))
 }
 
-/// The name of a service or method as a module or constant has it.
+/// Converts a service or method name to snake case.
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {
@@ -87,7 +88,7 @@ fn client(service: &Service) -> String {
             use crate::transport::{{Calls, Method, Route}};
             use tonic::{{Response, Status}};
 
-            /// Calls the methods of `{name}`.
+            /// Client for the `{name}` service.
             #[derive(Debug, Clone)]
             pub struct {name}Client {{
                 calls: Calls,
@@ -100,7 +101,7 @@ fn client(service: &Service) -> String {
                     Self {{ calls: Calls::new(route.into()) }}
                 }}
 
-                /// With a limit for each message, both ways.
+                /// Sets the maximum size of request and response messages.
                 #[must_use]
                 pub fn message_limit(self, limit_bytes: usize) -> Self {{
                     Self {{ calls: self.calls.message_limit(limit_bytes) }}
@@ -164,13 +165,13 @@ fn server(service: &Service) -> String {
             use tonic::codegen::http;
             use tonic::{{Request, Response, Status}};
 
-            /// What serves the methods of `{name}`.
+            /// Handlers for the methods of the `{name}` service.
             #[tonic::async_trait]
             pub trait {name}: Send + Sync + 'static {{
                 {methods}
             }}
 
-            /// Serves `{name}`.
+            /// Server for the `{name}` service.
             #[derive(Debug)]
             pub struct {name}Server<T> {{
                 service: Arc<T>,
@@ -182,7 +183,7 @@ fn server(service: &Service) -> String {
                     Self {{ service: Arc::new(service), limit_bytes: crate::MESSAGE_LIMIT_BYTES }}
                 }}
 
-                /// With another limit for each message, both ways.
+                /// Sets the maximum size of request and response messages.
                 #[must_use]
                 pub fn message_limit(self, limit_bytes: usize) -> Self {{
                     Self {{ limit_bytes, ..self }}

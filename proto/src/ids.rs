@@ -1,15 +1,15 @@
-//! Ids that cannot be mistaken for one another. Each is a UUID; on the wire, 16 bytes in network order.
+//! Strongly typed ids. Most are UUIDs, encoded on the wire as 16 bytes in network byte order.
 
 use bytes::Bytes;
 use uuid::Uuid;
 
-/// Bytes that were to be an id and are none.
+/// Error returned when an id field does not have exactly 16 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what} id has {length} bytes, not 16")]
+#[error("invalid {what} id: expected 16 bytes, got {length}")]
 pub struct InvalidId {
-    /// Which kind of id was expected.
+    /// The kind of id that was expected.
     pub what: &'static str,
-    /// How many bytes came.
+    /// The actual length in bytes.
     pub length: usize,
 }
 
@@ -20,38 +20,38 @@ macro_rules! ids {
         pub struct $name(Uuid);
 
         impl $name {
-            /// A new version 7 id: unique, and rising with time.
+            /// Generates a unique, time-ordered id (a version 7 UUID).
             #[must_use]
             pub fn generate() -> Self {
                 Self(Uuid::now_v7())
             }
 
-            /// From its 16 bytes.
+            /// Creates an id from its 16 bytes.
             #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(Uuid::from_bytes(bytes))
             }
 
-            /// Its 16 bytes in network order.
+            /// Returns the id's 16 bytes in network byte order.
             #[must_use]
             pub const fn as_bytes(&self) -> &[u8; 16] {
                 self.0.as_bytes()
             }
 
-            /// As a wire field.
+            /// Encodes the id as a protobuf field.
             #[must_use]
             pub fn to_wire(self) -> Bytes {
                 Bytes::copy_from_slice(self.0.as_bytes())
             }
 
-            /// From a wire field of exactly 16 bytes.
+            /// Decodes a protobuf field. Fails unless it has exactly 16 bytes.
             pub fn from_wire(bytes: &[u8]) -> Result<Self, InvalidId> {
                 Uuid::from_slice(bytes)
                     .map(Self)
                     .map_err(|_| InvalidId { what: $what, length: bytes.len() })
             }
 
-            /// From a wire field that may be left empty.
+            /// Decodes an optional protobuf field. Returns `None` if it is empty.
             pub fn from_wire_opt(bytes: &[u8]) -> Result<Option<Self>, InvalidId> {
                 if bytes.is_empty() { Ok(None) } else { Self::from_wire(bytes).map(Some) }
             }
@@ -80,29 +80,29 @@ macro_rules! ids {
 }
 
 ids! {
-    /// A cluster, for ever.
+    /// The permanent id of a cluster.
     ClusterId = "cluster";
-    /// One master's disk.
+    /// The id of a master's disk.
     MasterId = "master";
-    /// A storage node.
+    /// The id of a storage node.
     NodeId = "node";
-    /// One life of a node's data; a wiped or restored node gets a new one.
+    /// The id of an incarnation of a node's data. A wiped or restored node gets a new incarnation.
     IncarnationId = "incarnation";
-    /// One of a node's directories, with a store of its own.
+    /// The id of a device: a node directory with its own store.
     DeviceId = "device";
-    /// One life of a node's process.
+    /// The id of one run of a node's process. It changes on every restart.
     BootId = "boot";
-    /// Immutable bytes.
+    /// The id of a blob.
     BlobId = "blob";
-    /// Rows frozen by one seal.
+    /// The id of a segment.
     SegmentId = "segment";
-    /// One replicated command.
+    /// The id of a replicated command.
     CommandId = "command";
-    /// What a client shows the masters that it knows.
+    /// The id of an access key.
     AccessKeyId = "access key";
 }
 
-/// Number of a client's session: the log index of its registration.
+/// The id of a client session: the log index of the command that opened it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
@@ -112,12 +112,12 @@ impl std::fmt::Display for SessionId {
     }
 }
 
-/// One open write of a session.
+/// The id of a write transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId {
-    /// The session it belongs to.
+    /// The session that owns the transaction.
     pub session: SessionId,
-    /// Counted up by the session, from 1.
+    /// Sequence number within the session, starting at 1.
     pub sequence: u64,
 }
 

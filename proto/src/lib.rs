@@ -1,4 +1,4 @@
-//! The gRPC contract of Cairn: generated messages, typed ids, and what a refusal carries.
+//! Cairn's gRPC protocol: generated messages and services, typed ids and records, errors, transport and TLS.
 
 pub mod ids;
 mod rate_limit;
@@ -14,20 +14,20 @@ pub use rate_limit::RateLimit;
 pub use refusal::{Refusal, WireRefusal, late_node};
 pub use stats_versions::StatsVersions;
 
-/// Messages and services generated from `proto/cairn/v1`. Nothing in here is checked yet.
+/// Messages and services generated from `proto/cairn/v1`. These types are not validated.
 #[allow(missing_docs, clippy::pedantic, clippy::large_enum_variant, unreachable_pub)]
 pub mod wire {
     tonic::include_proto!("cairn.v1");
 }
 
-/// Version of all programs of this build.
+/// The Cairn version of this build.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Bytes that one gRPC message may have on any service but the bulk ones.
+/// Maximum size of a gRPC message that carries no cells.
 pub const MESSAGE_LIMIT_BYTES: usize = 4 << 20;
 
-/// Bytes that a value of the key-value service may have: all values go through the log of every master.
+/// Maximum size of a value in the key-value service. Values are kept small because every master logs them.
 pub const VALUE_LIMIT_BYTES: usize = 1 << 20;
 
-/// Bytes that one gRPC message with cells may have: the largest cell frame, or a batch, and its envelope.
+/// Maximum size of a gRPC message that carries cells. It fits the largest cell frame or batch plus its envelope.
 pub const BULK_MESSAGE_LIMIT_BYTES: usize = 16 << 20;

@@ -1,5 +1,4 @@
-//! A limit of bytes in a second. All who work under one share it, so that the rest is left to others whatever comes
-//! together.
+//! Bandwidth limiting. Concurrent tasks share one limit, so their combined rate stays bounded.
 
 mod token_bucket;
 
@@ -10,12 +9,12 @@ use tokio::time::{Instant, sleep_until};
 
 use token_bucket::TokenBucket;
 
-/// So many bytes in a second, for all who spend them together.
+/// A limit in bytes per second, shared by concurrent tasks.
 #[derive(Debug)]
 pub struct RateLimit(Mutex<TokenBucket>);
 
 impl RateLimit {
-    /// With so many bytes in a second, at least 1.
+    /// Creates a limit of `bytes_per_second`. A rate of 0 is treated as 1.
     pub fn new(bytes_per_second: u64) -> Self {
         Self(Mutex::new(TokenBucket::new(bytes_per_second.max(1), Instant::now())))
     }
@@ -25,7 +24,7 @@ impl RateLimit {
         (bytes_per_second > 0).then(|| Arc::new(Self::new(bytes_per_second)))
     }
 
-    /// So much was just read or written: returns when it may go on.
+    /// Accounts for `bytes` that were just transferred, and waits until the limit allows the caller to continue.
     pub async fn spend(&self, bytes: u64) {
         let now = Instant::now();
         let until = self.0.lock().take(bytes, now);
@@ -34,7 +33,7 @@ impl RateLimit {
         }
     }
 
-    /// Returns when the last caller of [`Self::spend`] may continue, or could.
+    /// Returns the time at which the last caller of [`Self::spend`] may continue. It can be in the past.
     pub fn busy_until(&self) -> Instant {
         self.0.lock().paid_by()
     }
@@ -61,7 +60,7 @@ mod tests {
             }
         });
         futures_util::future::join_all(workers).await;
-        // Four million bytes, a quarter of a million at once.
+        // 4 MB at 1 MB/s, minus the initial burst of 250 ms.
         assert_eq!(start.elapsed().as_millis(), 3750);
     }
 }

@@ -1,4 +1,4 @@
-//! Records as both sides use them: checked, with typed ids. The wire form is in [`crate::wire`].
+//! Validated metadata records with typed ids, shared by clients and servers. Their wire form is in [`crate::wire`].
 
 mod blob;
 mod change_time;
@@ -24,12 +24,12 @@ pub use stamped_entry::StampedEntry;
 
 use crate::Refusal;
 
-/// A field that a message must have and does not.
+/// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {
-    Refusal::InvalidRequest { why: format!("{field} is missing") }
+    Refusal::InvalidRequest { why: format!("missing field: {field}") }
 }
 
-/// A digest field of exactly 32 bytes.
+/// Converts a digest field to an array. Fails unless it has exactly 32 bytes.
 pub(crate) fn digest(field: &str, bytes: &[u8]) -> Result<[u8; 32], Refusal> {
-    bytes.try_into().map_err(|_| Refusal::InvalidRequest { why: format!("{field} has {} bytes, not 32", bytes.len()) })
+    bytes.try_into().map_err(|_| Refusal::InvalidRequest { why: format!("{field} must be 32 bytes long, got {}", bytes.len()) })
 }

@@ -1,7 +1,7 @@
-//! Why a service refuses, as a value that crosses the wire and can be matched on the other side.
+//! Structured service errors (refusals) that a client can decode and match.
 //!
-//! A refusal travels as a gRPC status whose details carry a `google.rpc.ErrorInfo` of domain `cairn`:
-//! the reason is the variant, the metadata its fields. A status without one is a transport failure.
+//! A refusal is sent as a gRPC status whose details contain a `google.rpc.ErrorInfo` with domain `cairn`. The reason
+//! names the variant and the metadata holds its fields. A status without these details is a transport failure.
 
 use std::collections::HashMap;
 
@@ -9,31 +9,32 @@ use bytes::Bytes;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// Domain of the error details.
+/// The `ErrorInfo` domain of refusals.
 const DOMAIN: &str = "cairn";
-/// Bytes of a field that travel; the longest key is half as long. Message and details lie in headers, of which a peer
-/// takes 16 KiB and ends the connection over more.
+/// Maximum length of a refusal field on the wire, twice the maximum key length. The message and details are sent in
+/// headers, and a peer closes the connection if those exceed 16 KiB.
 const FIELD_LIMIT_BYTES: usize = 2048;
-/// The end of a field that was cut.
+/// Suffix of a truncated field.
 const CUT_MARK: &str = "…";
 
-/// Why nothing is placed on a node that is late and may serve again soon, as `TooFewNodes` has it behind the name.
+/// Reasons why a node is temporarily unavailable for placement. [`Refusal::TooFewNodes`] lists them in parentheses
+/// after the node's name, and clients match the exact text.
 pub mod late_node {
-    /// It has missed heartbeats.
+    /// The node has missed heartbeats.
     pub const SUSPECT: &str = "suspect";
-    /// It did not answer the last request.
+    /// The node did not respond to the last request.
     pub const NOT_ANSWERING: &str = "not answering";
-    /// The master has just been elected and has not heard it.
+    /// The master was just elected and has had no response from the node yet.
     pub const NOT_HEARD_YET: &str = "not heard yet";
 }
 
-/// A refusal on its way out, or a status that carries none.
+/// The error of a gRPC call: a refusal by the service or a transport failure.
 #[derive(Debug, thiserror::Error)]
 pub enum WireRefusal {
-    /// The service refused and says why.
+    /// The service refused the request.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The call failed below the service: connection, deadline, overload.
+    /// The call failed in the transport, for example because of a lost connection, a timeout or overload.
     #[error("{}: {}", .0.code(), .0.message())]
     Transport(Box<Status>),
 }
@@ -49,27 +50,27 @@ impl From<Status> for WireRefusal {
 
 macro_rules! refusals {
     ($($(#[$doc:meta])* $variant:ident $(($($field:ident),+))? = $reason:literal, $code:ident, $message:literal;)*) => {
-        /// Why a service refused. The text is for people: cause first, then the next step where there is one.
+        /// The reason why a service refused a request. `Display` gives the cause, then the next step if there is one.
         #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
         pub enum Refusal {
             $(
                 $(#[$doc])*
                 #[error($message)]
                 $variant $({ $(
-                    #[doc = concat!("Field `", stringify!($field), "` of the message.")]
+                    #[doc = concat!("The `", stringify!($field), "` value shown in the error message.")]
                     $field: String
                 ),+ })?,
             )*
         }
 
         impl Refusal {
-            /// The stable name of the variant on the wire.
+            /// Returns the stable name of the variant on the wire.
             #[must_use]
             pub fn reason(&self) -> &'static str {
                 match self { $(Self::$variant { .. } => $reason,)* }
             }
 
-            /// The gRPC code that programs without our details see.
+            /// Returns the gRPC status code, for clients that do not decode the error details.
             #[must_use]
             pub fn code(&self) -> Code {
                 match self { $(Self::$variant { .. } => Code::$code,)* }
@@ -104,89 +105,90 @@ macro_rules! refusals {
 }
 
 refusals! {
-    /// This master is not the elected one; `elected` is its address, or empty when none is known.
-    NotElected(elected) = "NOT_ELECTED", Unavailable, "not the elected master (elected: {elected})";
-    /// This master does not lead Raft; `leader` is the address of the one that does, or empty when none is known.
-    NotLeading(leader) = "NOT_LEADING", Unavailable, "not the master that leads Raft (leading: {leader})";
-    /// The sender is no member of the group, for ever: removed, or another disk under a member's id.
-    NotMember(why) = "NOT_MEMBER", FailedPrecondition, "no member of the group: {why}";
-    /// The message is meant for another disk that has, or had, this master's id.
-    WrongDisk(disk) = "WRONG_DISK", FailedPrecondition, "meant for disk {disk}";
-    /// The group of masters cannot be changed so.
+    /// This master is not the elected master. `elected` is the elected master's address, or empty if unknown.
+    NotElected(elected) = "NOT_ELECTED", Unavailable, "this master is not the elected master (elected: {elected})";
+    /// This master is not the Raft leader. `leader` is the leader's address, or empty if unknown.
+    NotLeading(leader) = "NOT_LEADING", Unavailable, "this master is not the Raft leader (leader: {leader})";
+    /// The sender is permanently excluded from the master group: it was removed, or its id belongs to another disk.
+    NotMember(why) = "NOT_MEMBER", FailedPrecondition, "not a member of the master group: {why}";
+    /// The request is addressed to another disk that has, or had, this master's id.
+    WrongDisk(disk) = "WRONG_DISK", FailedPrecondition, "the request is addressed to master disk {disk}, but this master has a different disk";
+    /// The requested change to the master group is not allowed.
     GroupRefused(why) = "GROUP_REFUSED", FailedPrecondition, "{why}";
-    /// The service is starting, or has just lost its standing; worth asking again soon.
+    /// The service is starting or temporarily unable to serve. The caller should retry soon.
     NotReady(why) = "NOT_READY", Unavailable, "not ready: {why}";
     /// The peer belongs to another cluster.
-    ForeignCluster(ours, theirs) = "FOREIGN_CLUSTER", PermissionDenied, "belongs to cluster {theirs}, this is {ours}";
-    /// Nobody knows who the sender is, or its access key does not count.
+    ForeignCluster(ours, theirs) = "FOREIGN_CLUSTER", PermissionDenied, "cluster mismatch: the sender belongs to cluster {theirs}, but the receiver belongs to {ours}; check the configured addresses";
+    /// The sender has no credentials, or its access key is not valid.
     NotAuthenticated(why) = "NOT_AUTHENTICATED", Unauthenticated, "{why}";
-    /// The sender may not have what it asks for.
+    /// The sender lacks the rights for the request.
     AccessDenied(why) = "ACCESS_DENIED", PermissionDenied, "{why}";
-    /// The masters have not let the sender read the segment, or too long ago.
-    TokenRefused(segment) = "TOKEN_REFUSED", PermissionDenied, "no token of the masters for segment {segment} that counts now";
-    /// A field that no correct peer would send.
+    /// The read token for the segment is missing, invalid or expired.
+    TokenRefused(segment) = "TOKEN_REFUSED", PermissionDenied, "the read token for segment {segment} is missing or expired; look the blob up again";
+    /// The request is malformed.
     InvalidRequest(why) = "INVALID_REQUEST", InvalidArgument, "invalid request: {why}";
 
-    /// The session timed out or was closed; its transactions are aborted.
+    /// The session timed out or was closed, and its transactions were aborted.
     SessionExpired(session) = "SESSION_EXPIRED", FailedPrecondition, "session {session} has expired";
-    /// The client has no record any more, so whether the request ran cannot be told.
+    /// The record of the request is gone, so the master cannot determine whether it was executed.
     OutcomeUnknown(why) = "OUTCOME_UNKNOWN", Aborted, "outcome unknown: {why}";
 
-    /// The key exists and must not.
-    KeyExists(key) = "KEY_EXISTS", AlreadyExists, "key {key:?} exists";
+    /// The key already exists.
+    KeyExists(key) = "KEY_EXISTS", AlreadyExists, "key {key:?} already exists";
     /// The key does not exist.
-    KeyNotFound(key) = "KEY_NOT_FOUND", NotFound, "no key {key:?}";
-    /// The key no longer points at the blob the client named.
-    KeyChanged(key) = "KEY_CHANGED", Aborted, "key {key:?} was changed by someone else";
-    /// Changes of keys up to index `lost` are not kept any more, so a watcher that wants them reads the keys again.
-    HistoryLost(lost) = "HISTORY_LOST", OutOfRange, "changes up to index {lost} are not kept any more; read the keys again";
-    /// As many watchers as one master serves are there.
-    TooManyWatchers(limit) = "TOO_MANY_WATCHERS", ResourceExhausted, "{limit} others watch keys at this master, which is all it serves";
-    /// Not a valid key.
+    KeyNotFound(key) = "KEY_NOT_FOUND", NotFound, "key {key:?} not found";
+    /// The key no longer points at the blob that the client expected.
+    KeyChanged(key) = "KEY_CHANGED", Aborted, "key {key:?} was changed by another client";
+    /// Key changes up to log index `lost` are no longer retained. The watcher must list the keys again.
+    HistoryLost(lost) = "HISTORY_LOST", OutOfRange, "changes up to index {lost} are no longer retained; list the keys again and start a new watch";
+    /// The master has reached its limit of concurrent watches.
+    TooManyWatchers(limit) = "TOO_MANY_WATCHERS", ResourceExhausted, "too many watches on this master (limit: {limit}); close a watch or retry later";
+    /// The key is not valid.
     InvalidKey(why) = "INVALID_KEY", InvalidArgument, "invalid key: {why}";
-    /// The value of a key of the key-value service would be longer than it may be.
-    ValueTooLong(key, limit) = "VALUE_TOO_LONG", OutOfRange, "the value of {key:?} would be longer than {limit} bytes";
-    /// No blob of that id, or it is deleted.
-    BlobNotFound(blob) = "BLOB_NOT_FOUND", NotFound, "no blob {blob}";
+    /// The value would exceed the size limit of the key-value service.
+    ValueTooLong(key, limit) = "VALUE_TOO_LONG", OutOfRange, "the value of {key:?} would exceed the limit of {limit} bytes";
+    /// The blob does not exist or has been deleted.
+    BlobNotFound(blob) = "BLOB_NOT_FOUND", NotFound, "blob {blob} not found";
     /// The layout is invalid.
     InvalidLayout(why) = "INVALID_LAYOUT", InvalidArgument, "invalid layout: {why}";
 
-    /// Too few nodes serve writes; `missing` names those that do not.
+    /// Too few nodes accept writes for the layout. `missing` lists the unavailable nodes.
     TooFewNodes(needed, serving, missing) = "TOO_FEW_NODES", Unavailable,
-        "{serving} nodes serve writes, the layout needs {needed} (not serving: {missing})";
-    /// This cannot be done to a node as things are; says why, and what comes first.
+        "too few writable nodes: {serving} available, but the layout needs {needed} (unavailable: {missing})";
+    /// The operation on a node is not allowed in the current state. `why` gives the cause and the next step.
     NodeRefused(why) = "NODE_REFUSED", FailedPrecondition, "{why}";
-    /// The nodes that serve have no room.
+    /// The writable nodes or the masters have too little free space.
     NoSpace(what) = "NO_SPACE", ResourceExhausted, "no space left: {what}";
 
-    /// The order's epochs are lower than the highest this node has seen.
-    StaleOrder(seen) = "STALE_ORDER", FailedPrecondition, "a newer master has given orders here ({seen})";
-    /// The request is for another life of this node's data.
-    WrongIncarnation(current) = "WRONG_INCARNATION", FailedPrecondition, "the node's data is now incarnation {current}";
-    /// The request is for another life of this node's process; its unsealed cells are gone.
-    WrongBoot(current) = "WRONG_BOOT", FailedPrecondition, "the node restarted; boot is now {current}";
+    /// The command's epochs are lower than the highest that this node has seen.
+    StaleOrder(seen) = "STALE_ORDER", FailedPrecondition, "stale command: this node has received commands from a more recently elected master ({seen})";
+    /// The request is addressed to another incarnation of this node's data.
+    WrongIncarnation(current) = "WRONG_INCARNATION", FailedPrecondition, "the node's data was wiped or restored; its incarnation is now {current}";
+    /// The node has restarted since the write began, and its unsealed cells are lost.
+    WrongBoot(current) = "WRONG_BOOT", FailedPrecondition, "the node restarted and lost its unsealed cells; its boot id is now {current}";
     /// The session is not, or no longer, admitted on this node.
-    NotAdmitted(session) = "NOT_ADMITTED", FailedPrecondition, "session {session} is not admitted here";
-    /// The segment is sealed and takes no more cells.
-    AlreadySealed(segment) = "ALREADY_SEALED", FailedPrecondition, "segment {segment} is sealed";
-    /// What was stored is not what the writer says it sent.
-    SealMismatch(why) = "SEAL_MISMATCH", DataLoss, "seal refused: {why}";
-    /// The node refuses writes: full, or its disk fails.
-    NodeRefusesWrites(why) = "NODE_REFUSES_WRITES", ResourceExhausted, "node refuses writes: {why}";
-    /// A frame that arrived damaged, or with the wrong identity.
+    NotAdmitted(session) = "NOT_ADMITTED", FailedPrecondition, "session {session} is not admitted on this node";
+    /// The segment is sealed and accepts no more cells.
+    AlreadySealed(segment) = "ALREADY_SEALED", FailedPrecondition, "segment {segment} is already sealed";
+    /// The stored cells differ from the totals that the writer reported.
+    SealMismatch(why) = "SEAL_MISMATCH", DataLoss, "cannot seal the chunk: {why}";
+    /// The node refuses writes, for example because it is full or its disk is failing.
+    NodeRefusesWrites(why) = "NODE_REFUSES_WRITES", ResourceExhausted, "the node refuses writes: {why}";
+    /// A cell frame arrived damaged or with the wrong cell id.
     DamagedCell(why) = "DAMAGED_CELL", DataLoss, "damaged cell: {why}";
-    /// The chunk, or the cell asked for, is not here.
-    ChunkNotFound(segment) = "CHUNK_NOT_FOUND", NotFound, "segment {segment} has no such chunk or cell here";
-    /// The chunk here is another than the master's record names.
-    ChunkStale(segment) = "CHUNK_STALE", DataLoss, "segment {segment} differs here from the master's record";
-    /// A chunk could not be made from the others of its segment.
-    RebuildFailed(why) = "REBUILD_FAILED", Unavailable, "the chunk cannot be rebuilt now: {why}";
-    /// A stored cell failed its checks.
+    /// The node does not have the requested chunk or cell.
+    ChunkNotFound(segment) = "CHUNK_NOT_FOUND", NotFound, "the requested chunk or cell of segment {segment} was not found on this node";
+    /// The node's chunk differs from the one in the metadata.
+    ChunkStale(segment) = "CHUNK_STALE", DataLoss, "this node's chunk of segment {segment} does not match the metadata";
+    /// A chunk could not be rebuilt from the other chunks of its segment.
+    RebuildFailed(why) = "REBUILD_FAILED", Unavailable, "cannot rebuild the chunk: {why}";
+    /// A stored cell failed verification.
     CellCorrupt(cell) = "CELL_CORRUPT", DataLoss, "stored cell is corrupt: {cell}";
 }
 
 impl Refusal {
-    /// Whether too few nodes serve while some of the others are only late: it is worth asking again soon.
+    /// Returns whether this is `TooFewNodes` and some node is only temporarily unavailable, so that a retry may
+    /// succeed.
     #[must_use]
     pub fn waits_for_late_nodes(&self) -> bool {
         let Self::TooFewNodes { missing, .. } = self else { return false };
@@ -195,19 +197,19 @@ impl Refusal {
             .any(|why| missing.contains(&format!("({why})")))
     }
 
-    /// As the details of a status, for messages that tell of several.
+    /// Encodes the refusal as gRPC status details, for responses that report several refusals.
     #[must_use]
     pub fn into_details(self) -> Bytes {
         Bytes::copy_from_slice(Status::from(self).details())
     }
 
-    /// What [`Self::into_details`] made, if it is that.
+    /// Decodes the output of [`Self::into_details`]. Returns `None` if `details` holds no refusal.
     #[must_use]
     pub fn from_details(details: Bytes) -> Option<Self> {
         Self::from_status(&Status::with_details(Code::Unknown, "", details))
     }
 
-    /// The refusal that a status carries, if it carries one.
+    /// Extracts the refusal from a gRPC status. Returns `None` if it holds none.
     #[must_use]
     pub fn from_status(status: &Status) -> Option<Self> {
         let info = status.get_details_error_info()?;
@@ -263,7 +265,7 @@ mod tests {
             let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
             assert!(bytes < 16 << 10, "{bytes} bytes of headers");
             let Some(Refusal::TooFewNodes { missing: told, .. }) = Refusal::from_status(&status) else {
-                panic!("{status:?} is another refusal");
+                panic!("expected TooFewNodes, got {status:?}");
             };
             assert!(missing.starts_with(told.strip_suffix('…').unwrap()), "{told}");
         }

@@ -1,8 +1,8 @@
-//! Who is at the other end of a connection, and what that allows.
+//! Authentication and authorization of connections and requests.
 //!
-//! Every process of a secured cluster has credentials: a certificate that the cluster's authority signed, and its key. The
-//! name in the certificate says what its holder is, and no host, so that hosts can move. Connections are encrypted by TLS 1.3,
-//! and each end checks the certificate of the other.
+//! Every process in a secured cluster has credentials: a certificate signed by the cluster's certificate authority, and
+//! its private key. The certificate names the holder's role instead of a host, so hosts can change address. Connections
+//! use mutual TLS 1.3.
 
 mod access_key;
 mod authority;

@@ -4,13 +4,13 @@ use prost::Message;
 
 use crate::wire::GetStatsResponse;
 
-/// Names what one process says of itself, so that it need not say the same to the same asker twice. The names are drawn
-/// with the process: what another life of it, or another node, has said is known by none of them.
+/// Versioning of a node's `GetStats` responses, so that unchanged fields need not be sent again. A version is a hash
+/// with a per-process random key, so versions from another process or node do not match.
 #[derive(Debug, Clone, Default)]
 pub struct StatsVersions(RandomState);
 
 impl StatsVersions {
-    /// The answer under its version, without what an asker that knows this version knows.
+    /// Sets the version of `full`, and omits the versioned fields if it equals `known_version`.
     pub fn answer(&self, known_version: u64, full: GetStatsResponse) -> GetStatsResponse {
         let version = self.version_of(&full);
         if version != known_version {

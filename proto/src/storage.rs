@@ -1,5 +1,5 @@
-//! What every daemon with a `RocksDB` database keeps to: files replaced as a whole, and a manifest that got shorter
-//! noticed before the database is opened. And the file that a backup of the masters is.
+//! Disk helpers for the daemons: atomic file replacement, detection of truncated `RocksDB` manifests, and the file
+//! format of master backups.
 
 mod backup_file;
 mod draft_file;

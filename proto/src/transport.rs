@@ -1,4 +1,4 @@
-//! How the processes of Cairn talk to one another: the settings of every connection, and what may stand in for TCP.
+//! The gRPC transport over HTTP/2: clients, servers, connection settings and failure detection.
 
 mod caller;
 mod calls;
@@ -40,17 +40,17 @@ pub use vigil::{Gone, Vigil};
 
 /// How long a connection attempt runs alone before an alternative is tried beside it: the cost of a dead host.
 const CONNECT_STAGGER: Duration = Duration::from_millis(500);
-/// Bytes that a peer may send ahead on one stream.
+/// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// Bytes that a peer may send ahead on one connection.
+/// HTTP/2 flow control window of one connection.
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-/// Largest HTTP/2 frame that is accepted: a whole cell or a batch fits in one. The default of 16 KiB costs a third of
-/// the throughput.
+/// Maximum HTTP/2 frame size, large enough for a whole cell or batch. The default of 16 KiB costs a third of the
+/// throughput.
 const FRAME_BYTES: u32 = 1 << 20;
-/// Short messages that are ready at once are sent together, up to so many bytes.
+/// Short messages that are ready together are batched into one write, up to this size.
 const SENT_TOGETHER_BYTES: usize = 32 << 10;
-/// Streams that one side gave up and that are remembered on a connection, so that what is on its way of them is passed over
-/// in silence. The HTTP/2 library would take it for an attack.
+/// Number of reset streams that a connection remembers in order to ignore their late frames. Otherwise `h2` treats
+/// those frames as an attack and closes the connection.
 const GIVEN_UP_STREAMS: usize = 1024;
-/// How long they are remembered: the peer hears of it at once, and stops.
+/// How long a reset stream is remembered. The peer stops sending as soon as it receives the reset.
 const GIVEN_UP_TIME: Duration = Duration::from_secs(5);

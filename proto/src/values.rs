@@ -1,8 +1,7 @@
-//! Parsers for the values that people type, shared by files, flags, environment variables and mount options.
+//! Parsers for user-supplied values, shared by configuration files, flags, environment variables and mount options.
 //!
-//! Each parser is a pure function of a text. An ordinary spelling gives the value that its writer meant; an ambiguous
-//! one fails with the cause and the right spelling. [`field`] adapts the parsers to serde. Layouts are parsed by
-//! [`cairn_codec::Layout`].
+//! Each parser is a pure function that accepts common spellings. Ambiguous input fails with a message that shows the
+//! correct form. [`field`] adapts the parsers to serde. Layouts are parsed by [`cairn_codec::Layout`].
 
 mod address;
 mod choice;
@@ -17,7 +16,7 @@ pub use duration::{duration, period};
 pub use labels::{label_keys, labels};
 pub use size::{bandwidth, block_size, capacity, size, storage_limit};
 
-/// A text that is not a valid value. The message gives the cause and the right spelling.
+/// Error returned for an invalid value. The message gives the cause and the correct form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} {why}")]
 pub struct InvalidValue {
@@ -26,7 +25,7 @@ pub struct InvalidValue {
 }
 
 impl InvalidValue {
-    /// `why` continues a sentence whose subject is the text.
+    /// Creates an error. The message is `text` in quotes, followed by `why`.
     fn new(text: &str, why: impl Into<String>) -> Self {
         Self { text: text.to_owned(), why: why.into() }
     }

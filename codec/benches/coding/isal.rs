@@ -1,12 +1,12 @@
-//! Intel's library of the same kind (ISA-L), as the distribution has it, loaded when it is there.
+//! Bindings to Intel's erasure coding library (ISA-L), loaded at run time if it is installed.
 
 use std::ffi::{CStr, c_int, c_uchar, c_void};
 
 use cairn_codec::{Coder, Layout};
 
-/// What Debian's package libisal2 installs.
+/// File name of the library in Debian's `libisal2` package.
 const LIBRARY: &CStr = c"libisal.so.2";
-/// Bytes of its tables for each factor.
+/// Size of ISA-L's lookup table for one coefficient.
 const TABLE_BYTES: usize = 32;
 
 /// `void ec_init_tables(int k, int rows, unsigned char *a, unsigned char *gftbls)`
@@ -14,7 +14,7 @@ type InitTables = unsafe extern "C" fn(c_int, c_int, *mut c_uchar, *mut c_uchar)
 /// `void ec_encode_data(int len, int k, int rows, unsigned char *gftbls, unsigned char **data, unsigned char **coding)`
 type EncodeData = unsafe extern "C" fn(c_int, c_int, c_int, *mut c_uchar, *mut *mut c_uchar, *mut *mut c_uchar);
 
-/// Its encoding by the factors of one of our layouts, so that both make the same code cells.
+/// An ISA-L encoder that uses Cairn's coefficients, so that both produce the same code cells.
 pub(crate) struct Isal {
     encode_data: EncodeData,
     tables: Vec<u8>,
@@ -23,11 +23,11 @@ pub(crate) struct Isal {
 }
 
 impl Isal {
-    /// `None` where it is not installed.
+    /// Loads the library. Returns `None` if it is not installed.
     pub(crate) fn load(coder: &Coder) -> Option<Self> {
         let (init_tables, encode_data) = (symbol(c"ec_init_tables")?, symbol(c"ec_encode_data")?);
-        // SAFETY: the functions of these names have had these types since version 2.0 of the library, whose name is
-        // that of its interface, and it is never unloaded.
+        // SAFETY: these functions have had these signatures since ISA-L 2.0, the soname pins the ABI, and the library
+        // is never unloaded.
         #[allow(unsafe_code)]
         let (init_tables, encode_data) = unsafe {
             (
@@ -38,7 +38,7 @@ impl Isal {
         let (data, code) = (coder.layout().data(), coder.layout().code());
         let mut factors = factors(coder);
         let mut tables = vec![0; TABLE_BYTES * data * code];
-        // SAFETY: it reads M x N factors and writes 32 bytes for each, and both buffers have as many.
+        // SAFETY: the call reads M x N coefficients and writes 32 bytes for each; both buffers have those sizes.
         #[allow(unsafe_code)]
         unsafe {
             init_tables(narrow(data), narrow(code), factors.as_mut_ptr(), tables.as_mut_ptr());
@@ -49,14 +49,14 @@ impl Isal {
     /// Fills the code cells of a full row.
     pub(crate) fn encode(&mut self, data: &[&[u8]], code: &mut [&mut [u8]]) {
         let length = data.first().map_or(0, |cell| cell.len());
-        assert!(data.len() == self.data && code.len() == self.code, "as many cells as the tables are for");
+        assert!(data.len() == self.data && code.len() == self.code, "the number of cells must match the layout");
         let lengths = data.iter().map(|cell| cell.len()).chain(code.iter().map(|cell| cell.len()));
-        assert!(lengths.into_iter().all(|cell| cell == length), "a full row");
+        assert!(lengths.into_iter().all(|cell| cell == length), "all cells must have the same length");
         let mut data: Vec<*mut c_uchar> = data.iter().map(|cell| cell.as_ptr().cast_mut()).collect();
         let mut code: Vec<*mut c_uchar> = code.iter_mut().map(|cell| cell.as_mut_ptr()).collect();
         let (tables, sizes) = (self.tables.as_mut_ptr(), [length, self.data, self.code].map(narrow));
-        // SAFETY: it reads N cells and the tables and writes M cells, each of `length` bytes and all checked above; the
-        // data cells are mutable only in the C type.
+        // SAFETY: the call reads N cells and the tables, and writes M cells. Each cell has `length` bytes, as checked
+        // above. The data cells are not modified, although the C signature is not `const`.
         #[allow(unsafe_code)]
         unsafe {
             (self.encode_data)(sizes[0], sizes[1], sizes[2], tables, data.as_mut_ptr(), code.as_mut_ptr());
@@ -64,9 +64,9 @@ impl Isal {
     }
 }
 
-/// The address of a function of the library, which stays loaded.
+/// Returns the address of a function in the library, which stays loaded.
 fn symbol(name: &CStr) -> Option<*mut c_void> {
-    // SAFETY: both names end with a zero; loading runs what the distribution's library does at its start, and no more.
+    // SAFETY: both names are NUL-terminated, and loading runs only the library's own initializers.
     #[allow(unsafe_code)]
     let address = unsafe {
         let library = libc::dlopen(LIBRARY.as_ptr(), libc::RTLD_NOW);
@@ -78,7 +78,7 @@ fn symbol(name: &CStr) -> Option<*mut c_void> {
     (!address.is_null()).then_some(address)
 }
 
-/// How much of each data cell goes into each code cell: what N cells of N bytes, each with a single one, are coded to.
+/// Returns the coder's coefficient matrix, obtained by encoding N unit vectors.
 fn factors(coder: &Coder) -> Vec<u8> {
     let layout: &Layout = coder.layout();
     let unit = |chunk: usize| (0..layout.data()).map(|place| u8::from(place == chunk)).collect::<Vec<u8>>();
@@ -91,5 +91,5 @@ fn factors(coder: &Coder) -> Vec<u8> {
 }
 
 fn narrow(size: usize) -> c_int {
-    c_int::try_from(size).expect("cells have at most 4 MiB")
+    c_int::try_from(size).expect("a cell is at most 4 MiB")
 }

@@ -1,5 +1,5 @@
-//! What one core codes, decodes, frames and digests, in user bytes: rows of full cells, all in one thread. ISA-L encodes the same
-//! rows beside it, where it is installed.
+//! Single-threaded throughput of encoding, decoding, framing and hashing full rows, in user bytes. If ISA-L is
+//! installed, it encodes the same rows for comparison.
 
 mod isal;
 
@@ -13,13 +13,13 @@ use isal::Isal;
 
 const KIB: u32 = 1 << 10;
 const STRIPE_BYTES: u64 = 64 << 20;
-/// Rows that are worked on in turn, so that a row is not always found in the nearest cache.
+/// Number of rows to cycle through, so that the current row is not always in the L1 cache.
 const ROWS: usize = 8;
 
 const SHAPES: [(u32, u32, u32); 5] =
     [(4, 2, 64 * KIB), (4, 2, 128 * KIB), (4, 2, 256 * KIB), (6, 3, 64 * KIB), (10, 4, 64 * KIB)];
 
-/// Frames of the cells of one row: room for a header, then the payload.
+/// The cell frames of one row, each with space for a header before the payload.
 struct Row(Vec<Vec<u8>>);
 
 impl Row {
@@ -54,7 +54,7 @@ impl Row {
     }
 }
 
-/// Measures `work` on one row after the other.
+/// Benchmarks `work`, cycling through `rows`.
 fn per_row<R>(group: &mut BenchmarkGroup<'_, WallTime>, name: &str, rows: &mut [R], mut work: impl FnMut(&mut R)) {
     let mut turn = 0;
     group.bench_function(name, |bencher| {
@@ -65,20 +65,20 @@ fn per_row<R>(group: &mut BenchmarkGroup<'_, WallTime>, name: &str, rows: &mut [
     });
 }
 
-/// ISA-L at the same rows, once it was seen to make the same code cells.
-fn beside(group: &mut BenchmarkGroup<'_, WallTime>, coder: &Coder, rows: &mut [Row]) {
+/// Checks that ISA-L produces the same code cells, then benchmarks it on the same rows.
+fn bench_isal(group: &mut BenchmarkGroup<'_, WallTime>, coder: &Coder, rows: &mut [Row]) {
     let Some(mut isal) = Isal::load(coder) else { return };
     for row in &mut *rows {
         row.encode(coder);
         let ours = row.0.clone();
         row.0[coder.layout().data()..].iter_mut().for_each(|frame| frame[FRAME_HEADER_BYTES..].fill(0));
         row.encode_by(coder.layout(), |data, code| isal.encode(data, code));
-        assert!(row.0 == ours, "ISA-L makes other code cells");
+        assert!(row.0 == ours, "ISA-L produced different code cells");
     }
     per_row(group, "encode, ISA-L", rows, |row| row.encode_by(coder.layout(), |data, code| isal.encode(data, code)));
 }
 
-fn shape(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, u32, u32)) {
+fn bench_layout(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, u32, u32)) {
     let layout = Layout::new(data, code, cell_size_bytes, STRIPE_BYTES).expect("a valid layout");
     let coder = Coder::new(layout);
     let mut rows: Vec<Row> = (0..ROWS).map(|seed| Row::new(&layout, seed)).collect();
@@ -88,7 +88,7 @@ fn shape(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, u32, u3
     let mut group = criterion.benchmark_group(format!("{layout} {} KiB", cell_size_bytes / KIB));
     group.throughput(Throughput::Bytes(layout.row_size_bytes() as u64));
     per_row(&mut group, "encode", &mut rows, |row| row.encode(&coder));
-    beside(&mut group, &coder, &mut rows);
+    bench_isal(&mut group, &coder, &mut rows);
     for lost in [1, layout.code()] {
         let wanted: Vec<usize> = (0..lost).collect();
         per_row(&mut group, &format!("reconstruct {lost}"), &mut rows, |row| {
@@ -110,12 +110,12 @@ fn shape(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, u32, u3
 
 fn coding(criterion: &mut Criterion) {
     if Isal::load(&Coder::new(Layout::DEFAULT)).is_none() {
-        let said =
-            writeln!(io::stderr(), "NOTICE: libisal.so.2 is not installed (Debian: libisal2); no figures of ISA-L");
-        said.expect("standard error is open");
+        let written =
+            writeln!(io::stderr(), "NOTICE: libisal.so.2 is not installed (Debian: libisal2); skipping the ISA-L benchmarks");
+        written.expect("standard error is open");
     }
     for numbers in SHAPES {
-        shape(criterion, numbers);
+        bench_layout(criterion, numbers);
     }
 }
 

@@ -2,24 +2,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What was not used in this time may be used at once.
+/// Maximum idle time whose unused allowance can be spent in a burst.
 const BURST: Duration = Duration::from_millis(250);
 
-/// Spreads bytes over time: in the long run a rate, beyond it what was not used in the time before.
+/// A token bucket that enforces an average rate and allows short bursts.
 #[derive(Debug)]
 pub(super) struct TokenBucket {
     bytes_per_second: u64,
-    /// All bytes so far are paid for by then.
+    /// The time at which the rate has covered all bytes taken so far.
     paid_by: Instant,
 }
 
 impl TokenBucket {
-    /// A full one. The rate is not 0.
+    /// Creates a full bucket. `bytes_per_second` must not be 0.
     pub(super) fn new(bytes_per_second: u64, now: Instant) -> Self {
         Self { bytes_per_second, paid_by: now.checked_sub(BURST).unwrap_or(now) }
     }
 
-    /// Takes bytes out; answers when whoever took them may go on.
+    /// Takes `bytes` from the bucket and returns the time at which the caller may continue.
     pub(super) fn take(&mut self, bytes: u64, now: Instant) -> Instant {
         let oldest = now.checked_sub(BURST).unwrap_or(now);
         self.paid_by = self.paid_by.max(oldest) + self.time_for(bytes);
@@ -54,7 +54,7 @@ mod tests {
         let mut bucket = TokenBucket::new(RATE, start);
         assert_eq!(bucket.take(250_000, start), start);
         assert_eq!(bucket.take(500_000, start), start + Duration::from_millis(500));
-        assert_eq!(bucket.take(100_000, start), start + Duration::from_millis(600), "those before go first");
+        assert_eq!(bucket.take(100_000, start), start + Duration::from_millis(600), "a later caller must wait for earlier ones");
     }
 
     #[test]
@@ -81,7 +81,7 @@ mod tests {
                 for (first, (from, _)) in done.iter().enumerate() {
                     let bytes: u64 = done[first..].iter().map(|(_, bytes)| bytes).sum();
                     let allowed = (now.duration_since(*from) + BURST).as_micros() + 1 + done.len() as u128;
-                    prop_assert!(u128::from(bytes) <= allowed, "{bytes} bytes in the time of {allowed}");
+                    prop_assert!(u128::from(bytes) <= allowed, "took {bytes} bytes, but only {allowed} are allowed");
                 }
             }
         }

@@ -4,58 +4,58 @@ use super::{Key, digest};
 use crate::ids::{BlobId, SegmentId, SessionId};
 use crate::{Refusal, wire};
 
-/// Extents that a blob may have. A writer whose commit would pass it rewrites the file as one.
+/// Maximum number of extents in a blob. A writer that would exceed it rewrites the file as a single extent.
 pub const EXTENTS_LIMIT: usize = 64;
 
-/// A run of whole rows of a segment; only the last row of a blob may be part-filled.
+/// A range of whole rows in a segment. Only the last row of a blob may be partial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// The segment.
+    /// The segment that contains the rows.
     pub segment: SegmentId,
-    /// First row of the run, counted over the whole segment.
+    /// Index of the first row within the segment.
     pub first_row: u64,
-    /// Rows in the run.
+    /// Number of rows.
     pub rows: u64,
-    /// User bytes in the run.
+    /// Number of user bytes in the extent.
     pub length_bytes: u64,
 }
 
-/// Whether a key points, or may again point, at the blob.
+/// The lifecycle state of a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BlobState {
-    /// A key points at it.
+    /// A key points at the blob.
     Live,
-    /// Marked deleted by the command at `index`; collected later.
+    /// The blob is marked as deleted and awaits garbage collection.
     Deleted {
         /// Log index of the deletion.
         index: u64,
-        /// Milliseconds since 1970, for people.
+        /// Deletion time in milliseconds since 1970, for display.
         at_ms: u64,
     },
 }
 
-/// Immutable bytes.
+/// The metadata record of a blob: an immutable sequence of bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blob {
-    /// Its id.
+    /// The blob's id.
     pub id: BlobId,
-    /// The inode number of a mount.
+    /// A number assigned by the master and never reused.
     pub serial: u64,
-    /// The key it was committed under.
+    /// The key under which the blob was committed.
     pub key: Key,
-    /// Length.
+    /// The blob's size in bytes.
     pub size_bytes: u64,
-    /// Where the bytes are, in order. Empty for an empty blob.
+    /// The extents that hold the blob's bytes, in order. Empty for an empty blob.
     pub extents: Vec<Extent>,
     /// Sum of the rows' digests.
     pub digest: [u8; 32],
-    /// Live, or awaiting collection.
+    /// Whether the blob is live or deleted.
     pub state: BlobState,
-    /// Milliseconds since 1970, for people.
+    /// Creation time in milliseconds since 1970, for display.
     pub created_at_ms: u64,
     /// Signal that killed the writer before it closed the file; 0 when none did.
     pub writer_killed_by_signal: u32,
-    /// The session that committed it; 0 in records that do not say.
+    /// The session that committed the blob; 0 if not recorded.
     pub session: SessionId,
 }
 
@@ -64,7 +64,7 @@ impl TryFrom<wire::Extent> for Extent {
 
     fn try_from(extent: wire::Extent) -> Result<Self, Refusal> {
         if extent.rows == 0 || extent.length_bytes == 0 {
-            return Err(Refusal::InvalidRequest { why: "an extent without rows or bytes".to_owned() });
+            return Err(Refusal::InvalidRequest { why: "an extent must have at least one row and one byte".to_owned() });
         }
         Ok(Self {
             segment: SegmentId::from_wire(&extent.segment)?,
@@ -93,7 +93,7 @@ impl TryFrom<wire::Blob> for Blob {
         let state = match blob.state() {
             wire::BlobState::Live => BlobState::Live,
             wire::BlobState::Deleted => BlobState::Deleted { index: blob.deleted_index, at_ms: blob.deleted_at_ms },
-            wire::BlobState::Unspecified => return Err(super::missing("state of a blob")),
+            wire::BlobState::Unspecified => return Err(super::missing("blob state")),
         };
         Ok(Self {
             id: BlobId::from_wire(&blob.id)?,

@@ -4,7 +4,7 @@ const NANOSECONDS_PER_MILLISECOND: u64 = 1_000_000;
 
 /// A file's `ctime`: the time of its last commit, rename or attribute change, in nanoseconds since 1970.
 ///
-/// The masters raise it with every change of the file, whatever the clocks say. It is therefore also a version number.
+/// The masters increase it with every change to the file, even if the clock goes back, so it also serves as a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ChangeTime(pub u64);
 
@@ -15,14 +15,14 @@ impl ChangeTime {
         Self(unix_ms.saturating_add(1).saturating_mul(NANOSECONDS_PER_MILLISECOND) - 1)
     }
 
-    /// Returns the time at which a blob was committed, which its id contains.
+    /// Returns a blob's commit time, taken from the timestamp in its id.
     #[must_use]
     pub fn of_blob(blob: BlobId) -> Self {
         // A version 7 UUID begins with 48 bits of milliseconds.
         Self::at(blob.as_bytes()[..6].iter().fold(0, |unix_ms, byte| unix_ms << 8 | u64::from(*byte)))
     }
 
-    /// Returns this time, or the first one after `previous` if that is later.
+    /// Returns this time, raised if necessary to be strictly later than `previous`.
     #[must_use]
     pub fn after(self, previous: Self) -> Self {
         self.max(Self(previous.0.saturating_add(1)))
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn blob_id_gives_the_commit_time() {
-        // The example of RFC 9562.
+        // The example UUID from RFC 9562.
         let blob: BlobId = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f".parse().unwrap();
         assert_eq!(ChangeTime::of_blob(blob), ChangeTime::at(1_645_557_742_000));
     }

@@ -2,11 +2,11 @@ use bytes::Bytes;
 
 use crate::Refusal;
 
-/// Most bytes that the masters keep in the record of a segment.
+/// Maximum size of the inline data in a segment record.
 pub const KEPT_CONTENTS_LIMIT_BYTES: usize = 4096;
 
-/// All user bytes of a segment so small that the masters keep them with its record: at least one, at most
-/// [`KEPT_CONTENTS_LIMIT_BYTES`], with a checksum that goes with them from the writer to every reader.
+/// The contents of a small segment, stored in its metadata record instead of on nodes. Holds 1 to
+/// [`KEPT_CONTENTS_LIMIT_BYTES`] bytes and an end-to-end checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptContents {
     bytes: Bytes,
@@ -14,31 +14,31 @@ pub struct KeptContents {
 }
 
 impl KeptContents {
-    /// `None` for no bytes and for too many.
+    /// Computes the checksum of `bytes`. Returns `None` if `bytes` is empty or too long.
     #[must_use]
     pub fn new(bytes: Bytes) -> Option<Self> {
         let crc32c = crc32c::crc32c(&bytes);
         (1..=KEPT_CONTENTS_LIMIT_BYTES).contains(&bytes.len()).then_some(Self { bytes, crc32c })
     }
 
-    /// The bytes.
+    /// Returns the inline bytes.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// What a record says: `None` if its bytes are on nodes. Refused if the bytes are not those that were written.
+    /// Decodes a record's inline data, or returns `None` if it has none. Fails on a checksum mismatch or excess length.
     pub(super) fn from_wire(bytes: Bytes, crc32c: u32) -> Result<Option<Self>, Refusal> {
         if bytes.is_empty() {
             return Ok(None);
         }
         let length = bytes.len();
         let contents = Self::new(bytes).ok_or_else(|| {
-            invalid(format!("{length} bytes kept with a segment; at most {KEPT_CONTENTS_LIMIT_BYTES} are"))
+            invalid(format!("inline data of {length} bytes exceeds the limit of {KEPT_CONTENTS_LIMIT_BYTES}"))
         })?;
         if contents.crc32c != crc32c {
             return Err(invalid(format!(
-                "bytes kept with a segment have checksum {:08x}, not {crc32c:08x}",
+                "inline data checksum mismatch: computed {:08x}, expected {crc32c:08x}",
                 contents.crc32c
             )));
         }

@@ -3,29 +3,29 @@ use std::sync::Arc;
 use crate::ids::BlobId;
 use crate::{Refusal, wire};
 
-/// Longest key in bytes.
+/// Maximum key length in bytes.
 pub const KEY_LIMIT_BYTES: usize = 1024;
 
-/// Why a text is no key.
+/// Error returned for a string that is not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidKey {
-    /// Keys have at least one byte.
-    #[error("a key may not be empty")]
+    /// The key is empty.
+    #[error("the key must not be empty")]
     Empty,
-    /// Longer than [`KEY_LIMIT_BYTES`].
-    #[error("a key has at most {KEY_LIMIT_BYTES} bytes, this one {0}")]
+    /// The key is longer than [`KEY_LIMIT_BYTES`].
+    #[error("the key is {0} bytes long; the maximum is {KEY_LIMIT_BYTES}")]
     TooLong(usize),
-    /// Contains a NUL byte.
-    #[error("a key may not contain a NUL byte")]
+    /// The key contains a NUL byte.
+    #[error("the key must not contain a NUL byte")]
     Nul,
 }
 
-/// Name of a blob: UTF-8, 1 to 1,024 bytes, no NUL. Clones share the text.
+/// The name of a blob: 1 to 1,024 bytes of UTF-8 without NUL. Cloning is cheap.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<str>);
 
 impl Key {
-    /// Refuses a text that is no key.
+    /// Checks that `text` is a valid key.
     pub fn check(text: &str) -> Result<(), InvalidKey> {
         if text.is_empty() {
             return Err(InvalidKey::Empty);
@@ -39,7 +39,7 @@ impl Key {
         Ok(())
     }
 
-    /// The text.
+    /// Returns the key as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -74,18 +74,18 @@ impl From<InvalidKey> for Refusal {
     }
 }
 
-/// What may change of a committed file without a new blob.
+/// File attributes, which can be changed without writing a new blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attributes {
-    /// Permission bits, 12 at most.
+    /// Permission bits (the low 12 bits of the mode).
     pub mode: u32,
-    /// Owner.
+    /// User id of the owner.
     pub uid: u32,
-    /// Group.
+    /// Group id of the owner.
     pub gid: u32,
     /// Modification time, seconds since 1970.
     pub mtime_seconds: i64,
-    /// And nanoseconds, below 10^9.
+    /// Nanosecond part of the modification time, below 10^9.
     pub mtime_nanoseconds: u32,
 }
 
@@ -94,7 +94,7 @@ impl TryFrom<wire::Attributes> for Attributes {
 
     fn try_from(attributes: wire::Attributes) -> Result<Self, Refusal> {
         if attributes.mtime_nanoseconds >= 1_000_000_000 {
-            return Err(Refusal::InvalidRequest { why: "mtime with a second or more of nanoseconds".to_owned() });
+            return Err(Refusal::InvalidRequest { why: "the nanosecond part of mtime must be below 1000000000".to_owned() });
         }
         Ok(Self {
             mode: attributes.mode & 0o7777,
@@ -118,31 +118,31 @@ impl From<Attributes> for wire::Attributes {
     }
 }
 
-/// What a key points at, with all that a listing needs.
+/// The value of a key: its blob and the metadata needed for a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyEntry {
-    /// The blob.
+    /// The blob that the key points at.
     pub blob: BlobId,
-    /// Its serial.
+    /// The blob's serial number.
     pub serial: u64,
-    /// Its length.
+    /// The blob's size in bytes.
     pub size_bytes: u64,
     /// Attributes of the file.
     pub attributes: Attributes,
-    /// Number of the file: the same whatever was written under the key, and under whichever key it is now.
+    /// The file number, which stays the same across overwrites and renames.
     pub file: u64,
-    /// From the blob with this serial on, each began with the bytes of the one before.
+    /// Serial of the earliest blob since which the file has only been appended to.
     pub grown_since: u64,
 }
 
 impl KeyEntry {
-    /// Whether the bytes of `earlier` are the first ones of this, as far as the masters know.
+    /// Returns whether the metadata shows that the contents of `earlier` are a prefix of this entry's contents.
     #[must_use]
     pub fn begins_with(&self, earlier: &Self) -> bool {
         self.file == earlier.file && (self.grown_since..=self.serial).contains(&earlier.serial)
     }
 
-    /// Of this and an entry that it begins with, or the same with other attributes: the later one.
+    /// Returns the newer of two entries. `other` must be a prefix of `self`, or the same blob with newer attributes.
     #[must_use]
     pub fn later(self, other: Self) -> Self {
         if other.serial == self.serial { other } else { self }
@@ -157,7 +157,7 @@ impl TryFrom<wire::KeyEntry> for KeyEntry {
             blob: BlobId::from_wire(&entry.blob)?,
             serial: entry.serial,
             size_bytes: entry.size_bytes,
-            attributes: entry.attributes.ok_or_else(|| super::missing("attributes of an entry"))?.try_into()?,
+            attributes: entry.attributes.ok_or_else(|| super::missing("key entry attributes"))?.try_into()?,
             file: if entry.file == 0 { entry.serial } else { entry.file },
             grown_since: if entry.grown_since == 0 { entry.serial } else { entry.grown_since },
         })
@@ -178,7 +178,7 @@ impl From<KeyEntry> for wire::KeyEntry {
     }
 }
 
-/// What every key begins with that a shell pattern matches.
+/// Returns the literal prefix of a glob pattern, which every matching key starts with.
 #[must_use]
 pub fn literal_start(pattern: &str) -> &str {
     pattern.find(['*', '?', '[', '{', '\\']).map_or(pattern, |end| &pattern[..end])
@@ -211,7 +211,7 @@ mod tests {
         let old = wire::KeyEntry { blob, serial: 7, attributes, ..wire::KeyEntry::default() };
         let read = KeyEntry::try_from(old.clone()).unwrap();
         assert_eq!((read.file, read.grown_since), (7, 7));
-        assert_eq!(wire::KeyEntry::from(read), old, "and stays as it is");
+        assert_eq!(wire::KeyEntry::from(read), old, "the entry must round-trip unchanged");
         let other = entry(9, 7, 8);
         assert_eq!(KeyEntry::try_from(wire::KeyEntry::from(other)), Ok(other));
     }
@@ -220,8 +220,8 @@ mod tests {
     fn only_a_file_that_grew_begins_with_its_earlier_bytes() {
         let grown = entry(9, 7, 8);
         assert!(grown.begins_with(&entry(8, 7, 8)) && grown.begins_with(&grown));
-        assert!(!grown.begins_with(&entry(7, 7, 7)), "it was written anew in between");
-        assert!(!grown.begins_with(&entry(8, 8, 8)), "another file");
+        assert!(!grown.begins_with(&entry(7, 7, 7)), "the file was overwritten in between");
+        assert!(!grown.begins_with(&entry(8, 8, 8)), "the file number differs");
         assert!(!entry(8, 7, 8).begins_with(&grown));
     }
 

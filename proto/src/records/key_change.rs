@@ -2,32 +2,32 @@ use super::{Key, KeyEntry, missing};
 use crate::wire::ChangeKind;
 use crate::{Refusal, wire};
 
-/// What one command did to one key.
+/// A change that one command made to one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyChange {
     /// Log index of the command.
     pub index: u64,
-    /// The key.
+    /// The key that changed.
     pub key: Key,
-    /// What happened to it.
+    /// The kind of change, with the key's new entry.
     pub event: KeyEvent,
 }
 
-/// What happens to a key.
+/// The kind of change made to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyEvent {
-    /// It was not there before.
+    /// The key was created.
     Created(KeyEntry),
-    /// It points at another blob.
+    /// The key now points at a different blob.
     Replaced(KeyEntry),
-    /// It points at the same blob, with other attributes.
+    /// Only the key's attributes changed.
     Attributes(KeyEntry),
-    /// It is gone.
+    /// The key was removed.
     Removed,
 }
 
 impl KeyEvent {
-    /// What the key points at afterwards.
+    /// Returns the key's entry after the change, or `None` if the key was removed.
     #[must_use]
     pub const fn entry(&self) -> Option<&KeyEntry> {
         match self {
@@ -36,7 +36,7 @@ impl KeyEvent {
         }
     }
 
-    /// Whether a listing of keys and blobs is another than before.
+    /// Returns whether the change affects which keys exist or which blobs they point at.
     #[must_use]
     pub const fn changes_listing(&self) -> bool {
         !matches!(self, Self::Attributes(_))
@@ -48,13 +48,13 @@ impl TryFrom<wire::KeyChange> for KeyChange {
 
     fn try_from(change: wire::KeyChange) -> Result<Self, Refusal> {
         let (kind, key) = (change.kind(), Key::try_from(change.key)?);
-        let entry = || KeyEntry::try_from(change.entry.ok_or_else(|| missing("entry of a change"))?);
+        let entry = || KeyEntry::try_from(change.entry.ok_or_else(|| missing("key change entry"))?);
         let event = match kind {
             ChangeKind::Created => KeyEvent::Created(entry()?),
             ChangeKind::Replaced => KeyEvent::Replaced(entry()?),
             ChangeKind::Attributes => KeyEvent::Attributes(entry()?),
             ChangeKind::Removed => KeyEvent::Removed,
-            ChangeKind::Unspecified => return Err(missing("kind of a change")),
+            ChangeKind::Unspecified => return Err(missing("key change kind")),
         };
         Ok(Self { index: change.index, key, event })
     }

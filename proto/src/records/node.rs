@@ -1,35 +1,35 @@
 use crate::ids::{BootId, IncarnationId, NodeId};
 use crate::{Refusal, wire};
 
-/// Longest name, address, label key or label value with which a node can join.
+/// Maximum length of a node's name, address, label keys and label values.
 pub const NODE_TEXT_LIMIT_BYTES: usize = 256;
-/// Most labels, and most devices, with which a node can join.
+/// Maximum number of labels, and of devices, that a node may have.
 pub const NODE_LIST_LIMIT: usize = 64;
 
 /// A storage node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// The current life of its data.
+    /// The current incarnation of the node's data.
     pub incarnation: IncarnationId,
-    /// The current life of its process.
+    /// The boot id of the node's current process.
     pub boot: BootId,
-    /// For people.
+    /// Display name.
     pub name: String,
-    /// host:port
+    /// The node's address, as `host:port`.
     pub address: String,
-    /// Widest failure domain first.
+    /// Locality labels, widest failure domain first.
     pub locality: Vec<wire::Label>,
-    /// Disks it stores on.
+    /// The node's storage devices.
     pub devices: Vec<wire::Device>,
-    /// What it is.
+    /// The node's current state.
     pub state: wire::NodeState,
-    /// What an administrator wants it to be.
+    /// The state that an administrator requested.
     pub intended_state: wire::NodeState,
-    /// How long it may be away; only while maintenance is intended.
+    /// The maintenance period. Set only while the intended state is maintenance.
     pub maintenance: Option<wire::Maintenance>,
-    /// Bytes that lay there when its draining began; 0 unless it is draining.
+    /// Bytes stored on the node when draining began; 0 unless it is draining.
     pub drained_from_bytes: u64,
 }
 

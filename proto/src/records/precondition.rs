@@ -2,10 +2,10 @@ use super::{Key, KeyEntry};
 use crate::ids::BlobId;
 use crate::{Refusal, wire};
 
-/// What a key must be for a mutation to apply.
+/// A condition that a key must meet for a mutation to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precondition {
-    /// Anything.
+    /// No condition.
     None,
     /// The key must not exist.
     Absent,
@@ -14,7 +14,7 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// Refuses unless the key is as wanted.
+    /// Checks the precondition against the key's current `entry`, and returns the matching refusal if it fails.
     pub fn check(self, key: &Key, entry: Option<&KeyEntry>) -> Result<(), Refusal> {
         let key = || key.to_string();
         match (self, entry) {
@@ -25,7 +25,7 @@ impl Precondition {
         }
     }
 
-    /// As requests carry it.
+    /// Converts the precondition to its wire form.
     pub fn to_wire(self) -> Option<wire::Precondition> {
         let condition = match self {
             Self::None => return None,

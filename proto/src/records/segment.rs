@@ -4,61 +4,61 @@ use super::{KeptContents, digest, missing};
 use crate::ids::{IncarnationId, NodeId, SegmentId, TransactionId};
 use crate::{Refusal, wire};
 
-/// Where a chunk lies: a node, and the life of its data.
+/// The location of a chunk: a node and its incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChunkPlace {
-    /// The node.
+    /// The node that stores the chunk.
     pub node: NodeId,
-    /// The life of the node's data in which the chunk was sealed.
+    /// The node incarnation in which the chunk was sealed.
     pub incarnation: IncarnationId,
 }
 
 /// One chunk of a sealed segment.
 ///
-/// The default has no cell, and needs no node.
+/// The default value is an empty chunk, which needs no node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chunk {
-    /// `None`: a hole that awaits repair.
+    /// The chunk's location, or `None` for a hole that awaits repair.
     pub place: Option<ChunkPlace>,
-    /// Cells that exist in this chunk; 0 means that it was never written and nothing is missing.
+    /// Number of cells in the chunk. If 0, the chunk was never written and does not count as missing.
     pub cells: u64,
-    /// Payload bytes of those cells.
+    /// Total payload bytes of the chunk's cells.
     pub length_bytes: u64,
     /// Sum of the cells' digests; all zero when there is no cell.
     pub digest: [u8; 32],
 }
 
 impl Chunk {
-    /// Whether the chunk has cells and no node keeps them.
+    /// Returns whether the chunk has cells but no node stores them.
     #[must_use]
     pub fn is_hole(&self) -> bool {
         self.place.is_none() && self.cells > 0
     }
 }
 
-/// Rows that one write froze by sealing.
+/// The metadata record of a segment: the sealed rows of one write.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Segment {
-    /// Its id.
+    /// The segment's id.
     pub id: SegmentId,
-    /// How it is cut and coded; not checked here.
+    /// The erasure coding layout, not yet validated.
     pub layout: wire::Layout,
-    /// User bytes in it.
+    /// Number of user bytes in the segment.
     pub length_bytes: u64,
-    /// One for each of the layout's data and code chunks, in order.
+    /// The data chunks followed by the code chunks.
     pub chunks: Vec<Chunk>,
-    /// All its bytes, if the masters keep them. Then no chunk has cells.
+    /// The segment's inline data. If set, no chunk has cells.
     pub contents: Option<KeptContents>,
-    /// Blobs, live or awaiting collection, that have an extent in it.
+    /// Reference count: the number of blobs, live or awaiting collection, with an extent in this segment.
     pub uses: u64,
-    /// Raised by each re-pointing of a chunk.
+    /// Incremented each time a chunk's location changes.
     pub version: u64,
-    /// The transaction that wrote it.
+    /// The transaction that wrote the segment.
     pub transaction: TransactionId,
 }
 
 impl Segment {
-    /// A segment whose bytes the masters keep, with nothing on nodes.
+    /// Creates a segment with inline data and no chunks on nodes.
     #[must_use]
     pub fn kept(id: SegmentId, layout: wire::Layout, contents: KeptContents, transaction: TransactionId) -> Self {
         let chunks = (0..layout.data + layout.code).map(|_| Chunk::default()).collect();
@@ -76,7 +76,7 @@ impl TryFrom<wire::Chunk> for Chunk {
         let place = match (node, incarnation) {
             (Some(node), Some(incarnation)) => Some(ChunkPlace { node, incarnation }),
             (None, None) => None,
-            _ => return Err(missing("node or incarnation of a chunk")),
+            _ => return Err(missing("chunk node or incarnation")),
         };
         let digest =
             if chunk.cells == 0 && chunk.digest.is_empty() { [0; 32] } else { digest("chunk digest", &chunk.digest)? };
@@ -100,18 +100,18 @@ impl TryFrom<wire::Segment> for Segment {
     type Error = Refusal;
 
     fn try_from(segment: wire::Segment) -> Result<Self, Refusal> {
-        let layout = segment.layout.ok_or_else(|| missing("layout of a segment"))?;
+        let layout = segment.layout.ok_or_else(|| missing("segment layout"))?;
         let chunks = segment.chunks.into_iter().map(Chunk::try_from).collect::<Result<Vec<_>, _>>()?;
         if chunks.len() as u64 != u64::from(layout.data) + u64::from(layout.code) {
             return Err(Refusal::InvalidRequest {
-                why: format!("segment with {} chunks of layout {}+{}", chunks.len(), layout.data, layout.code),
+                why: format!("wrong number of chunks in segment: got {} for layout {}+{}", chunks.len(), layout.data, layout.code),
             });
         }
         let contents = KeptContents::from_wire(segment.contents, segment.contents_crc32c)?;
         if let Some(contents) = &contents {
             let has_chunks = chunks.iter().any(|chunk| chunk.cells > 0 || chunk.place.is_some());
             if has_chunks || contents.bytes().len() as u64 != segment.length_bytes {
-                let why = "segment with bytes kept in its record that are not all of it, or on nodes too".to_owned();
+                let why = "a segment with inline data must have the same length as the data, and no chunks on nodes".to_owned();
                 return Err(Refusal::InvalidRequest { why });
             }
         }
@@ -123,7 +123,7 @@ impl TryFrom<wire::Segment> for Segment {
             contents,
             uses: segment.uses,
             version: segment.version,
-            transaction: segment.transaction.ok_or_else(|| missing("transaction of a segment"))?.into(),
+            transaction: segment.transaction.ok_or_else(|| missing("segment transaction"))?.into(),
         })
     }
 }

@@ -4,21 +4,21 @@ use crate::{Refusal, wire};
 /// The entry of a key together with the file's change time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StampedEntry {
-    /// The entry.
+    /// The key's entry.
     pub entry: KeyEntry,
-    /// When the file last changed.
+    /// The time of the file's last change.
     pub changed: ChangeTime,
 }
 
 impl StampedEntry {
-    /// Stamps the entry of a commit. `previous` is the change time of the entry that it replaces.
+    /// Creates the entry for a new commit. `previous` is the change time of the entry that it replaces.
     #[must_use]
     pub fn committed(entry: KeyEntry, previous: Option<ChangeTime>) -> Self {
         Self { entry, changed: ChangeTime::of_blob(entry.blob).after(previous.unwrap_or_default()) }
     }
 }
 
-/// Without a recorded change time, a file last changed at its commit.
+/// Uses the blob's commit time as the change time.
 impl From<KeyEntry> for StampedEntry {
     fn from(entry: KeyEntry) -> Self {
         Self::committed(entry, None)

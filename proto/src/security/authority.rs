@@ -12,43 +12,43 @@ use super::pem_sections::PemSections;
 use super::{AuthorityCertificate, Peer};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
-/// What it signs is good for so long: no cluster stops because of a date that nobody remembers. Whoever is not to be let in
-/// any more is disabled, or loses the authority.
+/// Validity period of issued credentials. It is long so that no cluster stops because of a forgotten expiry date. To
+/// revoke access, disable the access key or replace the authority.
 const CREDENTIALS_LIFE: Duration = YEAR.saturating_mul(20);
 const AUTHORITY_LIFE: Duration = YEAR.saturating_mul(30);
-/// Clocks may be so far behind.
+/// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_hours(24);
 
-/// Signs the certificates of one cluster.
+/// The certificate authority of a cluster, including its private key.
 #[derive(Debug)]
 pub struct Authority {
     certificate: AuthorityCertificate,
-    /// PEM of the authorities that issued credentials trust: this one, and others in its file.
+    /// PEM certificates that issued credentials trust: this authority's and any others in its file.
     trusted: String,
     key: KeyPair,
 }
 
-/// Why nothing was signed.
+/// Error returned when an authority cannot be loaded or cannot sign a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// Its file cannot be used.
+    /// The authority's file is unreadable or has unsafe permissions.
     #[error(transparent)]
     File(#[from] SecretFileError),
-    /// There is none in the file.
-    #[error("{path} has no authority: {why}")]
+    /// The file does not contain a valid authority.
+    #[error("{path} is not a valid certificate authority file: {why}")]
     Invalid {
-        /// The file.
+        /// Path of the file.
         path: String,
-        /// What is wrong with it.
+        /// Description of the problem.
         why: String,
     },
-    /// Certificates cannot be made.
-    #[error("cannot make a certificate: {0}")]
+    /// Generating or signing a certificate failed.
+    #[error("cannot create a certificate: {0}")]
     Signing(#[from] rcgen::Error),
 }
 
 impl Authority {
-    /// Creates an authority with a new key and a name that no other has.
+    /// Creates an authority with a new private key and a unique name.
     pub fn create() -> Result<Self, AuthorityError> {
         Self::create_named(distinct_name)
     }
@@ -60,7 +60,7 @@ impl Authority {
             .map_err(|why| AuthorityError::Invalid { path: "the new certificate".to_owned(), why: why.to_owned() })
     }
 
-    /// Reads the file that [`Self::to_pem`] gave.
+    /// Loads an authority from a file written with [`Self::to_pem`].
     pub fn read(path: &Path) -> Result<Self, AuthorityError> {
         Self::parse(&read_secret(path)?)
             .map_err(|why| AuthorityError::Invalid { path: path.display().to_string(), why: why.to_owned() })
@@ -68,29 +68,29 @@ impl Authority {
 
     fn parse(text: &str) -> Result<Self, &'static str> {
         let sections = PemSections::parse(text)?;
-        let key = sections.keys.first().ok_or("there is no secret key in it")?;
-        let key = KeyPair::try_from(&key.der).map_err(|_| "its secret key is damaged; copy the file again")?;
+        let key = sections.keys.first().ok_or("it contains no private key")?;
+        let key = KeyPair::try_from(&key.der).map_err(|_| "its private key is damaged; copy the file again")?;
         let certificates: Vec<_> =
             sections.certificates.iter().map(AuthorityCertificate::of).collect::<Result<_, _>>()?;
         let trusted = certificates.iter().map(AuthorityCertificate::to_pem).collect();
         let own = certificates.into_iter().find(|found| found.public_key() == key.subject_public_key_info());
-        let certificate = own.ok_or("no certificate in it matches its secret key")?.require_authority()?;
+        let certificate = own.ok_or("none of its certificates matches its private key")?.require_authority()?;
         Ok(Self { certificate, trusted, key })
     }
 
-    /// Returns the public part.
+    /// Returns the authority's certificate.
     #[must_use]
     pub fn certificate(&self) -> &AuthorityCertificate {
         &self.certificate
     }
 
-    /// Certificate and secret key.
+    /// Returns the trusted certificates and the private key as PEM.
     #[must_use]
     pub fn to_pem(&self) -> String {
         format!("{}{}", self.trusted, self.key.serialize_pem())
     }
 
-    /// New credentials, as they stand in a file.
+    /// Issues new credentials for `peer` and returns them as PEM.
     pub fn issue(&self, peer: Peer) -> Result<String, AuthorityError> {
         self.issue_at(peer, SystemTime::now())
     }
@@ -100,7 +100,7 @@ impl Authority {
         parameters.distinguished_name.push(DnType::CommonName, peer.name().unwrap_or_default());
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         (parameters.not_before, parameters.not_after) = ((now - BACKDATED).into(), (now + CREDENTIALS_LIFE).into());
-        // Both key identifiers: OpenSSL selects among several authorities by them.
+        // Include both key identifiers, which OpenSSL uses to choose among several authorities.
         (parameters.is_ca, parameters.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
         let key = KeyPair::generate()?;
         let issuer = Issuer::new(authority_parameters(self.certificate.name())?, &self.key);
@@ -108,20 +108,20 @@ impl Authority {
         Ok(format!("{}{}{}", certificate.pem(), key.serialize_pem(), self.trusted))
     }
 
-    /// Creates an authority with the name that earlier versions gave to all.
+    /// Creates an authority with the fixed name that format 2 releases used.
     #[cfg(test)]
     pub(super) fn create_legacy() -> Self {
         Self::create_named(|_| super::authority_certificate::NAME_PREFIX.to_owned()).unwrap()
     }
 
-    /// Credentials that were good long ago.
+    /// Issues credentials that have already expired.
     #[cfg(test)]
     pub(super) fn issue_expired(&self, peer: Peer) -> String {
         self.issue_at(peer, SystemTime::now() - CREDENTIALS_LIFE - YEAR).unwrap()
     }
 }
 
-/// The same at each use: what is signed refers to the authority by its name.
+/// Returns the authority's certificate parameters. `name` must be stable, because issued certificates refer to it.
 fn authority_parameters(name: String) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::new(Vec::new())?;
     parameters.distinguished_name.push(DnType::CommonName, name);
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(Credentials::parse(&read.issue(Peer::Node).unwrap()).unwrap().peer(), Peer::Node);
         let other = folder.path().join("node.pem");
         write_secret(&other, "nothing").unwrap();
-        assert!(Authority::read(&other).unwrap_err().to_string().ends_with("there is no secret key in it"));
+        assert!(Authority::read(&other).unwrap_err().to_string().ends_with("it contains no private key"));
     }
 
     #[test]

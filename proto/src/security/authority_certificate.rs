@@ -6,44 +6,44 @@ use super::AuthorityError;
 use super::pem_file::{read_secret, read_text};
 use super::pem_sections::{PemSections, Section};
 
-/// Start of every authority's name. Authorities made by earlier versions have exactly this name.
+/// Prefix of every authority's name. Authorities created by format 2 releases have exactly this name.
 pub(super) const NAME_PREFIX: &str = "Cairn authority";
-/// Hexadecimal digits of an authority's id.
+/// Number of hexadecimal digits in an authority's id.
 const ID_DIGITS: usize = 16;
 
-/// The public part of an authority.
+/// The public certificate of a certificate authority.
 #[derive(Debug, Clone)]
 pub struct AuthorityCertificate {
     der: CertificateDer<'static>,
     pem: String,
     subject: Vec<u8>,
-    /// As `SubjectPublicKeyInfo`.
+    /// The public key, encoded as `SubjectPublicKeyInfo`.
     public_key: Vec<u8>,
 }
 
 impl AuthorityCertificate {
-    /// Reads the first certificate of an authority's file, or of a file that [`Self::to_pem`] filled. Fails if it is not
-    /// an authority's.
+    /// Reads the first certificate from an authority's file, or from a file written with [`Self::to_pem`]. Fails if it
+    /// is not an authority's certificate.
     pub fn read(path: &Path) -> Result<Self, AuthorityError> {
         let invalid = |why: &str| AuthorityError::Invalid { path: path.display().to_string(), why: why.to_owned() };
         let sections = PemSections::parse(&read_text(path)?).map_err(invalid)?;
         if !sections.keys.is_empty() {
-            // Checks the permissions, which do not matter for a certificate.
+            // The file contains a private key, so check its permissions.
             read_secret(path)?;
         }
-        let first = sections.certificates.first().ok_or_else(|| invalid("there is no certificate in it"))?;
+        let first = sections.certificates.first().ok_or_else(|| invalid("it contains no certificate"))?;
         Self::of(first).map_err(invalid)?.require_authority().map_err(invalid)
     }
 
     pub(super) fn of(section: &Section<CertificateDer<'static>>) -> Result<Self, &'static str> {
         let anchor = webpki::anchor_from_trusted_cert(&section.der)
-            .map_err(|_| "a certificate in it is damaged; copy the file again")?;
+            .map_err(|_| "one of its certificates is damaged; copy the file again")?;
         let public_key = webpki::spki_for_anchor(&anchor).to_vec();
         Ok(Self { der: section.der.clone(), pem: section.pem.clone(), subject: anchor.subject.to_vec(), public_key })
     }
 
     pub(super) fn require_authority(self) -> Result<Self, &'static str> {
-        let why = "it belongs to a daemon or a client; name the authority.pem that `cairn security init` made";
+        let why = "it belongs to a daemon or a client; specify the authority.pem that `cairn security init` created";
         if self.subject_contains(NAME_PREFIX) { Ok(self) } else { Err(why) }
     }
 

@@ -6,13 +6,13 @@ use tonic::Request;
 use super::{Guarded, Needs, Peer, RefusalLog, Requester, Right};
 use crate::Refusal;
 
-/// Decides who may ask for what.
+/// An authorization policy for incoming requests.
 pub trait Guard: Send + Sync {
-    /// Refuses a request unless its sender may have what it needs.
+    /// Fails unless `peer` meets the requirements in `needs`.
     fn admit(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Refusal>;
 }
 
-/// Who sent a request: among the extensions of each that came by a [`super::Door`].
+/// The authenticated sender of a request. Attached as an extension to each request that passed an [`super::Door`].
 #[derive(Clone)]
 pub struct Caller {
     peer: Peer,
@@ -25,13 +25,13 @@ impl Caller {
         Self { peer, guard, refusals }
     }
 
-    /// Who it is.
+    /// Returns the sender's identity.
     #[must_use]
     pub fn peer(&self) -> Peer {
         self.peer
     }
 
-    /// Whether it has a right on a key.
+    /// Returns whether the sender has `right` on `key`.
     #[must_use]
     pub fn may(&self, right: Right, key: &str) -> bool {
         self.guard.admit(self.peer, &Needs::keys([(right, key)])).is_ok()
@@ -42,8 +42,8 @@ impl Caller {
         self.refusals.request_refused(by, call, why);
     }
 
-    /// Asks the guard whether `message` may be sent, and logs a refusal for credentials or rights. Redirects, outdated
-    /// segment tokens and a connection probe without the right to list are routine, and are not logged.
+    /// Authorizes `message`, and logs refusals for missing credentials or rights. Redirects, expired segment tokens and
+    /// connection probes without the list right are routine and are not logged.
     pub(crate) fn admit<T>(&self, request: &Request<T>, call: &str, message: &impl Guarded) -> Result<(), Refusal> {
         self.guard.admit(self.peer, &message.needs()).inspect_err(|refusal| match refusal {
             Refusal::AccessDenied { .. } if message.is_connection_probe() => {}

@@ -9,9 +9,9 @@ use super::Peer;
 use super::pem_file::{SecretFileError, read_secret};
 use super::pem_sections::PemSections;
 
-/// A certificate, its secret key, and the authorities whose certificates its holder trusts.
+/// A certificate, its private key, and the trusted certificate authorities.
 ///
-/// In a file they stand as PEM: first the own certificate, then those of the authorities; the key anywhere.
+/// The file format is PEM: the holder's certificate comes before those of the authorities, and the key may be anywhere.
 #[derive(Clone)]
 pub struct Credentials {
     peer: Peer,
@@ -21,34 +21,34 @@ pub struct Credentials {
     authorities: Arc<RootCertStore>,
 }
 
-/// Credentials that cannot be used.
+/// Error returned when credentials cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// Their file cannot be used.
+    /// The credentials file is unreadable or has unsafe permissions.
     #[error(transparent)]
     File(#[from] SecretFileError),
-    /// They are not what they should be.
+    /// The credentials are malformed or incomplete.
     #[error("{place} has no usable credentials: {why}")]
     Invalid {
-        /// Where they stand.
+        /// The file or environment variable that held the credentials.
         place: String,
-        /// What is wrong with them.
+        /// Description of the problem.
         why: String,
     },
 }
 
 impl Credentials {
-    /// The warning for credentials with [`Self::has_extra_key`].
+    /// The warning to log if [`Self::has_extra_key`] returns true.
     pub const EXTRA_KEY_WARNING: &'static str = "the credentials contain a second private key, probably an authority's; \
         remove it with `cairn security trust`, and replace that authority if others could read the file";
 
-    /// Reads a file that others cannot read.
+    /// Loads credentials from a file. Fails if other users can access the file.
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
         let text = read_secret(path)?;
         Self::parse(&text).map_err(|why| CredentialsError::Invalid { place: path.display().to_string(), why })
     }
 
-    /// Reads the value of an environment variable.
+    /// Parses credentials from `text`, the value of the environment variable `name`.
     pub fn of_variable(name: &str, text: &str) -> Result<Self, CredentialsError> {
         Self::parse(text).map_err(|why| CredentialsError::Invalid { place: name.to_owned(), why })
     }
@@ -58,8 +58,8 @@ impl Credentials {
     }
 
     pub(super) fn of_sections(sections: &PemSections) -> Result<Self, String> {
-        let (own, trusted) = sections.certificates.split_first().ok_or("there is no certificate in it")?;
-        let key = sections.keys.first().ok_or("there is no secret key in it")?;
+        let (own, trusted) = sections.certificates.split_first().ok_or("it contains no certificate")?;
+        let key = sections.keys.first().ok_or("it contains no private key")?;
         let mut authorities = RootCertStore::empty();
         for authority in trusted {
             authorities.add(authority.der.clone()).map_err(|error| error.to_string())?;
@@ -82,7 +82,7 @@ impl Credentials {
         self.has_extra_key
     }
 
-    /// Whose they are.
+    /// Returns the identity in the certificate.
     #[must_use]
     pub fn peer(&self) -> Peer {
         self.peer
@@ -101,14 +101,14 @@ impl Credentials {
     }
 }
 
-/// Whom a certificate that was checked before, or is one's own, stands for.
+/// Returns the identity in a certificate. Does not verify the certificate.
 pub(super) fn peer_of(certificate: &CertificateDer<'_>) -> Result<Peer, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|error| error.to_string())?;
     let peer = parsed.valid_dns_names().find_map(Peer::of_name);
-    peer.ok_or_else(|| "its certificate is no master's, node's or access key's".to_owned())
+    peer.ok_or_else(|| "its certificate was not issued to a master, node, administrator or access key".to_owned())
 }
 
-/// Without the key.
+/// Omits the private key.
 impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Credentials").field("peer", &self.peer).finish_non_exhaustive()
@@ -133,12 +133,12 @@ mod tests {
         let authority = Authority::create().unwrap();
         let text = authority.issue(Peer::Node).unwrap();
         let (certificate, key) = text.split_at(text.find("-----BEGIN PRIVATE").unwrap());
-        let said = |text: &str| Credentials::parse(text).unwrap_err();
-        assert_eq!(said("colour = 1"), "there is no certificate in it");
-        assert_eq!(said(certificate), "there is no secret key in it");
+        let error_of = |text: &str| Credentials::parse(text).unwrap_err();
+        assert_eq!(error_of("colour = 1"), "it contains no certificate");
+        assert_eq!(error_of(certificate), "it contains no private key");
         let end = key.find("-----BEGIN CERTIFICATE").unwrap();
-        assert_eq!(said(&format!("{certificate}{}", &key[..end])), "the authority's certificate is missing");
+        assert_eq!(error_of(&format!("{certificate}{}", &key[..end])), "the authority's certificate is missing");
         let other = format!("{}{}", authority.to_pem(), authority.to_pem());
-        assert_eq!(said(&other), "its certificate is no master's, node's or access key's");
+        assert_eq!(error_of(&other), "its certificate was not issued to a master, node, administrator or access key");
     }
 }

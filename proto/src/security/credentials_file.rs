@@ -7,7 +7,7 @@ use super::pem_file::{read_secret, replace_secret};
 use super::pem_sections::PemSections;
 use super::{AuthorityCertificate, Credentials, CredentialsError, Protection, tls};
 
-/// A file of credentials, opened to change which authorities its holder trusts.
+/// A credentials file, opened to edit its list of trusted authorities.
 pub struct CredentialsFile {
     path: PathBuf,
     certificate: CertificateDer<'static>,
@@ -23,7 +23,7 @@ impl CredentialsFile {
         let invalid = |why: &str| CredentialsError::Invalid { place: path.display().to_string(), why: why.to_owned() };
         let sections = PemSections::parse(&read_secret(path)?).map_err(invalid)?;
         let credentials = Credentials::of_sections(&sections).map_err(|why| invalid(&why))?;
-        // Only the first key is saved, so it must be the right one.
+        // Only the first private key is saved, so check that it matches the certificate.
         Protection::new(&credentials, false)?;
         let authorities: Result<_, _> = sections.certificates[1..].iter().map(AuthorityCertificate::of).collect();
         Ok(Self {
@@ -66,7 +66,7 @@ impl CredentialsFile {
         !is_needed
     }
 
-    /// Replaces the file atomically, with its owner and mode.
+    /// Replaces the file atomically, preserving its owner and mode.
     pub fn save(&self) -> io::Result<()> {
         let authorities: String = self.authorities.iter().map(AuthorityCertificate::to_pem).collect();
         replace_secret(&self.path, &format!("{}{authorities}", self.own_pem))

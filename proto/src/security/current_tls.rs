@@ -7,17 +7,17 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Credentials, CredentialsError, Peer, tls};
 
-/// What connections are encrypted with.
+/// The TLS configuration for both directions.
 #[derive(Clone)]
 pub(super) struct Tls {
-    /// Those that come in.
+    /// Configuration for incoming connections.
     pub(super) acceptor: TlsAcceptor,
-    /// Those that are made.
+    /// Configuration for outgoing connections.
     pub(super) connector: TlsConnector,
 }
 
-/// What a process encrypts new connections with. When the file of its credentials is replaced, the next connection has the
-/// new ones; if they cannot be used, the former go on to count.
+/// The TLS configuration for new connections, reloaded when the credentials file changes. If the new credentials are
+/// invalid, the previous ones stay in use.
 pub(super) struct CurrentTls {
     peer: Peer,
     file: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(super) struct CurrentTls {
 
 struct Latest {
     tls: Tls,
-    /// The file as it was looked at last.
+    /// The file's modification time and size at the last check.
     seen: Option<Stamp>,
 }
 
@@ -54,15 +54,15 @@ impl TryFrom<&Credentials> for Tls {
 }
 
 impl CurrentTls {
-    /// Of credentials that stay as they are.
+    /// Creates a configuration that is never reloaded.
     pub(super) fn fixed(credentials: &Credentials) -> Result<Self, CredentialsError> {
         let latest = Latest { tls: Tls::try_from(credentials)?, seen: None };
         Ok(Self { peer: credentials.peer(), file: None, latest: Mutex::new(latest) })
     }
 
-    /// Of a file with credentials for `peer`.
+    /// Loads the credentials for `peer` from `file`, and reloads them when the file changes.
     pub(super) fn of_file(file: &Path, peer: Peer) -> Result<Self, CredentialsError> {
-        // Looked at before it is read: what changes in between is read again.
+        // Stat before reading, so that a change in between triggers another reload.
         let seen = Stamp::of(file);
         let latest = Latest { tls: read(file, peer)?, seen };
         Ok(Self { peer, file: Some(file.to_path_buf()), latest: Mutex::new(latest) })
@@ -72,7 +72,7 @@ impl CurrentTls {
         self.peer
     }
 
-    /// For a new connection.
+    /// Returns the configuration for a new connection, reloading the file if it changed.
     pub(super) fn get(&self) -> Tls {
         let mut latest = self.latest.lock();
         if let Some(file) = &self.file {
@@ -81,10 +81,10 @@ impl CurrentTls {
                 latest.seen = seen;
                 match read(file, self.peer) {
                     Ok(tls) => {
-                        tracing::info!(file = %file.display(), "new connections have the new credentials");
+                        tracing::info!(file = %file.display(), "reloaded the credentials; new connections will use them");
                         latest.tls = tls;
                     }
-                    Err(error) => tracing::warn!(%error, "the former credentials go on to count"),
+                    Err(error) => tracing::warn!(%error, "cannot reload the credentials; keeping the previous ones"),
                 }
             }
         }
@@ -101,5 +101,5 @@ fn read(file: &Path, wanted: Peer) -> Result<Tls, CredentialsError> {
         return Tls::try_from(&credentials);
     }
     let [has, wanted] = [credentials.peer(), wanted].map(|peer| peer.name().unwrap_or_default());
-    Err(CredentialsError::Invalid { place: file.display().to_string(), why: format!("it is for {has}, not {wanted}") })
+    Err(CredentialsError::Invalid { place: file.display().to_string(), why: format!("the certificate is for {has}, not {wanted}") })
 }

@@ -9,10 +9,10 @@ use super::rewound::Rewound;
 use super::{Caller, Guard, Peer, RefusalLog, Rejection, Requester};
 use crate::transport::ByteStream;
 
-/// First byte of an encrypted connection. HTTP/2 in plain text begins with a `P`.
+/// First byte of a TLS connection. Plaintext HTTP/2 starts with `P`.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Where connections come in: finds out who is there. What they may ask for, a [`Guard`] decides.
+/// Accepts incoming connections and authenticates their peers. A [`Guard`] then authorizes each request.
 #[derive(Clone)]
 pub struct Door {
     tls: Arc<CurrentTls>,
@@ -29,7 +29,7 @@ impl Door {
         Caller::new(peer, Arc::clone(&self.guard), Arc::clone(&self.refusals))
     }
 
-    /// Logs a failed TLS handshake. A peer that only closes its connection, as a port probe does, was not refused.
+    /// Logs a failed TLS handshake. A peer that just disconnects, such as a port scanner, is not audited as a refusal.
     pub(crate) fn log_failed_entry(&self, address: Option<SocketAddr>, error: io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             let why = Rejection::explain(error).to_string();
@@ -44,16 +44,16 @@ impl Door {
         self.refusals.close_window();
     }
 
-    /// The connection as its peer means it, and who that is. Whoever speaks plain text is let in as a stranger, so that it
-    /// can be told why its requests are refused.
-    pub(crate) async fn enter(&self, stream: Box<dyn ByteStream>) -> io::Result<(Box<dyn ByteStream>, Caller)> {
-        let (first, stream) = Rewound::look(stream).await?;
+    /// Performs the TLS handshake, and returns the stream and the authenticated caller. A plaintext peer is accepted as
+    /// unauthenticated, so that it can receive an explanation when its requests are refused.
+    pub(crate) async fn accept(&self, stream: Box<dyn ByteStream>) -> io::Result<(Box<dyn ByteStream>, Caller)> {
+        let (first, stream) = Rewound::peek(stream).await?;
         if first != TLS_HANDSHAKE {
             return Ok((Box::new(stream), self.caller(Peer::Stranger)));
         }
         let stream = self.tls.get().acceptor.accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let peer = certificate.ok_or_else(|| "it shows no certificate".to_owned()).and_then(peer_of);
+        let peer = certificate.ok_or_else(|| "the peer presented no certificate".to_owned()).and_then(peer_of);
         let caller = self.caller(peer.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?);
         Ok((Box::new(stream), caller))
     }
@@ -61,6 +61,6 @@ impl Door {
 
 impl fmt::Debug for Door {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Door").finish_non_exhaustive()
+        formatter.debug_struct("Acceptor").finish_non_exhaustive()
     }
 }

@@ -1,20 +1,20 @@
 use crate::wire::Grant;
 
-/// What can be done with a key.
+/// A permission on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
-    /// Read what it points at.
+    /// Read the key's contents.
     Read,
-    /// Create it, and change its attributes.
+    /// Create the key or change its attributes.
     Write,
-    /// Delete it, or point it at something else.
+    /// Delete or overwrite the key.
     Delete,
-    /// Learn that it exists.
+    /// See the key in listings.
     List,
 }
 
 impl Right {
-    /// For messages.
+    /// Returns the lower-case name of the right, for messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Right {
     }
 }
 
-/// Whether one of `grants` gives a right on all keys that begin with `start`.
+/// Returns whether any of `grants` gives `right` on all keys that begin with `start`.
 #[must_use]
 pub fn is_granted(grants: &[Grant], right: Right, start: &str) -> bool {
     grants.iter().any(|grant| right.is_in(grant) && start.starts_with(&grant.prefix))

@@ -1,4 +1,4 @@
-//! What each request needs. A new call does not compile without an entry here.
+//! The authorization requirements of each request type. A new RPC does not compile without an entry here.
 
 use super::Right;
 use crate::ids::{BlobId, SessionId};
@@ -19,33 +19,33 @@ use crate::wire::{
 };
 use crate::wire::{get_chunk_request, look_up_request, name_change};
 
-/// Who may ask at all.
+/// The role that the sender of a request must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Whoever has credentials of the cluster.
+    /// Any holder of the cluster's credentials.
     Member,
-    /// Whoever reads and writes files: administrators and holders of access keys.
+    /// An administrator or the holder of an access key.
     Client,
-    /// Administrators alone.
+    /// An administrator.
     Administrator,
-    /// Storage nodes.
+    /// A storage node.
     Node,
-    /// The other masters; of a node, its masters.
+    /// A master.
     Master,
 }
 
-/// What the sender of a request must have.
+/// The authorization requirements of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Needs<'a> {
-    /// Who may ask at all.
+    /// The role that the sender must have.
     pub role: Role,
-    /// The session in which it is asked, which must be the sender's own.
+    /// The session that the request uses. It must belong to the sender.
     pub session: Option<SessionId>,
-    /// Rights on a key, or on all keys that begin so.
+    /// The required rights, each on a key or key prefix.
     pub keys: Vec<(Right, &'a str)>,
-    /// A blob that must be readable, whatever key it is under.
+    /// A blob that the sender must be allowed to read, under whichever key it has.
     pub blob: Option<BlobId>,
-    /// A segment, and the token that opens it.
+    /// A segment id and the read token presented for it.
     pub segment: Option<(&'a [u8], &'a [u8])>,
 }
 
@@ -73,12 +73,12 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// A request that can tell what it needs.
+/// A request message with authorization requirements.
 pub(crate) trait Guarded {
-    /// What its sender must have.
+    /// Returns the requirements that the sender must meet.
     fn needs(&self) -> Needs<'_>;
 
-    /// Returns whether only administrators may send it.
+    /// Returns whether only administrators may send this request.
     fn is_administrative(&self) -> bool {
         self.needs().role == Role::Administrator
     }
@@ -111,7 +111,7 @@ macro_rules! needs {
 }
 
 needed!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
-// Cells are written in a session that the masters have admitted, to a segment whose random id they told its writer.
+// Writing cells also requires an admitted session and the segment's random id, which only its writer receives.
 needed!(Member: PutChunkRequest, SealBlobRequest);
 needed!(Client: OpenSessionRequest, GetStatusRequest);
 needed!(Administrator:
@@ -131,14 +131,14 @@ needed!(Master:
 
 needs! {
     GetChunkRequest: |it| match it.version {
-        // What is not sealed is read by its own transaction alone.
+        // Only the writing transaction can read an unsealed chunk, so no token is needed.
         Some(get_chunk_request::Version::Unsealed(_)) => Needs::of(Role::Member),
         _ => Needs { segment: Some((&it.segment, &it.token)), ..Needs::of(Role::Member) },
     };
     ChangeSettingsRequest: |it| Needs::of(Role::Administrator).asked_by(it.request.as_ref());
     HeartbeatRequest: |it| Needs::of(Role::Client).within(it.session);
     CloseSessionRequest: |it| Needs::of(Role::Client).within(it.session);
-    // Those opened ahead have no key yet. What they are used for is checked at the commit.
+    // Transactions opened in advance have no key yet. Their key is checked at the commit.
     OpenTransactionRequest: |it| {
         let keys: Vec<_> = Some((Right::Write, it.key.as_str())).filter(|_| !it.key.is_empty()).into_iter().collect();
         Needs::keys(keys).written_by(it.transaction.as_ref())
@@ -148,7 +148,7 @@ needs! {
         Needs::of(Role::Client).written_by(transaction)
     };
     AbortTransactionRequest: |it| Needs::of(Role::Client).written_by(it.transaction.as_ref());
-    // Whether it may replace what the key points at, its service asks for.
+    // The service checks the right to overwrite an existing key separately.
     CommitBlobRequest: |it| {
         let needs = Needs::keys([needs_of_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
         Needs { blob: BlobId::from_wire(&it.source).ok(), ..needs }.asked_by(it.request.as_ref())
@@ -186,7 +186,7 @@ impl Guarded for ListRequest {
 fn needs_of_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {
     let needed = changes.iter().filter_map(|one| one.change.as_ref()).flat_map(|change| match change {
         name_change::Change::Delete(delete) => delete.needs().keys,
-        // Replacing what the new name points at takes a right of its own, and nobody is told here that it was left out.
+        // Always require the right to overwrite the target, because a batched change cannot report that it is missing.
         name_change::Change::Rename(rename) => {
             [rename.needs().keys, vec![(Right::Delete, rename.to.as_str())]].concat()
         }

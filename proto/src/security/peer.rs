@@ -1,17 +1,17 @@
 use crate::ids::AccessKeyId;
 
-/// What a certificate says that its holder is.
+/// The identity of a peer, as stated in its certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Peer {
-    /// Nobody knows: the connection is not encrypted.
+    /// An unauthenticated peer on a plaintext connection.
     Stranger,
-    /// One of the masters.
+    /// A master.
     Master,
     /// A storage node.
     Node,
-    /// Who set the cluster up.
+    /// The initial administrator, who holds `administrator.pem`.
     Administrator,
-    /// Holder of an access key. What that may do, the masters know.
+    /// The holder of an access key. The masters store its rights.
     Key(AccessKeyId),
 }
 
@@ -24,7 +24,7 @@ impl Peer {
     /// The id under which the masters record a revocation of [`Self::Administrator`]. No generated id equals it.
     pub const ADMINISTRATOR_KEY: AccessKeyId = AccessKeyId::from_bytes([0xff; 16]);
 
-    /// Returns the id of the access key record that applies to this peer; none for daemons and strangers.
+    /// Returns the id of this peer's access key record, or `None` for daemons and unauthenticated peers.
     #[must_use]
     pub fn access_key(self) -> Option<AccessKeyId> {
         match self {
@@ -34,7 +34,7 @@ impl Peer {
         }
     }
 
-    /// The name that stands for it in a certificate; none for a stranger.
+    /// Returns the DNS name that represents this peer in a certificate, or `None` for an unauthenticated peer.
     #[must_use]
     pub fn name(self) -> Option<String> {
         match self {
@@ -46,7 +46,7 @@ impl Peer {
         }
     }
 
-    /// What a name in a certificate stands for.
+    /// Parses a DNS name from a certificate.
     pub(super) fn of_name(name: &str) -> Option<Self> {
         match name {
             MASTER => Some(Self::Master),

@@ -8,37 +8,37 @@ use tempfile::NamedTempFile;
 use super::redaction::looks_like_credentials;
 use crate::storage::{parent_of, sync_dir};
 
-/// More than any file of credentials has.
+/// Maximum number of bytes read from a credentials file, far more than a valid one has.
 const LIMIT_BYTES: u64 = 1 << 20;
 const OTHERS: u32 = 0o007;
 const OWNER_ALONE: u32 = 0o600;
 
-/// A file with a secret that cannot be used.
+/// Error returned when a file with a private key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {path}: {source}")]
     Unreadable {
-        /// The file.
+        /// Path of the file.
         path: String,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Every user of this machine can read it.
-    #[error("{path} has a secret, and every user of this machine can read it: chmod o= {path}")]
+    /// The file is accessible to all users.
+    #[error("{path} contains a private key but is accessible to every user of this machine; run: chmod o= {path}")]
     Exposed {
-        /// The file.
+        /// Path of the file.
         path: String,
     },
 }
 
-/// Reads a file that only its owner, and perhaps a group, may read.
+/// Reads a secret file. Fails if anyone other than its owner and group can access it.
 pub(super) fn read_secret(path: &Path) -> Result<String, SecretFileError> {
     let (text, mode) = read_with_mode(path)?;
     if mode & OTHERS == 0 { Ok(text) } else { Err(SecretFileError::Exposed { path: path.display().to_string() }) }
 }
 
-/// Reads a file that may be public.
+/// Reads a file without checking its permissions.
 pub(super) fn read_text(path: &Path) -> Result<String, SecretFileError> {
     Ok(read_with_mode(path)?.0)
 }
@@ -48,14 +48,14 @@ fn read_with_mode(path: &Path) -> Result<(String, u32), SecretFileError> {
         let (file, mut bytes) = (File::open(path)?, Vec::new());
         let mode = file.metadata()?.permissions().mode();
         file.take(LIMIT_BYTES).read_to_end(&mut bytes)?;
-        // PEM is ASCII, so this also decodes UTF-16.
+        // PEM is ASCII, so dropping NUL bytes also decodes UTF-16.
         bytes.retain(|byte| *byte != 0);
         Ok((String::from_utf8_lossy(&bytes).into_owned(), mode))
     };
     read().map_err(|source| unreadable(path, source))
 }
 
-/// Leaves out a file name that seems to be the credentials themselves.
+/// Builds the error for an unreadable file, hiding the path if it looks like the credentials themselves.
 fn unreadable(path: &Path, source: io::Error) -> SecretFileError {
     let path = path.display().to_string();
     if !looks_like_credentials(&path) {
@@ -81,7 +81,7 @@ pub(super) fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
     sync_dir(parent_of(&path))
 }
 
-/// Writes a new file that only its owner may read. When this returns, it is on stable storage under its name.
+/// Durably creates a file that only its owner can read. Fails if the file exists.
 pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ALONE).open(path)?;
     file.write_all(text.as_bytes())?;
@@ -105,7 +105,7 @@ mod tests {
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let error = read_secret(&path).unwrap_err();
         assert!(matches!(&error, SecretFileError::Exposed { .. }) && !error.to_string().contains("secret\""));
-        assert!(write_secret(&path, "another").is_err(), "nothing is written over");
+        assert!(write_secret(&path, "an existing file must not be overwritten").is_err(), "nothing is written over");
         assert!(matches!(read_secret(&folder.path().join("none")), Err(SecretFileError::Unreadable { .. })));
     }
 }

@@ -17,10 +17,10 @@ pub(super) struct PemSections {
     pub(super) keys: Vec<Section<PrivateKeyDer<'static>>>,
 }
 
-/// One decoded section.
+/// One decoded PEM section.
 pub(super) struct Section<T> {
     pub(super) der: T,
-    /// The section in standard form.
+    /// The section, re-encoded as canonical PEM.
     pub(super) pem: String,
 }
 
@@ -56,7 +56,7 @@ impl<T: PemObject> Section<T> {
         }
         let lines: String = body.chunks(LINE_CHARACTERS).flat_map(|line| line.iter().chain(&['\n'])).collect();
         let pem = format!("{BEGIN}{label}-----\n{lines}-----END {label}-----\n");
-        // The library's error quotes its input.
+        // Discard the library's error, because it quotes the input.
         let der = T::from_pem_slice(pem.as_bytes()).map_err(|_| DAMAGED)?;
         Ok(Self { der, pem })
     }
@@ -66,7 +66,7 @@ pub(super) fn is_base64(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '+' | '/' | '=')
 }
 
-/// The byte order mark of UTF-16 is read as replacement characters.
+/// Returns whether `character` may precede a BEGIN line. A UTF-16 byte order mark decodes to replacement characters.
 fn is_padding(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\u{feff}' | char::REPLACEMENT_CHARACTER | '"' | '\'')
 }

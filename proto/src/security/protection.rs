@@ -6,7 +6,7 @@ use super::current_tls::CurrentTls;
 use super::{Credentials, CredentialsError, Door, Guard, Peer, SecuredConnector};
 use crate::transport::Connector;
 
-/// Credentials at work: what a process encrypts its connections with.
+/// The TLS settings of a process: its credentials, and whether it also allows plaintext connections.
 #[derive(Clone)]
 pub struct Protection {
     tls: Arc<CurrentTls>,
@@ -14,13 +14,14 @@ pub struct Protection {
 }
 
 impl Protection {
-    /// `takes_plaintext`: whoever has no credentials yet is talked to all the same, while a cluster changes over.
+    /// Creates the settings from `credentials`. If `takes_plaintext` is true, peers without TLS are allowed too, which
+    /// lets a running cluster migrate.
     pub fn new(credentials: &Credentials, takes_plaintext: bool) -> Result<Self, CredentialsError> {
         Ok(Self { tls: Arc::new(CurrentTls::fixed(credentials)?), takes_plaintext })
     }
 
-    /// That of a daemon, with credentials from a file if its configuration names one. A new file under that name counts from
-    /// the next connection on.
+    /// Loads a daemon's credentials from `file`, or returns `None` if no file is configured. If the file is replaced,
+    /// new connections use the new credentials.
     pub fn of_daemon(
         file: Option<&Path>,
         daemon: Peer,
@@ -30,25 +31,26 @@ impl Protection {
         Ok(tls.map(|tls| Self { tls: Arc::new(tls), takes_plaintext }))
     }
 
-    /// Whose credentials they are.
+    /// Returns the identity in the credentials.
     #[must_use]
     pub fn peer(&self) -> Peer {
         self.tls.peer()
     }
 
-    /// Whether connections without encryption are taken, too.
+    /// Returns whether plaintext connections are allowed too.
     #[must_use]
     pub fn takes_plaintext(&self) -> bool {
         self.takes_plaintext
     }
 
-    /// Where connections come in.
+    /// Returns an acceptor for incoming connections whose requests `guard` authorizes.
     #[must_use]
     pub fn door(&self, guard: Arc<dyn Guard>) -> Door {
         Door::new(Arc::clone(&self.tls), guard)
     }
 
-    /// `connector` as it is, or encrypting and to such peers alone.
+    /// Wraps `connector` so that it uses TLS and connects only to peers of type `to`. Returns it unchanged if
+    /// `protection` is `None`.
     pub fn over(protection: Option<&Self>, connector: Arc<dyn Connector>, to: Peer) -> Arc<dyn Connector> {
         match protection {
             None => connector,
@@ -59,7 +61,7 @@ impl Protection {
     }
 }
 
-/// Without secrets.
+/// Omits the credentials.
 impl fmt::Debug for Protection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Protection").field("peer", &self.peer()).finish_non_exhaustive()

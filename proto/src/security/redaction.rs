@@ -3,14 +3,14 @@
 use super::pem_sections::is_base64;
 
 const HIDDEN: &str = "<hidden>";
-/// Start and end marks of text that is always secret. Earlier versions logged unparsable keys as lists of bytes.
+/// Start and end markers of text that is always secret. Format 2 releases logged unparsable keys as lists of bytes.
 const SECRET_SPANS: [(&str, &str); 2] = [("PRIVATE KEY-----", "-----END"), ("illegal section start: [", "]")];
 /// Longest span that is hidden; more than any private key needs. An end mark further away belongs to other text.
 const SPAN_LIMIT_BYTES: usize = 8 << 10;
 /// Shortest run of base64 that is hidden outside such marks: half a line of PEM.
 const RUN_MINIMUM: usize = 32;
-/// In random base64, 40 % of the characters are capitals and 40 % small letters. A run is hidden if each kind makes up
-/// at least one part in this many, which spares paths and hexadecimal ids.
+/// Random base64 is 40 % upper case and 40 % lower case. A run is hidden if each case makes up at least `1 /
+/// CASE_PARTS` of it, which excludes paths and hexadecimal ids.
 const CASE_PARTS: usize = 8;
 
 /// Returns `text` with private keys, and base64 that could be part of one, replaced by `<hidden>`.

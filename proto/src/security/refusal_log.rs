@@ -12,21 +12,21 @@ use prometheus::{IntCounter, register_int_counter};
 use super::requester::clipped;
 use super::{AUDIT_TARGET, Peer, Requester};
 
-/// Budgets are renewed, and suppressed refusals reported, this long after the first refusal.
+/// Length of a rate limit window, from its first refusal. Suppressed refusals are reported when it ends.
 const WINDOW: Duration = Duration::from_secs(5);
-/// Lines of one source in a window.
+/// Maximum number of log lines per source in one window.
 const LINES_LIMIT: u64 = 20;
-/// Sources with their own budget in a window. Further addresses share one budget per identity.
+/// Maximum number of sources with their own budget in a window. Further addresses share one budget per identity.
 const SOURCES_LIMIT: usize = 64;
-const NEW_NAME: &str = "the name is registered once";
+const NEW_NAME: &str = "the metric is registered only once";
 
 static REFUSALS: LazyLock<IntCounter> = LazyLock::new(|| {
-    let help = "Connections and requests refused for their credentials or rights";
+    let help = "Connections and requests refused because of invalid credentials or missing rights";
     register_int_counter!("cairn_access_refusals_total", help).expect(NEW_NAME)
 });
 
 static SUPPRESSED: LazyLock<IntCounter> = LazyLock::new(|| {
-    let help = "Refusals that were counted but not logged one by one";
+    let help = "Refusals omitted from the audit log by its rate limit";
     register_int_counter!("cairn_access_refusals_suppressed_total", help).expect(NEW_NAME)
 });
 
@@ -53,13 +53,13 @@ impl Window {
     }
 }
 
-/// The refusals of one server.
+/// A server's rate-limited audit log of refusals.
 #[derive(Debug)]
 pub(super) struct RefusalLog(Mutex<Window>);
 
 impl RefusalLog {
     pub(super) fn new() -> Arc<Self> {
-        // An alert on the increase needs the zero before the first refusal.
+        // Export the counters at zero, so that an alert on their increase sees the first refusal.
         LazyLock::force(&REFUSALS);
         LazyLock::force(&SUPPRESSED);
         Arc::new(Self(Mutex::default()))

@@ -20,7 +20,7 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Finds the rejection among the causes of a failed connection.
+    /// Searches the source chain of a connection error for a certificate rejection.
     #[must_use]
     pub fn find(error: &(dyn Error + 'static)) -> Option<Self> {
         if let Some(rejection) = error.downcast_ref::<Self>() {
@@ -44,7 +44,7 @@ impl Rejection {
         Self::find(&error).map_or(error, |rejection| io::Error::new(io::ErrorKind::PermissionDenied, rejection))
     }
 
-    /// Authorities of earlier versions share one name, so a foreign one shows as a bad signature.
+    /// Classifies a TLS error. Format 2 authorities all share one name, so a foreign one appears as a bad signature.
     fn of_tls(error: &rustls::Error) -> Option<Self> {
         match error {
             rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {

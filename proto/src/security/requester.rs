@@ -8,14 +8,14 @@ use super::{Caller, Peer};
 
 /// Log target of the audit trail.
 pub const AUDIT_TARGET: &str = "cairn_audit";
-/// Longest text of a client that one field of an audit line repeats. Holds the longest key name.
+/// Maximum length of client-supplied text in one audit log field. It fits the longest key.
 const TEXT_LIMIT_BYTES: usize = 2048;
 
-/// The TCP address that a request came from; one of its extensions.
+/// A request extension that holds the peer's TCP address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RemoteAddress(pub(crate) SocketAddr);
 
-/// The sender of a request, as the audit trail names it.
+/// The sender of a request, as recorded in the audit trail.
 #[derive(Debug, Clone)]
 pub struct Requester {
     pub(super) peer: Peer,
@@ -64,7 +64,7 @@ impl Requester {
     }
 }
 
-/// Shortens a client's text for an audit line.
+/// Truncates client-supplied text for the audit log.
 pub(crate) fn clipped(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_LIMIT_BYTES)]
 }

@@ -4,15 +4,15 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// A stream whose first byte was looked at, and is read again.
+/// A stream whose first byte has been peeked and is returned again by the next read.
 pub(super) struct Rewound<T> {
     first: Option<u8>,
     stream: T,
 }
 
 impl<T: AsyncRead + Unpin> Rewound<T> {
-    /// Waits for the first byte.
-    pub(super) async fn look(mut stream: T) -> io::Result<(u8, Self)> {
+    /// Reads the first byte, and returns it with a stream that still yields it.
+    pub(super) async fn peek(mut stream: T) -> io::Result<(u8, Self)> {
         let first = stream.read_u8().await?;
         Ok((first, Self { first: Some(first), stream }))
     }

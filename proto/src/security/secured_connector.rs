@@ -12,29 +12,29 @@ use super::{Peer, Rejection};
 use crate::transport::tcp::within;
 use crate::transport::{ByteStream, Connector, Dialling, connect_by};
 
-/// As long as a server waits for the handshake.
+/// TLS handshake timeout. It matches the server's timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Encrypts the connections that another connector makes, and makes sure of who is at their other end.
+/// A connector that adds TLS to another connector's connections and verifies the peer's identity.
 #[derive(Clone)]
 pub(super) struct SecuredConnector {
     inner: Arc<dyn Connector>,
     tls: Arc<CurrentTls>,
     to: Peer,
     name: ServerName<'static>,
-    /// Peers that do not encrypt yet are talked to all the same.
+    /// Whether to fall back to plaintext if the peer does not speak TLS.
     takes_plaintext: bool,
 }
 
 impl SecuredConnector {
-    /// To masters or to nodes.
+    /// Creates a connector to peers of type `to`, which must be masters or nodes.
     pub(super) fn new(inner: Arc<dyn Connector>, tls: Arc<CurrentTls>, to: Peer, takes_plaintext: bool) -> Self {
         let name = to.name().and_then(|name| ServerName::try_from(name).ok());
         Self {
             inner,
             tls,
             to,
-            name: name.expect("only daemons are connected to, and they have names"),
+            name: name.expect("the peer is a daemon, which has a valid DNS name"),
             takes_plaintext,
         }
     }
@@ -42,15 +42,16 @@ impl SecuredConnector {
     async fn connect_to(self, address: String) -> io::Result<Box<dyn ByteStream>> {
         let stream = self.inner.dial(&address).await?;
         match within(HANDSHAKE_TIMEOUT, "TLS handshake", self.tls.get().connector.connect(self.name, stream)).await {
-            // In TLS 1.3 a server rejects a certificate after the client has finished its handshake. Waiting for the
-            // HTTP/2 greeting reveals that here. Clients reach nodes only after a master, and save that round trip.
+            // In TLS 1.3 a server rejects a client certificate only after the client has finished its handshake, so
+            // wait for the server's HTTP/2 preface. Nodes are contacted only after a master, so skip that round trip
+            // for them.
             Ok(stream) if self.to == Peer::Master => {
-                let greeted = within(HANDSHAKE_TIMEOUT, "TLS handshake", Rewound::look(stream)).await;
+                let greeted = within(HANDSHAKE_TIMEOUT, "TLS handshake", Rewound::peek(stream)).await;
                 Ok(Box::new(greeted.map_err(Rejection::explain)?.1))
             }
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
-            // It took the greeting for nonsense. A certificate that is not right is another matter.
+            // The peer does not speak TLS. Never fall back after a certificate error.
             Err(error) if self.takes_plaintext && !is_about_certificates(&error) => self.inner.dial(&address).await,
             Err(error) => Err(Rejection::explain(error)),
         }

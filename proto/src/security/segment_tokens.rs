@@ -1,7 +1,7 @@
-//! Segment tokens: masters give them to whoever may read a segment, and storage nodes ask for them.
+//! Segment tokens: read capabilities that masters issue and storage nodes verify.
 //!
-//! A token is a keyed hash of the segment's id. Masters make new keys all the time and tell them to the nodes; a token ends
-//! with its key, and nobody compares clocks.
+//! A token is a keyed hash of the segment's id. The masters rotate the keys and send them to the nodes. A token expires
+//! when its key is dropped, so no clocks are compared.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::ids::SegmentId;
 use crate::wire::TokenKeys;
 
-/// Keys that count at a time: one whose tokens are still shown, the one that signs, and the next.
+/// Number of keys that are valid at a time: the previous, the current and the next signing key.
 const KEPT_KEYS: usize = 3;
 const PURPOSE: &str = "cairn segment token";
 
@@ -19,14 +19,15 @@ fn token(secret: &[u8], segment: SegmentId) -> blake3::Hash {
 }
 
 impl TokenKeys {
-    /// With one more key. Tokens of the last two periods go on to count.
+    /// Returns the keys after a rotation that adds `secret`. Tokens from the last two periods stay valid.
     #[must_use]
     pub fn renewed(&self, secret: [u8; 32]) -> Self {
         let kept = &self.secrets[self.secrets.len().saturating_sub(KEPT_KEYS - 1)..];
         Self::with(kept, secret)
     }
 
-    /// With one more key, and without those that signed until now: no token counts that anybody has.
+    /// Returns the keys after adding `secret` and dropping every key that has signed, which invalidates all issued
+    /// tokens.
     #[must_use]
     pub fn revoked(&self, secret: [u8; 32]) -> Self {
         let unused = self.secrets.last().filter(|_| self.secrets.len() > 1);
@@ -37,14 +38,15 @@ impl TokenKeys {
         Self { secrets: kept.iter().cloned().chain([Bytes::copy_from_slice(&secret)]).collect() }
     }
 
-    /// The token of a segment; none without keys. The newest key does not sign yet: some node may not have heard of it.
+    /// Returns the token for `segment`, or `None` without keys. Avoids the newest key, which some nodes may not have
+    /// yet.
     #[must_use]
     pub fn sign(&self, segment: SegmentId) -> Option<Bytes> {
         let secret = self.secrets.iter().rev().nth(1).or(self.secrets.first())?;
         Some(Bytes::copy_from_slice(token(secret, segment).as_bytes()))
     }
 
-    /// Whether one of the keys made a token. Takes as long for a wrong one as for a right one.
+    /// Returns whether `shown` is a valid token for `segment`. The comparison takes constant time.
     #[must_use]
     pub fn accept(&self, segment: SegmentId, shown: &[u8]) -> bool {
         let Ok(shown) = <[u8; blake3::OUT_LEN]>::try_from(shown) else { return false };
@@ -52,7 +54,7 @@ impl TokenKeys {
     }
 }
 
-/// Without the keys.
+/// Omits the secret keys.
 impl fmt::Debug for TokenKeys {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("TokenKeys").finish_non_exhaustive()

@@ -13,13 +13,13 @@ const HTTP_2: &[u8] = b"h2";
 
 #[expect(
     deprecated,
-    reason = "keys that quantum computers cannot find take a library that is six times as large to compile"
+    reason = "post-quantum key exchange needs a library that is six times as large to compile"
 )]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// For connections that come in: who has no certificate of these authorities is refused.
+/// Builds the TLS acceptor, which requires a client certificate from a trusted authority.
 pub(super) fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, String> {
     let verifier = WebPkiClientVerifier::builder_with_provider(credentials.authorities(), provider());
     let verifier = verifier.build().map_err(|error| error.to_string())?;
@@ -29,12 +29,12 @@ pub(super) fn acceptor(credentials: &Credentials) -> Result<TlsAcceptor, String>
     });
     let mut config = made.map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![HTTP_2.to_vec()];
-    // A session that is taken up again would not show its certificate.
+    // Disable session resumption, because a resumed session presents no certificate.
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config).into())
 }
 
-/// For connections that are made.
+/// Builds the TLS connector for outgoing connections.
 pub(super) fn connector(credentials: &Credentials) -> Result<TlsConnector, String> {
     let certificate = vec![credentials.certificate()];
     let made = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).and_then(|builder| {

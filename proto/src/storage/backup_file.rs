@@ -7,28 +7,28 @@ use prost::Message;
 use super::{DraftFile, parent_of, sync_dir};
 use crate::{MESSAGE_LIMIT_BYTES, wire};
 
-/// How every backup of the masters begins; the last byte is its format.
+/// Magic bytes at the start of a master backup. The last byte is the format version.
 const MAGIC: &[u8; 8] = b"cairnmb\x01";
 
-/// Why a backup cannot be read.
+/// Error returned when a backup file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupFileError {
-    /// The system refuses.
+    /// An I/O error.
     #[error(transparent)]
     File(#[from] io::Error),
-    /// It is another file, or one of a newer program.
-    #[error("it is no backup of masters that this program knows")]
+    /// The file is not a master backup, or has a newer format.
+    #[error("it is not a master backup, or it was written by a newer version of cairn")]
     Foreign,
-    /// A message of it cannot be read.
+    /// The file is truncated or contains an invalid message.
     #[error("it is damaged: {why}")]
     Damaged {
-        /// What is wrong.
+        /// Description of the damage.
         why: String,
     },
 }
 
-/// A backup of the masters as it is written: a header, then the pieces of a snapshot, each message behind its length in four
-/// bytes. The file has its name once it is whole.
+/// A writer of master backup files: a header followed by snapshot pieces, each prefixed with its 4-byte length. The
+/// file appears at its path only when it is complete.
 #[derive(Debug)]
 pub struct BackupWriter {
     file: BufWriter<DraftFile>,
@@ -36,7 +36,7 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Begins a backup, for nobody else to read.
+    /// Starts a backup that only its owner can read.
     pub fn create(path: &Path, header: &wire::BackupHeader) -> io::Result<Self> {
         let file = DraftFile::create(path)?;
         let mut writer = Self { file: BufWriter::new(file), path: path.to_owned() };
@@ -45,7 +45,7 @@ impl BackupWriter {
         Ok(writer)
     }
 
-    /// Adds a piece; answers how many bytes that were.
+    /// Appends a piece and returns its encoded size.
     pub fn write(&mut self, piece: &wire::SnapshotPiece) -> io::Result<usize> {
         self.message(piece)
     }
@@ -68,7 +68,7 @@ impl BackupWriter {
         BackupReader::of(file)
     }
 
-    /// Gives the backup its name; contents and name are on stable storage when this returns.
+    /// Publishes the backup at its path. The contents and the directory entry are durable on return.
     pub fn finish(self) -> io::Result<()> {
         let file = self.file.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.as_file().sync_all()?;
@@ -77,7 +77,7 @@ impl BackupWriter {
     }
 }
 
-/// A backup as it is read.
+/// A reader of master backup files.
 #[derive(Debug)]
 pub struct BackupReader {
     file: BufReader<File>,
@@ -85,7 +85,7 @@ pub struct BackupReader {
 }
 
 impl BackupReader {
-    /// Reads the beginning.
+    /// Opens a backup and reads its header.
     pub fn open(path: &Path) -> Result<Self, BackupFileError> {
         Self::of(File::open(path)?)
     }
@@ -100,17 +100,17 @@ impl BackupReader {
         if magic != *MAGIC {
             return Err(BackupFileError::Foreign);
         }
-        let header = message(&mut file)?.ok_or_else(|| damaged("it is cut short"))?;
+        let header = message(&mut file)?.ok_or_else(|| damaged("the file is truncated"))?;
         Ok(Self { file, header })
     }
 
-    /// When and by what it was made.
+    /// Returns the header, which has the backup's creation time and Cairn version.
     #[must_use]
     pub fn header(&self) -> &wire::BackupHeader {
         &self.header
     }
 
-    /// The next piece; `None` at the end.
+    /// Reads the next piece, or returns `None` at the end of the file.
     pub fn next_piece(&mut self) -> Result<Option<wire::SnapshotPiece>, BackupFileError> {
         message(&mut self.file)
     }
@@ -124,11 +124,11 @@ fn message<M: Message + Default>(file: &mut impl Read) -> Result<Option<M>, Back
     }
     let length = u32::from_le_bytes(length) as usize;
     if length > MESSAGE_LIMIT_BYTES {
-        return Err(damaged(&format!("a piece of {length} bytes")));
+        return Err(damaged(&format!("a message length of {length} bytes exceeds the limit")));
     }
     let mut bytes = vec![0; length];
     match file.read_exact(&mut bytes) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged("it is cut short")),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(damaged("the file is truncated")),
         read => read?,
     }
     M::decode(bytes.as_slice()).map(Some).map_err(|error| damaged(&error.to_string()))

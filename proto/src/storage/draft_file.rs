@@ -10,11 +10,11 @@ use tempfile::{Builder, TempPath};
 
 use super::parent_of;
 
-/// Begins the name of a draft that has one.
+/// Name prefix of temporary files.
 const HIDDEN_PREFIX: &str = ".cairn-";
 
-/// A file that appears under its name whole, or not at all. Until then it has no name, so that a killed process leaves
-/// nothing behind. On file systems that cannot do that it has a hidden one.
+/// A file that appears at its path atomically when it is published. Until then it is unnamed (`O_TMPFILE`), so a killed
+/// process leaves nothing behind. File systems without `O_TMPFILE` get a hidden temporary file instead.
 #[derive(Debug)]
 pub struct DraftFile {
     file: File,
@@ -23,16 +23,16 @@ pub struct DraftFile {
 }
 
 impl DraftFile {
-    /// Begins the file that is to be `path`, for nobody else to read.
+    /// Creates a temporary file, readable only by its owner, that will be published at `path`.
     pub fn create(path: &Path) -> io::Result<Self> {
-        // Any other cause than missing support fails the second way too, and is reported from there.
+        // Any error other than missing `O_TMPFILE` support also occurs in the fallback, which reports it.
         Self::unnamed(path).or_else(|_| Self::hidden(path))
     }
 
     fn unnamed(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_TMPFILE.bits();
         let file = OpenOptions::new().read(true).write(true).mode(0o600).custom_flags(flags).open(parent_of(path))?;
-        // Without /proc it could never get a name.
+        // Linking the file later requires /proc.
         descriptor_path(&file).metadata()?;
         Ok(Self { file, hidden: None, path: path.to_owned() })
     }
@@ -42,21 +42,21 @@ impl DraftFile {
         Ok(Self { file, hidden: Some(hidden), path: path.to_owned() })
     }
 
-    /// The open file.
+    /// Returns the underlying file.
     pub fn as_file(&self) -> &File {
         &self.file
     }
 
-    /// Gives it its name, in place of a file that has it. Syncs nothing.
+    /// Moves the file to its path, replacing any existing file. Does not sync.
     pub fn publish(self) -> io::Result<()> {
-        // A link replaces no file, a rename does.
+        // `linkat` cannot replace a file, so link to a temporary name and then rename.
         let source = descriptor_path(&self.file);
         let link = |name: &Path| Ok(linkat(AT_FDCWD, &source, AT_FDCWD, name, AtFlags::AT_SYMLINK_FOLLOW)?);
         let hidden = match self.hidden {
             Some(hidden) => hidden,
             None => Builder::new().prefix(HIDDEN_PREFIX).make_in(parent_of(&self.path), link)?.into_temp_path(),
         };
-        // Network file systems report failed writes here.
+        // Network file systems report failed writes on close.
         nix::unistd::close(self.file)?;
         Ok(hidden.persist(&self.path)?)
     }

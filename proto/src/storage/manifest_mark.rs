@@ -4,85 +4,85 @@ use std::path::{Path, PathBuf};
 
 use super::{replace_file, sync_dir};
 
-/// The file by which `RocksDB` names its manifest.
+/// The file in which `RocksDB` records the name of its current manifest.
 const CURRENT_FILE: &str = "CURRENT";
 const MANIFEST_PREFIX: &str = "MANIFEST-";
-/// Beside them, under a name that `RocksDB` leaves alone: the mark.
+/// The file that stores the [`ManifestMark`]. `RocksDB` ignores this name.
 const MARK_FILE: &str = "manifest.synced";
 
-/// A manifest of a `RocksDB` database, and how long it is.
+/// The number and size of a `RocksDB` manifest at one point in time.
 ///
-/// `RocksDB` only ever appends to a manifest, and names a new one only when that is whole and synced, by a higher number.
-/// So of two marks of one database the later one has a higher number, or the same and at least the size.
+/// `RocksDB` only appends to a manifest, and switches to a higher-numbered one only when that is complete and synced. A
+/// later mark therefore has a higher number, or the same number and at least the same size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ManifestMark {
     number: u64,
     size_bytes: u64,
 }
 
-/// Why a database is not to be opened. Nothing of it was changed.
+/// Error returned when a database is unsafe to open. The database was not modified.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    /// `RocksDB` would open what is left, and remove the files that only the lost part names.
+    /// The manifest is truncated. `RocksDB` would open it and delete the files that only the lost part references.
     #[error(
-        "{} was cut: it has {found_bytes} bytes, and {synced_bytes} were on stable storage; \
-         nothing was changed or removed",
+        "{} is truncated: it has {found_bytes} bytes, but {synced_bytes} had been synced; nothing was changed \
+         or removed",
         path.display()
     )]
     Cut {
-        /// The manifest.
+        /// Path of the manifest.
         path: PathBuf,
-        /// Its size.
+        /// Current size of the manifest.
         found_bytes: u64,
-        /// What it had at least when it was last looked at.
+        /// Size of the manifest that is known to have been synced.
         synced_bytes: u64,
     },
-    /// The database names a manifest that it had replaced before.
+    /// The database refers to a manifest that it had already replaced.
     #[error(
-        "{} was exchanged: the database uses it now, and used {synced} ({synced_bytes} bytes) later than this one \
-         ({found_bytes} bytes); nothing was changed or removed",
+        "{} ({found_bytes} bytes) is outdated: the database had already replaced it with {synced} \
+         ({synced_bytes} bytes); nothing was changed or removed",
         path.display()
     )]
     Older {
-        /// The manifest in use.
+        /// Path of the manifest that the database refers to.
         path: PathBuf,
-        /// Its size.
+        /// Size of that manifest.
         found_bytes: u64,
-        /// Name of the later one.
+        /// Name of the newer manifest.
         synced: String,
-        /// What that had at least.
+        /// Size of the newer manifest that is known to have been synced.
         synced_bytes: u64,
     },
-    /// The mark is not what any daemon writes.
-    #[error("{} is damaged, so whether the manifest is whole cannot be told; nothing was changed", path.display())]
+    /// The mark file cannot be parsed.
+    #[error("{} is damaged, so the database's manifest cannot be verified; nothing was changed", path.display())]
     Damaged {
-        /// The file with the mark.
+        /// Path of the mark file.
         path: PathBuf,
     },
     /// A file cannot be read or written.
-    #[error("cannot use {}: {source}", path.display())]
+    #[error("cannot access {}: {source}", path.display())]
     File {
-        /// The file, or the database's folder.
+        /// Path of the file or of the database directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Compares the manifest of the database in `dir` with what is known to have been on stable storage. To be called before
-/// `RocksDB` opens it, since that removes what a cut manifest does not name. A database without a mark passes.
+/// Checks that the manifest of the database in `dir` is at least as recent as its mark. A database without a mark
+/// passes. Call this before opening the database, because `RocksDB` deletes files that a truncated manifest omits.
 pub fn check_manifest(dir: &Path) -> Result<(), ManifestError> {
-    // The mark first: a database in use only grows away from it.
+    // Read the mark first: if the database is in use, its manifest can only grow afterwards.
     let Some(synced) = ManifestMark::recorded(dir)? else { return Ok(()) };
     match ManifestMark::found(dir).map_err(in_folder(dir))? {
         Some(found) => synced.require_reached(found, dir),
-        // RocksDB refuses by itself where there is no manifest.
+        // RocksDB itself refuses to open a database without a manifest.
         None => Ok(()),
     }
 }
 
-/// Removes the mark of a database that is gone, before another is made in `dir`; durable on return.
+/// Durably removes the mark of a deleted database. Call this before creating a new database in `dir`.
 pub fn forget_manifest(dir: &Path) -> Result<(), ManifestError> {
     match fs::remove_file(dir.join(MARK_FILE)) {
         Ok(()) => sync_dir(dir),
@@ -93,49 +93,49 @@ pub fn forget_manifest(dir: &Path) -> Result<(), ManifestError> {
 }
 
 impl ManifestMark {
-    /// The manifest in use; none where `RocksDB` would not find one.
+    /// Returns the current manifest's number and size, or `None` if there is no manifest.
     pub(super) fn found(dir: &Path) -> io::Result<Option<Self>> {
         let Some(number) = current_number(dir)? else { return Ok(None) };
         let metadata = present(fs::metadata(dir.join(manifest_name(number))))?;
         Ok(metadata.map(|metadata| Self { number, size_bytes: metadata.len() }))
     }
 
-    /// The manifest in use, as a power cut would leave it or later. None where there is no manifest, or where another one
-    /// takes its place just now.
+    /// Syncs the current manifest and returns its durable size. Returns `None` if there is no manifest or it is just
+    /// being replaced.
     pub(super) fn synced(dir: &Path) -> io::Result<Option<Self>> {
         let Some(number) = current_number(dir)? else { return Ok(None) };
         let Some(file) = present(File::open(dir.join(manifest_name(number))))? else { return Ok(None) };
-        // Size before sync: RocksDB may have appended what it has not synced yet.
+        // Read the size before syncing, because RocksDB may append unsynced data at any time.
         let size_bytes = file.metadata()?.len();
         file.sync_all()?;
-        // RocksDB syncs the name of CURRENT some time after the name is there.
+        // RocksDB may not have synced the directory entry of CURRENT yet.
         sync_dir(dir)?;
         Ok(Some(Self { number, size_bytes }))
     }
 
-    /// The manifest that it is of.
+    /// Returns the path of the manifest.
     pub(super) fn path(self, dir: &Path) -> PathBuf {
         dir.join(manifest_name(self.number))
     }
 
-    /// How much of this manifest was on stable storage when `synced` was marked.
+    /// Returns how many bytes of this manifest the mark `synced` shows to be durable.
     pub(super) fn synced_bytes_since(self, synced: Self) -> u64 {
         if self.number == synced.number { synced.size_bytes } else { 0 }
     }
 
-    /// The mark beside the database, if there is one.
+    /// Reads the mark file in `dir`, if it exists.
     pub(super) fn recorded(dir: &Path) -> Result<Option<Self>, ManifestError> {
         let text = present(fs::read(dir.join(MARK_FILE))).map_err(in_folder(dir))?;
         let damaged = || ManifestError::Damaged { path: dir.join(MARK_FILE) };
         text.map(|text| Self::decode(&text).ok_or_else(damaged)).transpose()
     }
 
-    /// Writes the mark beside the database; on stable storage on return.
+    /// Durably writes the mark file in `dir`.
     pub(super) fn record(self, dir: &Path) -> io::Result<()> {
         replace_file(&dir.join(MARK_FILE), self.encode().as_bytes())
     }
 
-    /// Refuses `found` if it cannot come after this one.
+    /// Fails if the manifest `found` is older or shorter than this mark.
     fn require_reached(self, found: Self, dir: &Path) -> Result<(), ManifestError> {
         let path = dir.join(manifest_name(found.number));
         let (found_bytes, synced_bytes) = (found.size_bytes, self.size_bytes);
@@ -148,7 +148,7 @@ impl ManifestMark {
         Ok(())
     }
 
-    /// One line, so that people can read it and a cut one is told from a whole one.
+    /// Encodes the mark as one line of text. The final newline reveals a truncated file.
     fn encode(self) -> String {
         format!("{} {}\n", manifest_name(self.number), self.size_bytes)
     }
@@ -193,7 +193,7 @@ mod tests {
 
     use super::{CURRENT_FILE, MARK_FILE, ManifestError, ManifestMark, check_manifest, forget_manifest, manifest_name};
 
-    /// A database as far as a mark looks at it.
+    /// Creates a fake database with only a manifest and a CURRENT file.
     fn database(dir: &Path, number: u64, size_bytes: usize) {
         fs::write(dir.join(manifest_name(number)), vec![7; size_bytes]).unwrap();
         fs::write(dir.join(CURRENT_FILE), format!("{}\n", manifest_name(number))).unwrap();

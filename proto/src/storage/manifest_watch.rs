@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use super::manifest_mark::{ManifestError, ManifestMark, in_folder};
 
-/// How far the mark may lie behind the manifest. `RocksDB`'s bindings tell nobody that it grew; a look costs two reads
-/// of names and sizes, and only where something changed a sync.
+/// Polling interval, and thus the maximum lag of the mark. The `RocksDB` bindings offer no notification when the
+/// manifest grows. A poll reads only a name and a size, and syncs only after a change.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Keeps the mark beside a database up with its manifest, on a thread of its own: no write waits for it.
+/// A background thread that keeps a database's mark file up to date with its manifest. Writes never wait for it.
 ///
-/// The mark is at any moment a lower bound of what a crash, of the process or of the machine, can leave: what it names is
-/// on stable storage before it is.
+/// The manifest is synced before the mark is written, so the mark is always a lower bound of what survives a crash or
+/// power failure.
 #[derive(Debug)]
 pub struct ManifestWatch {
-    /// Taken when the watch is dropped, which ends the thread.
+    /// Dropping this sender stops the thread.
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl ManifestWatch {
-    /// Marks the manifest of the database in `dir`, which is open, and goes on doing so. To be dropped after the
-    /// database: then the last mark covers all of it.
+    /// Writes the mark for the open database in `dir` and starts the thread. Drop the result after closing the
+    /// database, so that the final mark covers the whole manifest.
     pub fn start(dir: &Path) -> Result<Self, ManifestError> {
         Self::start_with(dir, LOOK_PERIOD)
     }
@@ -41,20 +41,20 @@ impl ManifestWatch {
 }
 
 impl Drop for ManifestWatch {
-    /// Returns when the last mark is written: nobody writes in the folder afterwards.
+    /// Waits for the final mark, so that the thread does not write to the directory afterwards.
     fn drop(&mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the watch of a manifest panicked");
+            tracing::error!("the manifest watcher thread panicked");
         }
     }
 }
 
 struct Marker {
     dir: PathBuf,
-    /// What the mark says.
+    /// The last mark that was written.
     marked: Option<ManifestMark>,
     failing: bool,
 }
@@ -67,7 +67,7 @@ impl Marker {
         self.mark_or_warn();
     }
 
-    /// A mark that is not written leaves the one before, which is still true.
+    /// Updates the mark, and logs the first of consecutive failures. After a failure the previous mark is still valid.
     fn mark_or_warn(&mut self) {
         match self.mark() {
             Ok(()) => self.failing = false,
@@ -75,12 +75,12 @@ impl Marker {
             Err(error) => {
                 self.failing = true;
                 let dir = self.dir.display();
-                tracing::warn!(%error, %dir, "how long the manifest is cannot be marked; it is tried again");
+                tracing::warn!(%error, %dir, "cannot record the size of the RocksDB manifest; will retry");
             }
         }
     }
 
-    /// Marks what is new. The manifest, and the name by which it is found, are synced before the mark is written.
+    /// Writes a new mark if the manifest changed. Syncs the manifest and its directory first.
     fn mark(&mut self) -> io::Result<()> {
         if ManifestMark::found(&self.dir)? == self.marked {
             return Ok(());
@@ -102,12 +102,12 @@ mod tests {
     use super::ManifestWatch;
     use crate::storage::check_manifest;
 
-    /// Short, so that marks and changes meet in every order.
+    /// A short polling interval, so that marks and manifest changes interleave in every order.
     const PERIOD: Duration = Duration::from_micros(100);
-    /// Marks that are seen to change while the manifest does.
+    /// Number of mark updates to observe.
     const MARKS: u32 = 50;
     const DEADLINE: Duration = Duration::from_mins(1);
-    /// Appends to one manifest before the next one takes over.
+    /// Number of appends to a manifest before it is replaced.
     const APPENDS: u64 = 20;
 
     fn name(number: u64) -> String {
@@ -123,7 +123,7 @@ mod tests {
         file.unwrap().write_all(bytes).unwrap();
     }
 
-    /// As `RocksDB` does it: the new one is whole before it is named, and the old one goes afterwards.
+    /// Replaces the manifest as `RocksDB` does: writes the new one, updates CURRENT, then deletes the old one.
     fn roll_over(dir: &Path, number: u64) {
         append(dir, number, b"all there is");
         fs::write(dir.join("CURRENT.dbtmp"), format!("{}\n", name(number))).unwrap();
@@ -180,7 +180,7 @@ mod tests {
         append(dir.path(), 0, b"later");
         let deadline = Instant::now() + DEADLINE;
         while mark(dir.path()) == before {
-            assert!(Instant::now() < deadline, "no new mark");
+            assert!(Instant::now() < deadline, "the mark was not updated in time");
             std::thread::yield_now();
         }
     }

@@ -4,24 +4,24 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// What lies in the folders of a daemon is for nobody else to read.
+/// Mode of a daemon's data directories: accessible only to the owner.
 pub const DATA_DIR_MODE: u32 = 0o700;
-/// Ends the name of a file that is yet to take another's place.
+/// Suffix of the temporary file that [`replace_file`] writes.
 const DRAFT_ENDING: &str = ".new";
 
-/// Where the name of a path is; that of a bare name is the working directory.
+/// Returns the directory that contains `path`, or `.` for a bare file name.
 #[must_use]
 pub fn parent_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, making its entries durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Replaces a file as a whole; contents and name are on stable storage when it returns. A crash leaves the old contents
-/// or the new ones, and perhaps a draft: the file's name with `.new` behind it.
+/// Replaces a file atomically and durably. A crash leaves the old or the new contents, and possibly a temporary file
+/// with the suffix `.new`.
 pub fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
     let draft = draft_of(path);
     let mut file = File::create(&draft)?;
@@ -37,7 +37,7 @@ fn draft_of(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Makes the folder of a daemon's data, and those above it that are missing.
+/// Creates a daemon's data directory and any missing parents, with [`DATA_DIR_MODE`].
 pub fn create_data_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DATA_DIR_MODE).create(dir)
 }

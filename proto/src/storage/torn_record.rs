@@ -4,11 +4,11 @@ use std::path::Path;
 
 use super::manifest_mark::{ManifestError, ManifestMark, in_folder};
 
-/// Cuts off a manifest what a power cut left of a record that was never synced; on stable storage on return.
+/// Durably truncates a torn, unsynced record that a power failure left at the end of the manifest.
 ///
-/// A file may have its new size and not yet its new bytes: they read as zeros then, and `RocksDB` takes a record that ends
-/// in them for damage, where it passes over one that is cut. So zeros at the end go, unless the mark says that they were
-/// synced, and only if the manifest can be read without them: `is_readable` reads all of it. To be called after
+/// After a power failure a file can have its new size but read as zeros at the end. `RocksDB` treats such a record as
+/// corruption, although it ignores a truncated one. This function removes trailing zeros beyond the synced size, but
+/// only if `is_readable`, which must read the whole manifest, then succeeds. Call it after
 /// [`check_manifest`](super::check_manifest).
 pub fn drop_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<(), ManifestError> {
     if is_readable() {
@@ -27,7 +27,7 @@ pub fn drop_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<()
         let manifest = File::options().write(true).open(&path)?;
         manifest.set_len(end)?;
         if !is_readable() {
-            // Something else is wrong with it, which somebody may put right.
+            // The manifest has other damage. Restore its length so that it can be repaired by hand.
             manifest.set_len(bytes.len() as u64)?;
         }
         manifest.sync_all()
@@ -49,8 +49,8 @@ mod tests {
         fs::write(dir.join("CURRENT"), format!("{MANIFEST}\n")).unwrap();
     }
 
-    /// What is left when only `readable` can be read.
-    fn left(dir: &Path, readable: &[u8]) -> Vec<u8> {
+    /// Runs the truncation as if only the contents `readable` were valid, and returns the resulting manifest.
+    fn after_truncation(dir: &Path, readable: &[u8]) -> Vec<u8> {
         let read = || fs::read(dir.join(MANIFEST)).unwrap();
         drop_torn_record(dir, || read() == readable).unwrap();
         read()
@@ -60,16 +60,16 @@ mod tests {
     fn zeros_at_the_end_go_where_the_rest_can_be_read() {
         let dir = tempfile::tempdir().unwrap();
         manifest(dir.path(), b"whole to\0\0\0\0");
-        assert_eq!(left(dir.path(), b"whole to"), b"whole to");
+        assert_eq!(after_truncation(dir.path(), b"whole to"), b"whole to");
         manifest(dir.path(), b"whole\0\0");
-        assert_eq!(left(dir.path(), b"whole\0\0"), b"whole\0\0");
+        assert_eq!(after_truncation(dir.path(), b"whole\0\0"), b"whole\0\0");
     }
 
     #[test]
     fn a_manifest_that_is_damaged_elsewhere_stays_as_it_is() {
         let dir = tempfile::tempdir().unwrap();
         manifest(dir.path(), b"damaged\0\0");
-        assert_eq!(left(dir.path(), b"whole"), b"damaged\0\0");
+        assert_eq!(after_truncation(dir.path(), b"whole"), b"damaged\0\0");
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         for (number, synced_bytes, kept) in [(7, 13, 13), (7, 3, 11), (6, 13, 11)] {
             manifest(dir.path(), b"whole\0\0torn\0\0\0");
             fs::write(dir.path().join("manifest.synced"), format!("MANIFEST-{number:06} {synced_bytes}\n")).unwrap();
-            assert_eq!(left(dir.path(), &b"whole\0\0torn\0\0\0"[..kept]).len(), kept, "{number} {synced_bytes}");
+            assert_eq!(after_truncation(dir.path(), &b"whole\0\0torn\0\0\0"[..kept]).len(), kept, "{number} {synced_bytes}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The client's side of a call.
+//! The client side of gRPC calls.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -26,7 +26,7 @@ use crate::MESSAGE_LIMIT_BYTES;
 
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A method of a service, with the messages that it takes and answers.
+/// An RPC method with request type `Q` and response type `A`.
 pub struct Method<Q, A> {
     path: &'static str,
     messages: PhantomData<fn(Q) -> A>,
@@ -37,7 +37,7 @@ impl<Q, A> Method<Q, A> {
         Self { path, messages: PhantomData }
     }
 
-    /// What it is called by: `/<service>/<method>`.
+    /// Returns the method's path: `/<service>/<method>`.
     #[must_use]
     pub fn path(self) -> &'static str {
         self.path
@@ -58,12 +58,12 @@ impl<Q, A> fmt::Debug for Method<Q, A> {
     }
 }
 
-/// What takes requests to a peer.
+/// The channel that carries requests to a peer.
 #[derive(Debug, Clone)]
 pub enum Route {
-    /// For requests that end before their answer begins.
+    /// A direct channel, for calls whose request ends before the response begins.
     Direct(DirectChannel),
-    /// Also for streams in both directions at once.
+    /// A tonic channel, which also supports bidirectional streaming.
     Channel(Channel),
 }
 
@@ -99,7 +99,7 @@ impl Service<http::Request<Body>> for Route {
     }
 }
 
-/// Calls the methods of one peer.
+/// A gRPC client for one peer.
 #[derive(Debug, Clone)]
 pub struct Calls {
     route: Route,
@@ -107,18 +107,18 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// By `route`, with messages of up to [`MESSAGE_LIMIT_BYTES`].
+    /// Creates a client that accepts messages of up to [`MESSAGE_LIMIT_BYTES`].
     pub fn new(route: impl Into<Route>) -> Self {
         Self { route: route.into(), limit_bytes: MESSAGE_LIMIT_BYTES }
     }
 
-    /// With another limit for each message, both ways.
+    /// Sets the maximum size of request and response messages.
     #[must_use]
     pub fn message_limit(self, limit_bytes: usize) -> Self {
         Self { limit_bytes, ..self }
     }
 
-    /// Asks with one message, and is answered with one.
+    /// Sends a unary request and returns its response.
     pub async fn unary<Q, A>(&mut self, method: Method<Q, A>, request: Q) -> Result<Response<A>, Status>
     where
         Q: WireMessage,
@@ -128,7 +128,7 @@ impl Calls {
         Ok(Response::from_parts(metadata, A::read_from(message)?, extensions))
     }
 
-    /// As [`Self::unary`], for messages of any type.
+    /// Sends a type-erased unary request and returns the undecoded response.
     pub async fn send(&mut self, path: &'static str, message: AnyMessage) -> Result<Response<Bytes>, Status> {
         let limit = self.limit_bytes;
         let mut grpc = Grpc::new(self.ready().await?).max_decoding_message_size(limit).max_encoding_message_size(limit);
@@ -172,14 +172,14 @@ impl Calls {
         MessageStream::of_answer(answer, self.limit_bytes).map(Response::new)
     }
 
-    /// Begins a call, and waits for the head of its answer.
+    /// Starts a call and waits for the response headers.
     async fn open(&mut self, path: &'static str, messages: Body) -> Result<http::Response<Body>, Status> {
         let request = http::Request::post(http::Uri::from_static(path))
             .version(http::Version::HTTP_2)
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
             .header(TE, "trailers")
             .body(messages)
-            .expect("the parts are constants");
+            .expect("the request is built from valid constants");
         self.ready().await?.call(request).await.map_err(Status::from_error)
     }
 

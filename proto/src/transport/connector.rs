@@ -7,23 +7,23 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{connect_by, tcp};
 
-/// A connection's bytes, both ways.
+/// A bidirectional byte stream, such as a TCP or TLS connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// A connection being made.
+/// A future that resolves to a new connection.
 pub type Dialling = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send>>;
 
-/// How connections to an endpoint are made. Only connecting goes through it: what is sent then does not.
+/// A factory for connections. Tests replace it to simulate a network.
 pub trait Connector: Debug + Send + Sync {
-    /// A channel that connects at its first request, and again when the connection breaks.
+    /// Returns a channel that connects on its first request and reconnects after a failure.
     fn connect(&self, endpoint: &Endpoint) -> Channel;
-    /// One connection to `address` (`host:port`).
+    /// Opens one connection to `address` (`host:port`).
     fn dial(&self, address: &str) -> Dialling;
 }
 
-/// Over TCP, as every daemon and client does.
+/// The default connector, which opens plain TCP connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpConnector;
 

@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::{ByteStream, Connector};
 
-/// A channel of tonic that connects, at its first request, as a connector dials.
+/// Returns a tonic channel that connects through `connector` on its first request.
 pub fn connect_by<C: Connector + Clone + 'static>(connector: C, endpoint: &Endpoint) -> Channel {
     endpoint.connect_with_connector_lazy(Dialler(connector))
 }
@@ -29,8 +29,9 @@ impl<C: Connector> Service<Uri> for Dialler<C> {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let dialled = uri.authority().map(|address| self.0.dial(address.as_str()));
         Box::pin(async move {
-            let unnamed = || io::Error::new(io::ErrorKind::InvalidInput, format!("{uri} names no address"));
-            // tonic polls this only while a request waits. In a task, the attempt outlives requests with short deadlines.
+            let unnamed = || io::Error::new(io::ErrorKind::InvalidInput, format!("URI {uri} has no host"));
+            // tonic polls this future only while a request waits. Spawn a task so that the attempt outlives requests
+            // with short deadlines.
             let dialling = AbortOnDropHandle::new(tokio::spawn(dialled.ok_or_else(unnamed)?));
             Ok(TokioIo::new(dialling.await??))
         })
@@ -51,6 +52,6 @@ mod tests {
     async fn uri_without_an_address_is_not_dialled() {
         let Err(error) = Dialler(TcpConnector).call(Uri::from_static("/service")).await else { panic!("dialled") };
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
-        assert_eq!(error.to_string(), "/service names no address");
+        assert_eq!(error.to_string(), "URI /service has no host");
     }
 }

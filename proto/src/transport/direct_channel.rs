@@ -29,7 +29,7 @@ use super::caller::CALLER;
 use super::endpoint::{CONNECT_DEADLINE, endpoint};
 use super::messages::Pieces;
 use super::sending::{Batch, SendError, send};
-use super::silence::{Asking, silence};
+use super::silence::{Asking, ping_until_timeout};
 use super::tcp::within;
 use super::traffic::{MeteredStream, Traffic, stalled};
 use super::{
@@ -39,15 +39,17 @@ use super::{
 
 type AnyError = Box<dyn Error + Send + Sync>;
 type ClientConnection = Connection<MeteredStream<Box<dyn ByteStream>>, Pieces>;
-/// The result of a connection attempt, once it has ended.
+/// The result of a connection attempt; `None` while it is running.
 type Outcome = Option<Result<Live, Arc<dyn Error + Send + Sync>>>;
 
-/// Who may wait for the probe of another one to be over.
+/// Capacity of a connection's queue of ping requests.
 const ASKING_LIMIT: usize = 16;
 
-/// A connection to one peer, for requests that end before their answer begins. Head and first message leave together,
-/// from the task that asks. (A tonic channel passes each request through three tasks of its own, and sends the head by
-/// itself.) It is made at the first request and made again when it breaks. Clones share it.
+/// A low-overhead HTTP/2 channel to one peer, for calls whose request ends before the response begins.
+///
+/// The calling task sends the headers and the first message in one write, whereas a tonic channel passes each request
+/// through three tasks and sends the headers separately. The channel connects on the first request and reconnects after
+/// a failure. Clones share the connection.
 #[derive(Clone)]
 pub struct DirectChannel {
     shared: Arc<ChannelState>,
@@ -63,7 +65,7 @@ struct ChannelState {
 
 enum ConnectionState {
     Disconnected,
-    /// The attempt runs in a task, so that it outlives requests whose deadline is shorter than it needs.
+    /// A connection attempt is running in its own task, so that it outlives requests with shorter deadlines.
     Connecting {
         started: Instant,
         outcome: watch::Receiver<Outcome>,
@@ -72,7 +74,7 @@ enum ConnectionState {
     Connected(Live),
 }
 
-/// A connection that was made.
+/// A handle to an established connection.
 #[derive(Clone)]
 struct Live {
     sender: SendRequest<Pieces>,
@@ -80,22 +82,22 @@ struct Live {
 }
 
 impl DirectChannel {
-    /// To `address` (`host:port`).
+    /// Creates a channel to `address` (`host:port`) without connecting yet.
     pub fn new(connector: Arc<dyn Connector>, address: &str, liveness: Liveness) -> Result<Self, InvalidAddress> {
         let endpoint = endpoint(address, liveness)?;
-        let peer = endpoint.uri().authority().expect("an endpoint has an address").clone();
+        let peer = endpoint.uri().authority().expect("an endpoint URI has an authority").clone();
         let (traffic, state) = (Arc::default(), Mutex::new(ConnectionState::Disconnected));
         Ok(Self { shared: Arc::new(ChannelState { peer, connector, liveness, traffic, state }) })
     }
 
-    /// Waits for the connection, unless it takes more than half a second and one of `alternatives` connects first. So a
-    /// dead peer costs little, and a link that is slow for all peers is waited for. An overtaken attempt continues for
-    /// the next call.
+    /// Waits for the connection. After 500 ms it also connects to `alternatives`, and fails if one of them connects
+    /// first. A dead peer thus causes little delay, while a link that is slow for all peers still works. The attempt
+    /// continues in the background for the next call.
     pub async fn connect_unless_overtaken(&self, alternatives: impl FnOnce() -> Vec<Self>) -> Result<(), ConnectError> {
         let overtaken = async {
             sleep_until(self.shared.connecting_since().unwrap_or_else(Instant::now) + CONNECT_STAGGER).await;
             let alternatives = alternatives();
-            let mut attempts: FuturesUnordered<_> = alternatives.iter().map(|other| other.shared.live()).collect();
+            let mut attempts: FuturesUnordered<_> = alternatives.iter().map(|other| other.shared.connection()).collect();
             while let Some(attempt) = attempts.next().await {
                 if attempt.is_ok() {
                     return;
@@ -105,8 +107,8 @@ impl DirectChannel {
         };
         tokio::select! {
             biased;
-            live = self.shared.live() => live.map(drop),
-            () = overtaken => Err(ConnectError("not connected yet, while another peer is".into())),
+            live = self.shared.connection() => live.map(drop),
+            () = overtaken => Err(ConnectError("still connecting, and another peer connected first".into())),
         }
     }
 
@@ -115,12 +117,12 @@ impl DirectChannel {
         self.shared.connecting_since().is_some()
     }
 
-    /// Returns when the connection last moved payload.
+    /// Returns when the connection last transferred payload.
     pub fn last_moved(&self) -> Option<Instant> {
         self.shared.traffic.last_moved()
     }
 
-    /// Waits for `work`. Returns `None` once the connection has moved no payload for `limit`, counted from this call.
+    /// Waits for `work`. Returns `None` if the connection transfers no payload for `limit`, counted from this call.
     pub async fn unless_stalled<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let started = Some(Instant::now());
         tokio::select! {
@@ -130,10 +132,9 @@ impl DirectChannel {
         }
     }
 
-    /// Whether the peer's process answers a probe that is sent now. As long as the connection stands, that is open until it
-    /// does.
+    /// Pings the peer and waits for the response. Returns false if the connection fails first.
     pub async fn answers_probe(&self) -> bool {
-        let Ok(live) = self.shared.live().await else { return false };
+        let Ok(live) = self.shared.connection().await else { return false };
         let (asking, answered) = oneshot::channel();
         live.probes.send(asking).await.is_ok() && answered.await.is_ok()
     }
@@ -169,11 +170,11 @@ impl ChannelState {
         uri.authority = Some(self.peer.clone());
         head.uri = Uri::from_parts(uri)?;
         head.headers.insert(USER_AGENT, CALLER.clone());
-        let Live { mut sender, probes } = self.live().await?;
+        let Live { mut sender, probes } = self.connection().await?;
         let sent = sender.send_request(Request::from_parts(head, ()), false);
-        // A connection that takes no more requests is no use to the next one either.
-        let (response, stream) = sent.inspect_err(|_| self.forget(&probes))?;
-        // Where the stream fails, the answer says why: a peer that refuses a request takes no more of it.
+        // A connection that rejects new requests is unusable, so drop it.
+        let (response, stream) = sent.inspect_err(|_| self.discard_connection(&probes))?;
+        // Ignore stream errors: a peer that refuses a request stops reading it, and its response has the reason.
         tokio::select! {
             biased;
             Err(SendError::Body(status)) = send(first, body, stream) => Err(status.into()),
@@ -182,7 +183,7 @@ impl ChannelState {
     }
 
     /// Returns the current connection, or waits for a new one.
-    async fn live(self: &Arc<Self>) -> Result<Live, ConnectError> {
+    async fn connection(self: &Arc<Self>) -> Result<Live, ConnectError> {
         let connected = match &*self.state.lock() {
             ConnectionState::Connected(live) => Some(live.clone()),
             ConnectionState::Disconnected | ConnectionState::Connecting { .. } => None,
@@ -190,7 +191,7 @@ impl ChannelState {
         if let Some(Live { sender, probes }) = connected {
             match sender.ready().await {
                 Ok(sender) => return Ok(Live { sender, probes }),
-                Err(_) => self.forget(&probes),
+                Err(_) => self.discard_connection(&probes),
             }
         }
         let mut attempt = self.attempt();
@@ -200,7 +201,7 @@ impl ChannelState {
     }
 
     /// Drops the connection that `probes` belongs to, unless another caller has replaced it.
-    fn forget(&self, probes: &mpsc::Sender<Asking>) {
+    fn discard_connection(&self, probes: &mpsc::Sender<Asking>) {
         let mut state = self.state.lock();
         if matches!(&*state, ConnectionState::Connected(live) if live.probes.same_channel(probes)) {
             *state = ConnectionState::Disconnected;
@@ -219,21 +220,21 @@ impl ChannelState {
         let mut state = self.state.lock();
         match &*state {
             ConnectionState::Connected(live) => watch::channel(Some(Ok(live.clone()))).1,
-            // An attempt without a sender has ended with its runtime.
+            // If the sender is gone, the attempt's runtime has shut down.
             ConnectionState::Connecting { outcome, .. } if outcome.has_changed().is_ok() => outcome.clone(),
             ConnectionState::Connecting { .. } | ConnectionState::Disconnected => {
                 let (report, outcome) = watch::channel(None);
                 let (connector, peer) = (Arc::clone(&self.connector), self.peer.clone());
                 let connecting = connect(connector, peer, Arc::clone(&self.traffic));
-                let task = AbortOnDropHandle::new(tokio::spawn(Self::adopt(Arc::downgrade(self), connecting, report)));
+                let task = AbortOnDropHandle::new(tokio::spawn(Self::finish_attempt(Arc::downgrade(self), connecting, report)));
                 *state = ConnectionState::Connecting { started: Instant::now(), outcome: outcome.clone(), _task: task };
                 outcome
             }
         }
     }
 
-    /// Stores the result of an attempt, and reports it to the waiting callers.
-    async fn adopt(
+    /// Awaits a connection attempt, stores its result and notifies the waiting callers.
+    async fn finish_attempt(
         channel: Weak<Self>,
         connecting: impl Future<Output = Result<(SendRequest<Pieces>, ClientConnection), AnyError>>,
         report: watch::Sender<Outcome>,
@@ -242,7 +243,7 @@ impl ChannelState {
         let Some(channel) = channel.upgrade() else { return };
         let live = connected.map_err(Arc::from).map(|(sender, connection)| {
             let (probes, asked) = mpsc::channel(ASKING_LIMIT);
-            tokio::spawn(keep(connection, asked, channel.liveness, Arc::clone(&channel.traffic)));
+            tokio::spawn(drive_connection(connection, asked, channel.liveness, Arc::clone(&channel.traffic)));
             Live { sender, probes }
         });
         *channel.state.lock() = live.clone().map_or(ConnectionState::Disconnected, ConnectionState::Connected);
@@ -263,33 +264,33 @@ async fn connect(
         .enable_push(false)
         .max_concurrent_reset_streams(GIVEN_UP_STREAMS)
         .reset_stream_duration(GIVEN_UP_TIME)
-        // What comes of them later is no fault of the peer, and would otherwise be counted as one as long as the connection lives.
+        // Late frames of reset streams are harmless, but would count toward this limit for the connection's lifetime.
         .max_local_error_reset_streams(None)
         .handshake(MeteredStream::new(stream, traffic));
     Ok(handshake.await?)
 }
 
-/// Moves the bytes of a connection until it ends or its peer does not answer a probe. What is under way on it then fails.
-async fn keep(
+/// Drives a connection until it closes or a ping times out. Requests in flight then fail.
+async fn drive_connection(
     mut connection: ClientConnection,
     asked: mpsc::Receiver<Asking>,
     liveness: Liveness,
     traffic: Arc<Traffic>,
 ) {
-    let probes = connection.ping_pong().expect("it is asked for once");
+    let probes = connection.ping_pong().expect("the ping handle is taken only once");
     tokio::select! {
         biased;
         ended = connection => {
             if let Err(error) = ended {
-                tracing::debug!(%error, "a connection broke");
+                tracing::debug!(%error, "connection failed");
             }
         }
-        // Probed at every interval, whatever it says.
-        () = silence(probes, asked, liveness, &traffic, || false) => {}
+        // Ping at every interval, even if the peer is sending.
+        () = ping_until_timeout(probes, asked, liveness, &traffic, || false) => {}
     }
 }
 
-/// What a peer sends.
+/// An HTTP body received from a peer.
 #[derive(Debug)]
 pub struct ReceivedBody(RecvStream);
 
@@ -310,7 +311,7 @@ impl Body for ReceivedBody {
         let stream = &mut self.0;
         match std::task::ready!(stream.poll_data(context)) {
             Some(Ok(bytes)) => {
-                // Whoever reads has it: the peer may send as much again.
+                // The reader has consumed these bytes, so return them to the flow control window.
                 stream.flow_control().release_capacity(bytes.len())?;
                 Poll::Ready(Some(Ok(Frame::data(bytes))))
             }

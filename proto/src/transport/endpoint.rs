@@ -4,10 +4,10 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, STREAM_WINDOW_BYTES};
 
-/// Upper limit for any connector. Name resolution, TCP and TLS have their own, shorter timeouts.
+/// Overall connect timeout for any connector. Name resolution, TCP and TLS have their own, shorter timeouts.
 pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How a peer is found to be gone that breaks no connection.
+/// HTTP/2 keepalive settings, which detect a dead peer whose connection stays open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Liveness {
     interval: Duration,
@@ -15,48 +15,49 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// For clients and nodes, whose requests have deadlines of their own, or a [`super::Vigil`].
+    /// Settings for clients and nodes, whose requests have their own deadlines or a [`super::Vigil`].
     pub const USUAL: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(5) };
-    /// For connections under a [`super::Vigil`], which may be busy: what a peer costs that has no other to be compared with.
+    /// Settings for busy connections that a [`super::Vigil`] monitors. The timeout is the fallback if the detector has
+    /// no other peers to compare with.
     pub const WATCHED: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(20) };
-    /// For the clients of a node. A paused mount cannot resend the cells of a large stream, so its connection must last as
-    /// long as its open files do by default.
+    /// Settings for a node's client connections. A paused mount cannot resend the cells of a large stream, so its
+    /// connection must last as long as the default timeout of open files.
     pub const NODE_CLIENTS: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_mins(10) };
-    /// For masters among themselves: a connection that a firewall has forgotten must not outlive many elections.
+    /// Settings for connections between masters. A connection that a firewall dropped must fail within a few elections.
     pub const MASTERS: Self = Self { interval: Duration::from_secs(2), deadline: Duration::from_secs(2) };
 
-    /// How often a silent connection is probed.
+    /// Returns the interval between pings on an idle connection.
     pub fn interval(self) -> Duration {
         self.interval
     }
 
-    /// How long the answer to a probe may take.
+    /// Returns the timeout of a ping.
     pub fn deadline(self) -> Duration {
         self.deadline
     }
 }
 
-/// An address that cannot be one.
+/// Error returned for an address that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("{address:?} is no address: {source}")]
+#[error("{address:?} is not a valid address: {source}")]
 pub struct InvalidAddress {
     address: String,
     source: tonic::transport::Error,
 }
 
 impl InvalidAddress {
-    /// What was given as an address.
+    /// Returns the address that failed to parse.
     pub fn address(&self) -> &str {
         &self.address
     }
 }
 
-/// A connection to `address` (`host:port`) that is made at the first request and made again when it breaks.
+/// Returns a channel to `address` (`host:port`) that connects on the first request and reconnects after a failure.
 pub fn channel(connector: &dyn Connector, address: &str, liveness: Liveness) -> Result<Channel, InvalidAddress> {
     endpoint(address, liveness).map(|endpoint| connector.connect(&endpoint))
 }
 
-/// What connections to `address` are like.
+/// Returns a tonic endpoint for `address` with Cairn's connection settings.
 pub fn endpoint(address: &str, liveness: Liveness) -> Result<Endpoint, InvalidAddress> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|source| InvalidAddress { address: address.to_owned(), source })?;
@@ -79,6 +80,6 @@ mod tests {
     fn an_address_is_a_host_and_a_port() {
         endpoint("127.0.0.1:7400", Liveness::USUAL).unwrap();
         let error = endpoint("no address", Liveness::USUAL).unwrap_err();
-        assert!(error.to_string().starts_with("\"no address\" is no address: "), "{error}");
+        assert!(error.to_string().starts_with("\"no address\" is not a valid address: "), "{error}");
     }
 }

@@ -3,11 +3,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use socket2::{Domain, Socket, Type};
 
-/// A TCP address that is held for a daemon, whether that listens there or not.
+/// A TCP address reserved for a daemon, whether or not the daemon is running.
 ///
-/// It is bound by a socket that never listens, and that allows sharing from then on only: a daemon (which sets the same
-/// option, as every listener of the standard library does) can listen there, again and again, while nobody else can
-/// hold the address, and the kernel gives the port to no outgoing connection.
+/// The reservation is a bound socket that never listens and sets `SO_REUSEADDR` only after binding. A daemon that sets
+/// the same option, as the standard library's listeners do, can listen there repeatedly. No other process can reserve
+/// the address, and the kernel does not use the port for outgoing connections.
 #[derive(Debug)]
 pub struct HeldAddress {
     address: SocketAddr,
@@ -16,38 +16,38 @@ pub struct HeldAddress {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sharing {
-    AtOnce,
-    Afterwards,
+    BeforeBind,
+    AfterBind,
 }
 
 impl HeldAddress {
-    /// Holds an address that nobody uses; where its port is 0, one that the kernel picks.
+    /// Reserves an unused address. If its port is 0, the kernel picks one.
     pub fn hold(wanted: SocketAddr) -> io::Result<Self> {
-        Self::bind(wanted, Sharing::Afterwards)
+        Self::bind(wanted, Sharing::AfterBind)
     }
 
-    /// Holds an address where nobody listens. Connections of an earlier listener may still linger there; another one may
-    /// hold it as well in this way.
+    /// Reserves an address that has no listener, even if connections of an earlier listener linger there. This
+    /// reservation is not exclusive: another call of this function succeeds too.
     pub fn hold_again(wanted: SocketAddr) -> io::Result<Self> {
-        Self::bind(wanted, Sharing::AtOnce)
+        Self::bind(wanted, Sharing::BeforeBind)
     }
 
-    /// Holds a loopback address that the kernel picks.
+    /// Reserves a loopback address with a port that the kernel picks.
     pub fn on_loopback() -> io::Result<Self> {
         Self::hold(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))
     }
 
-    /// The address.
+    /// Returns the reserved address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     fn bind(wanted: SocketAddr, sharing: Sharing) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(wanted), Type::STREAM, None)?;
-        socket.set_reuse_address(sharing == Sharing::AtOnce)?;
+        socket.set_reuse_address(sharing == Sharing::BeforeBind)?;
         socket.bind(&wanted.into())?;
         socket.set_reuse_address(true)?;
-        let address = socket.local_addr()?.as_socket().expect("an internet socket has an internet address");
+        let address = socket.local_addr()?.as_socket().expect("an IP socket has an IP address");
         Ok(Self { address, _socket: socket })
     }
 }
@@ -71,7 +71,7 @@ mod tests {
             let listener = TcpListener::bind(held.address()).unwrap();
             assert_taken(held.address());
             let connected = TcpStream::connect(held.address()).unwrap();
-            // The end that closes first keeps the port busy for a minute, as a killed daemon does.
+            // The side that closes first leaves the port in TIME_WAIT, as a killed daemon does.
             drop(listener.accept().unwrap());
             drop(connected);
         }

@@ -6,27 +6,27 @@ use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Seconds: from a look-up in memory to a sync that waits for others.
+/// Latency histogram buckets in seconds, ranging from in-memory lookups to queued disk syncs.
 const BUCKETS_S: [f64; 13] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 20.0];
-const NEW_NAME: &str = "the name is registered once";
+const NEW_NAME: &str = "the metric is registered only once";
 
-/// One registry for the process, as Prometheus' clients have it: a process is one daemon.
+/// The latency histogram, in the process-wide registry because each process runs one daemon.
 static DURATIONS: LazyLock<HistogramVec> = LazyLock::new(|| {
-    let help = "Time from a request until its answer began, by method and gRPC status";
+    let help = "Time from receiving a request to starting its response, by method and gRPC status";
     let labels = &["service", "method", "code"];
     register_histogram_vec!("cairn_request_duration_seconds", help, labels, BUCKETS_S.to_vec()).expect(NEW_NAME)
 });
 
 static UNDER_WAY: LazyLock<IntGauge> = LazyLock::new(|| {
-    register_int_gauge!("cairn_requests_in_flight", "Requests whose answer has not begun yet").expect(NEW_NAME)
+    register_int_gauge!("cairn_requests_in_flight", "Requests received whose response has not started yet").expect(NEW_NAME)
 });
 
-/// A method that is served, and how its requests fare. There is one for each in the contract, so that a peer cannot add
-/// any by asking for what there is not.
+/// The request metrics of one RPC method. Instances exist only for known methods, so requests for unknown methods
+/// cannot create new label values.
 pub(crate) struct MeasuredMethod {
     service: &'static str,
     method: &'static str,
-    /// Most requests end well: these need not be looked up.
+    /// The cached histogram for status OK, which avoids a label lookup for most requests.
     successes: OnceLock<Histogram>,
 }
 
@@ -39,7 +39,7 @@ impl MeasuredMethod {
         self.method
     }
 
-    /// A request came in.
+    /// Starts timing a request.
     pub(super) fn begin(&'static self) -> MeasuredRequest {
         UNDER_WAY.inc();
         MeasuredRequest { method: self, begun: Instant::now(), code: Code::Cancelled }
@@ -51,7 +51,7 @@ impl MeasuredMethod {
     }
 }
 
-/// A request under way. Without an answer it counts as cancelled: its peer gave it up.
+/// A timer for a request in flight. If dropped without a response, the request is recorded as cancelled.
 pub(super) struct MeasuredRequest {
     method: &'static MeasuredMethod,
     begun: Instant,
@@ -59,9 +59,9 @@ pub(super) struct MeasuredRequest {
 }
 
 impl MeasuredRequest {
-    /// The answer begins. What a stream ends with later does not count.
+    /// Records the status at the start of the response. A stream's final status is not recorded.
     #[must_use]
-    pub(super) fn answered(mut self, answer: Response<Body>) -> Response<Body> {
+    pub(super) fn finish(mut self, answer: Response<Body>) -> Response<Body> {
         self.code = Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code());
         answer
     }
@@ -84,9 +84,9 @@ mod tests {
     #[test]
     fn requests_are_counted_by_how_they_end() {
         static METHOD: MeasuredMethod = MeasuredMethod::new("Tests", "Measure");
-        let _ = METHOD.begin().answered(http::Response::new(Body::empty()));
-        let _ = METHOD.begin().answered(http::Response::new(Body::empty()));
-        let _ = METHOD.begin().answered(Status::not_found("nothing").into_http());
+        let _ = METHOD.begin().finish(http::Response::new(Body::empty()));
+        let _ = METHOD.begin().finish(http::Response::new(Body::empty()));
+        let _ = METHOD.begin().finish(Status::not_found("nothing").into_http());
         drop(METHOD.begin());
         let counts = [Code::Ok, Code::NotFound, Code::Cancelled].map(|code| METHOD.durations(code).get_sample_count());
         assert_eq!(counts, [2, 1, 1]);

@@ -1,5 +1,5 @@
-//! Messages as the bodies of calls carry them. Those of streams keep their cells where they are, from the sender's memory
-//! to the socket and from the socket to whoever takes them. tonic would copy each cell at both ends.
+//! Encoding of gRPC messages in HTTP bodies. Streaming calls pass cells to and from the socket without copying, whereas
+//! tonic would copy each cell at both ends.
 
 mod body;
 mod buffer;
@@ -17,14 +17,14 @@ pub(super) use unary::UntypedCodec;
 pub(crate) use unary::wire_message;
 pub use unary::{AnyMessage, WireMessage, buffer_settings};
 
-/// Flag and length, before every message.
+/// Size of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX_BYTES: usize = 5;
-/// Fewer bytes are copied and not shared: that is quicker, and keeps nothing larger in memory.
+/// Minimum size of a field that is shared instead of copied. Copying smaller fields is faster and pins no large buffer.
 const SHARED_FROM_BYTES: usize = 16 << 10;
 
 fn check_length(length: usize, limit_bytes: usize) -> Result<(), tonic::Status> {
     if length <= limit_bytes {
         return Ok(());
     }
-    Err(tonic::Status::out_of_range(format!("a message has {length} bytes, and {limit_bytes} are the limit")))
+    Err(tonic::Status::out_of_range(format!("message of {length} bytes exceeds the limit of {limit_bytes} bytes")))
 }

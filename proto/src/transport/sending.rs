@@ -1,4 +1,4 @@
-//! Sends the body of a request or an answer on an HTTP/2 stream, in few writes.
+//! Sends request and response bodies on HTTP/2 streams, batching messages into few writes.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,7 +16,7 @@ use tonic::body::Body;
 use super::SENT_TOGETHER_BYTES;
 use super::messages::Pieces;
 
-/// What of a body leaves together: whole messages, and the end if that is known.
+/// A part of a body that is sent in one write: whole messages, plus the end of the stream if it is known.
 pub(super) struct Batch {
     data: Pieces,
     then: Then,
@@ -28,7 +28,7 @@ enum Then {
     Trailers(HeaderMap),
 }
 
-/// Why a body was not sent to its end.
+/// Error returned when a body cannot be sent completely.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {
     #[error(transparent)]
@@ -38,7 +38,7 @@ pub(super) enum SendError {
 }
 
 impl Batch {
-    /// Waits for the next piece of a body, and adds what is ready behind it.
+    /// Waits for the next piece of `body`, and adds any further pieces that are ready.
     pub(super) async fn of(body: &mut Body) -> Result<Self, Status> {
         let (mut data, mut next) = (Pieces::default(), body.frame().await);
         let then = loop {
@@ -56,14 +56,15 @@ impl Batch {
         Ok(Self { data, then })
     }
 
-    /// As [`Self::of`], unless the peer gives the stream up first. A body that fails resets the stream.
+    /// Reads a batch as [`Self::of`] does, but fails if the peer resets the stream. Resets the stream if the body
+    /// fails.
     pub(super) async fn for_stream(body: &mut Body, stream: &mut SendStream<Pieces>) -> Result<Self, SendError> {
         let batch = unless_reset(Self::of(body), |context| stream.poll_reset(context)).await?;
         Ok(batch.inspect_err(|_| stream.send_reset(Reason::INTERNAL_ERROR))?)
     }
 }
 
-/// Sends a batch at once, and then the rest of its body as the peer takes it.
+/// Sends `batch` immediately, then the rest of the body as flow control allows.
 pub(super) async fn send(mut batch: Batch, mut rest: Body, mut stream: SendStream<Pieces>) -> Result<(), SendError> {
     loop {
         let ends = matches!(batch.then, Then::End);
@@ -81,7 +82,7 @@ pub(super) async fn send(mut batch: Batch, mut rest: Body, mut stream: SendStrea
     }
 }
 
-/// Waits until what was sent has left, and the peer takes more. An error if it gives the request up.
+/// Waits until the stream has capacity for more data. Fails if the peer resets the stream.
 async fn room(stream: &mut SendStream<Pieces>) -> Result<(), h2::Error> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
@@ -90,7 +91,7 @@ async fn room(stream: &mut SendStream<Pieces>) -> Result<(), h2::Error> {
     Ok(())
 }
 
-/// What `work` comes to; an error if the peer gives the request up first.
+/// Awaits `work`. Fails if the peer resets the stream first.
 pub(super) async fn unless_reset<F: Future>(
     work: F,
     mut poll_reset: impl FnMut(&mut Context<'_>) -> Poll<Result<Reason, h2::Error>>,
@@ -116,7 +117,7 @@ mod tests {
     #[tokio::test]
     async fn a_long_message_is_one_batch_and_the_next_is_not_asked_for() {
         let message = GetChunkResponse { cells: vec![Bytes::from(vec![7; 64 << 10]); 8] };
-        let messages = stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("asked too early")));
+        let messages = stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("the next message was polled too early")));
         let batch = Batch::of(&mut request_body(messages, 1 << 20)).await.unwrap();
         assert_eq!(batch.data.remaining(), 5 + message.encoded_len());
     }

@@ -25,19 +25,19 @@ use tonic::codegen::Service;
 
 use super::messages::Pieces;
 use super::sending::{Batch, SendError, send, unless_reset};
-use super::silence::silence;
+use super::silence::ping_until_timeout;
 use super::traffic::{MeteredStream, Traffic};
 use super::{
     CONNECTION_WINDOW_BYTES, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME, Liveness, ReceivedBody, STREAM_WINDOW_BYTES,
 };
 
-/// Bytes of headers that a request may have.
+/// Maximum size of a request's headers.
 const HEADERS_LIMIT_BYTES: u32 = 16 << 10;
-/// How long a peer has to say that it speaks HTTP/2.
+/// Timeout for a new connection's handshake.
 pub(super) const GREETING_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Serves one connection until its peer closes it or is gone, or, once told to stop, until the requests under way are
-/// through. A request that its peer gives up is dropped; one that panics breaks nothing else.
+/// Serves one connection until the peer closes it or stops responding. After `stop` is cancelled, it finishes the
+/// requests in flight and returns. A cancelled request is dropped, and a panic affects only its own request.
 pub async fn serve_connection<S, T>(
     service: S,
     stream: T,
@@ -51,7 +51,7 @@ where
     serve_connection_with(service, stream, streams_limit, Liveness::USUAL, stop).await
 }
 
-/// As [`serve_connection`]; `liveness` decides when a silent peer is disconnected.
+/// Serves a connection as [`serve_connection`] does, with the keepalive settings in `liveness`.
 pub(super) async fn serve_connection_with<S, T>(
     service: S,
     stream: T,
@@ -69,17 +69,17 @@ where
     let stream = MeteredStream::new(stream, Arc::clone(&traffic));
     let stream = InspectReader::new(stream, move |_: &[u8]| noting.store(true, Ordering::Relaxed));
     let mut connection = tokio::select! {
-        greeted = timeout(GREETING_DEADLINE, greet(stream, streams_limit)) => match greeted {
+        greeted = timeout(GREETING_DEADLINE, handshake(stream, streams_limit)) => match greeted {
             Ok(greeted) => greeted?,
             Err(_) => return Ok(()),
         },
         () = stop.cancelled() => return Ok(()),
     };
-    let probes = connection.ping_pong().expect("it is asked for once");
+    let probes = connection.ping_pong().expect("the ping handle is taken only once");
     let events = FuturesUnordered::new();
     let (_, nobody_asks) = mpsc::channel(1);
     let has_spoken = move || heard.swap(false, Ordering::Relaxed);
-    let silent = async move { silence(probes, nobody_asks, liveness, &traffic, has_spoken).await };
+    let silent = async move { ping_until_timeout(probes, nobody_asks, liveness, &traffic, has_spoken).await };
     events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());
     let has_threads = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
@@ -87,7 +87,7 @@ where
     poll_fn(|context| serving.poll(context)).await
 }
 
-async fn greet<T: AsyncRead + AsyncWrite + Unpin>(
+async fn handshake<T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     streams_limit: u32,
 ) -> Result<Connection<T, Pieces>, h2::Error> {
@@ -97,23 +97,23 @@ async fn greet<T: AsyncRead + AsyncWrite + Unpin>(
         .max_frame_size(FRAME_BYTES)
         .max_header_list_size(HEADERS_LIMIT_BYTES)
         .max_concurrent_streams(streams_limit)
-        // Of a request that was answered early.
+        // The server resets a stream if it responds before the request has ended.
         .max_concurrent_reset_streams(GIVEN_UP_STREAMS)
         .reset_stream_duration(GIVEN_UP_TIME)
         .max_local_error_reset_streams(None)
-        // Requests that came and were given up while this process was slow.
+        // Allow for requests that were sent and cancelled while this process was slow.
         .max_pending_accept_reset_streams(GIVEN_UP_STREAMS)
         .handshake(stream)
         .await
 }
 
-/// What comes to pass on a connection besides what its peer sends.
+/// A connection event other than an incoming request.
 enum Event {
-    /// A request is through.
+    /// A request has completed.
     Answered,
-    /// No more requests are to be taken.
+    /// The server is shutting down and accepts no more requests.
     Stop,
-    /// The peer does not answer any more.
+    /// The peer stopped responding to pings.
     Silence,
 }
 
@@ -121,7 +121,8 @@ struct Serving<S, T> {
     service: S,
     connection: Connection<T, Pieces>,
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
-    /// Whether requests can run beside one another. Where they cannot, tasks of their own would only cost time.
+    /// Whether the runtime is multi-threaded. If not, requests run inline, because spawning tasks would only add
+    /// overhead.
     has_threads: bool,
 }
 
@@ -132,14 +133,14 @@ where
 {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
-            // First, since what these answer leaves when the connection is polled.
+            // Poll requests first, so that polling the connection flushes their responses.
             if self.poll_events(context).is_break() {
                 return Poll::Ready(Ok(()));
             }
             let polled = self.events.len();
             while let Poll::Ready(next) = self.connection.poll_accept(context) {
                 let Some((request, respond)) = next.transpose()? else { return Poll::Ready(Ok(())) };
-                self.take(request, respond);
+                self.start_request(request, respond);
             }
             if self.events.len() == polled {
                 return Poll::Pending;
@@ -158,10 +159,10 @@ where
         ControlFlow::Continue(())
     }
 
-    fn take(&mut self, request: Request<RecvStream>, respond: SendResponse<Pieces>) {
+    fn start_request(&mut self, request: Request<RecvStream>, respond: SendResponse<Pieces>) {
         let answering = self.service.call(request.map(|body| Body::new(ReceivedBody::new(body))));
         let answering =
-            answer(answering, respond).unwrap_or_else(|error| tracing::debug!(%error, "an answer did not get through"));
+            send_response(answering, respond).unwrap_or_else(|error| tracing::debug!(%error, "cannot send a response"));
         if self.has_threads {
             tokio::spawn(answering);
         } else {
@@ -170,8 +171,8 @@ where
     }
 }
 
-/// Sends the answer once there is one. If the peer gives the request up first, the work for it is dropped.
-async fn answer(
+/// Awaits the response and sends it. Drops the handler if the peer cancels the request first.
+async fn send_response(
     answering: impl Future<Output = Result<Response<Body>, Infallible>>,
     mut respond: SendResponse<Pieces>,
 ) -> Result<(), SendError> {

@@ -18,26 +18,25 @@ use super::served_connection::{GREETING_DEADLINE, serve_connection_with};
 use super::tcp::limit_unsent_bytes;
 use super::{ByteStream, Services};
 
-/// Pause after a connection could not be accepted: what is short then, descriptors for instance, is so for a while.
+/// Delay after a failed `accept`. Its cause, such as a lack of file descriptors, usually persists for a while.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 type Ended = Result<Result<(), h2::Error>, JoinError>;
 
-/// The connections that a socket accepts.
+/// Returns the stream of connections that `listener` accepts.
 pub fn tcp_incoming(listener: TcpListener) -> TcpIncoming {
     limit_unsent_bytes(&SockRef::from(&listener));
     TcpIncoming::from(listener).with_nodelay(Some(true))
 }
 
-/// Serves at a socket for as long as this runs.
+/// Serves connections on `listener` until the future is dropped.
 pub async fn serve_all(services: Services, listener: TcpListener) {
     const STREAMS_LIMIT: u32 = 1024;
     serve_tcp(services, STREAMS_LIMIT, tcp_incoming(listener), CancellationToken::new(), Duration::ZERO).await;
 }
 
-/// Serves all connections that come in, until there will be no more or it is told to stop. Requests under way have
-/// `drain_limit` from then on: a peer that is connected and says nothing would hold a graceful stop up for ever. One
-/// connection may have `streams_limit` requests under way.
+/// Serves incoming connections until `incoming` ends or `stop` is cancelled. Requests in flight then have `drain_limit`
+/// to finish, so that an idle peer cannot block shutdown. Each connection may have `streams_limit` requests in flight.
 pub async fn serve<I, T>(
     services: Services,
     streams_limit: u32,
@@ -51,7 +50,7 @@ pub async fn serve<I, T>(
     serve_from(services, streams_limit, incoming, |_| None, stop, drain_limit).await;
 }
 
-/// Serves sockets as [`serve`] does, and names their peers' addresses in the audit trail.
+/// Serves sockets as [`serve`] does, and records the peers' addresses in the audit trail.
 pub async fn serve_tcp<I, T>(
     services: Services,
     streams_limit: u32,
@@ -81,13 +80,13 @@ async fn serve_from<I, T>(
     let closing = stop.child_token();
     let mut connections = JoinSet::new();
     {
-        // Closed before the connections are: who comes then is refused, and does not wait.
+        // Close the listener before draining, so that new connections are refused instead of queued.
         let mut incoming = pin!(incoming);
         loop {
             let accepted = tokio::select! {
                 accepted = incoming.next() => accepted,
                 Some(ended) = connections.join_next() => {
-                    note(ended);
+                    log_connection_end(ended);
                     continue;
                 }
                 () = stop.cancelled() => break,
@@ -108,18 +107,18 @@ async fn serve_from<I, T>(
     closing.cancel();
     let closed = async {
         while let Some(ended) = connections.join_next().await {
-            note(ended);
+            log_connection_end(ended);
         }
     };
     if timeout(drain_limit, closed).await.is_err() {
-        tracing::info!("requests under way were cut off");
+        tracing::info!("shutdown timed out; cancelling the requests in flight");
     }
     if let Some(door) = services.door() {
         door.flush_log();
     }
 }
 
-/// Finds out first who has connected, where that matters.
+/// Serves one connection, authenticating the peer first if TLS is configured.
 async fn serve_stream(
     services: Services,
     stream: Box<dyn ByteStream>,
@@ -131,12 +130,12 @@ async fn serve_stream(
         return serve_connection_with(services, stream, streams_limit, liveness, stop).await;
     };
     let entered = tokio::select! {
-        entered = timeout(GREETING_DEADLINE, door.enter(stream)) => entered,
+        entered = timeout(GREETING_DEADLINE, door.accept(stream)) => entered,
         () = stop.cancelled() => return Ok(()),
     };
     match entered {
         Ok(Ok((stream, caller))) => {
-            serve_connection_with(services.to(caller), stream, streams_limit, liveness, stop).await
+            serve_connection_with(services.for_caller(caller), stream, streams_limit, liveness, stop).await
         }
         Ok(Err(error)) => {
             door.log_failed_entry(services.address(), error);
@@ -146,11 +145,11 @@ async fn serve_stream(
     }
 }
 
-fn note(ended: Ended) {
+fn log_connection_end(ended: Ended) {
     match ended {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "a connection broke"),
-        Err(error) => tracing::error!(%error, "a connection ended early"),
+        Ok(Err(error)) => tracing::debug!(%error, "connection failed"),
+        Err(error) => tracing::error!(%error, "the task of a connection panicked or was cancelled"),
     }
 }
 
@@ -164,7 +163,7 @@ mod tests {
 
     use super::{Services, serve, tcp_incoming};
 
-    /// Far longer than a stop takes, and far shorter than the test runner waits.
+    /// Test timeout: much longer than a shutdown, and much shorter than the test runner's timeout.
     const PATIENCE: Duration = Duration::from_secs(30);
 
     #[tokio::test]
@@ -175,9 +174,9 @@ mod tests {
         let drain = Duration::from_millis(50);
         let serving = tokio::spawn(serve(Services::default(), 8, tcp_incoming(listener), stop.clone(), drain));
         let mut silent = TcpStream::connect(address).await.unwrap();
-        // The server's greeting: it has taken the connection.
+        // The server's HTTP/2 preface shows that it has accepted the connection.
         silent.read_exact(&mut [0; 9]).await.unwrap();
         stop.cancel();
-        tokio::time::timeout(PATIENCE, serving).await.expect("it stops").unwrap();
+        tokio::time::timeout(PATIENCE, serving).await.expect("the server must stop").unwrap();
     }
 }

@@ -13,21 +13,21 @@ use super::Liveness;
 use super::serving::{self, ResponseFuture};
 use crate::security::{Caller, Door, RemoteAddress};
 
-/// The gRPC services of one server, each found by its name.
+/// A router that dispatches requests to a server's gRPC services by name.
 ///
-/// tonic's own `Routes` are those of a web framework, which cost a small request half as much again (`DESIGN.md`).
+/// tonic's `Routes` is built on a web framework, which makes small requests 50 % slower (see `DESIGN.md`).
 #[derive(Clone, Default)]
 pub struct Services {
     named: Vec<(&'static str, Arc<dyn Serve>)>,
     door: Option<Door>,
     liveness: Option<Liveness>,
-    /// Whose requests they are, on one connection that came by the door.
+    /// The authenticated peer. Set in the copy that serves one connection.
     caller: Option<Caller>,
-    /// The peer's address, on one TCP connection.
+    /// The peer's address. Set in the copy that serves one TCP connection.
     address: Option<SocketAddr>,
 }
 
-/// A service without its type.
+/// A type-erased gRPC service.
 trait Serve: Send + Sync {
     fn serve(&self, request: Request<Body>) -> ResponseFuture;
 }
@@ -43,7 +43,7 @@ where
 }
 
 impl Services {
-    /// With one more. It must always be ready, as generated ones are.
+    /// Adds a service. The service must always be ready, as generated services are.
     #[must_use]
     pub fn with<S>(mut self, service: S) -> Self
     where
@@ -59,7 +59,7 @@ impl Services {
         self
     }
 
-    /// Served to those alone whom `door` lets in.
+    /// Authenticates connections with `door` and authorizes their requests. `None` turns both off.
     #[must_use]
     pub fn behind(self, door: Option<Door>) -> Self {
         Self { door, ..self }
@@ -79,8 +79,8 @@ impl Services {
         self.door.as_ref()
     }
 
-    /// For the connection of one peer.
-    pub(super) fn to(self, caller: Caller) -> Self {
+    /// Sets the authenticated peer of the connection.
+    pub(super) fn for_caller(self, caller: Caller) -> Self {
         Self { caller: Some(caller), ..self }
     }
 
@@ -92,7 +92,7 @@ impl Services {
         self.address
     }
 
-    /// By a path of the form `/<service>/<method>`.
+    /// Finds the service for a path of the form `/<service>/<method>`.
     fn find(&self, path: &str) -> Option<&dyn Serve> {
         let (wanted, _) = path.strip_prefix('/')?.split_once('/')?;
         let (_, service) = self.named.iter().find(|(name, _)| *name == wanted)?;
@@ -143,7 +143,7 @@ mod tests {
 
     use super::Services;
 
-    /// Answers with the path that it was asked at.
+    /// A service that echoes the request path in a response header.
     #[derive(Clone)]
     struct Named<const LONG: bool>;
 

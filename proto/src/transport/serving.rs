@@ -1,4 +1,4 @@
-//! The server's side of a call.
+//! The server side of gRPC calls: decoding, authorization and metrics.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,19 +21,19 @@ use super::{AnyMessage, MeasuredMethod, MessageStream, WireMessage};
 use crate::Refusal;
 use crate::security::{AUDIT_TARGET, Caller, Guarded, Requester, clipped};
 
-/// The answer to a request, as soon as there is one.
+/// A future that resolves to the response of a request.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
 
-/// A method without its types.
+/// A type-erased method handler.
 type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyAnswering + Send>;
 type AnyAnswering = Pin<Box<dyn Future<Output = Result<Response<AnyMessage>, Status>> + Send>>;
 
-/// Refuses a request unless its sender has what it needs. A server without credentials admits all.
+/// Authorizes a request. A server without credentials allows every request.
 fn admit<T>(method: &MeasuredMethod, request: &Request<T>, message: &impl Guarded) -> Result<(), Status> {
     request.extensions().get::<Caller>().map_or(Ok(()), |caller| Ok(caller.admit(request, method.name(), message)?))
 }
 
-/// Writes the failure of an administrative call to the audit trail, unless the client is going to repeat the call.
+/// Writes a failed administrative call to the audit trail, unless the client will retry the call.
 fn log_failed_command(by: &Requester, call: &str, status: &Status) {
     let refusal = Refusal::from_status(status);
     if !matches!(refusal, Some(Refusal::NotElected { .. } | Refusal::NotLeading { .. } | Refusal::NotReady { .. })) {
@@ -42,7 +42,7 @@ fn log_failed_command(by: &Requester, call: &str, status: &Status) {
     }
 }
 
-/// Has `method` answer a request of one message with one.
+/// Serves a unary request with the handler `method`.
 pub(crate) fn unary<Q, A, F>(
     measured: &'static MeasuredMethod,
     limit_bytes: usize,
@@ -84,7 +84,7 @@ async fn answer_unary(
     let mut grpc = Grpc::new(UntypedCodec).apply_max_message_size_config(limit, limit);
     let measured = measured.begin();
     let answer = grpc.unary(service_fn(method), request).await;
-    Ok(measured.answered(answer))
+    Ok(measured.finish(answer))
 }
 
 pub(crate) fn server_streaming<Q, A, S, F>(
@@ -138,7 +138,7 @@ where
 {
     answer_stream(measured, limit_bytes, async move {
         let request = Request::from_http(request);
-        // Messages of a stream name no keys, so that all of a kind need the same.
+        // Streamed messages name no keys, so a default message has the same requirements as any other.
         admit(measured, &request, &Q::default())?;
         method(request.map(|body| MessageStream::of_request(body, limit_bytes))).await
     })
@@ -160,12 +160,12 @@ where
             answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
             answer
         });
-        Ok(measured.answered(answer))
+        Ok(measured.finish(answer))
     })
 }
 
-/// The answer to a request for a method that there is not.
+/// Responds with `UNIMPLEMENTED` to a request for an unknown method.
 pub(crate) fn unknown(request: &http::Request<Body>) -> ResponseFuture {
-    let unknown = Status::unimplemented(format!("nothing is served at {}", request.uri().path()));
+    let unknown = Status::unimplemented(format!("unknown gRPC method {}", request.uri().path()));
     Box::pin(std::future::ready(Ok(unknown.into_http())))
 }

@@ -7,16 +7,15 @@ use tokio::time::sleep;
 use super::Liveness;
 use super::traffic::{Traffic, stalled};
 
-/// How long a probe may stay unanswered after the connection last moved payload: it queues behind the bytes in the
-/// socket.
+/// Extra time for a ping after the connection last transferred payload, because the ping queues behind that payload.
 const DRAIN_LIMIT: Duration = Duration::from_secs(20);
 
-/// Somebody who wants to know whether the peer of a connection answers a probe.
+/// A request to ping the peer. The sender is notified when the peer responds.
 pub(super) type Asking = oneshot::Sender<()>;
 
-/// Returns when the peer leaves a probe unanswered and no payload moves. A probe is sent on request, and after each
-/// interval in which the peer sent nothing (`has_spoken` returns whether it did since the last call).
-pub(super) async fn silence(
+/// Pings the peer, and returns when a ping times out while no payload is transferred. A ping is sent on request and
+/// after each idle interval. `has_spoken` returns whether the peer has sent anything since its last call.
+pub(super) async fn ping_until_timeout(
     mut probes: PingPong,
     mut asked: mpsc::Receiver<Asking>,
     liveness: Liveness,
@@ -24,7 +23,7 @@ pub(super) async fn silence(
     has_spoken: impl Fn() -> bool,
 ) {
     loop {
-        // What came before does not count, nor does the answer to a probe.
+        // Reset the flag, so that earlier traffic and ping responses do not count as activity.
         has_spoken();
         let asking = tokio::select! {
             Some(asking) = asked.recv() => Some(asking),
@@ -49,7 +48,7 @@ pub(super) async fn silence(
             },
             () = overdue => "timed out".to_owned(),
         };
-        tracing::debug!(why, "a peer does not answer probes");
+        tracing::debug!(why, "closing the connection: the peer did not respond to a ping");
         return;
     }
 }

@@ -16,8 +16,8 @@ use super::CONNECT_STAGGER;
 /// Long enough for a resolver to try its second name server, which it does after 5 s.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes that a socket accepts beyond those in flight. By default it accepts megabytes, which then leave unobserved on
-/// a slow link and delay every ping.
+/// Maximum unsent bytes in a socket's buffer. The default of several megabytes would hide progress on a slow link and
+/// delay every ping.
 const UNSENT_LIMIT_BYTES: u32 = 128 << 10;
 
 /// Connects to `address` (`host:port`).
@@ -38,22 +38,22 @@ pub(super) fn limit_unsent_bytes(socket: &SockRef<'_>) {
     }
 }
 
-/// Runs one step of connecting. A timeout names the step.
+/// Runs one connection step with a timeout. The timeout error names the step.
 pub(crate) async fn within<T>(limit: Duration, step: &str, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let timed_out =
         |_| io::Error::new(io::ErrorKind::TimedOut, format!("{step} timed out after {} s", limit.as_secs()));
     timeout(limit, work).await.map_err(timed_out)?
 }
 
-/// Starts a handshake every [`CONNECT_STAGGER`], with the addresses in turn, and returns the first that completes. Earlier
-/// ones continue, so a distant peer is reached, and neither a dead address nor a lost SYN costs more than one interval.
-/// Fails when every address has failed.
+/// Starts a handshake every [`CONNECT_STAGGER`], cycling through the addresses, and returns the first that completes.
+/// Earlier handshakes keep running, so a distant peer is still reached, and a dead address or lost SYN costs only one
+/// interval. Fails when every address has failed.
 async fn first_accepted<T, F>(mut addresses: VecDeque<SocketAddr>, connect: impl Fn(SocketAddr) -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
 {
     let mut handshakes = FuturesUnordered::new();
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolved to no address");
     while let Some(&address) = addresses.front() {
         addresses.rotate_left(1);
         handshakes.push(connect(address).map(move |result| (address, result)));
@@ -87,7 +87,7 @@ mod tests {
     const DISTANT: u16 = 4;
     const ROUND_TRIP: Duration = Duration::from_millis(1200);
 
-    /// Returns the port that accepted, and how long that took.
+    /// Returns the port that accepted the connection, and the elapsed time.
     async fn dial(ports: &[u16]) -> io::Result<(u16, Duration)> {
         let started = Instant::now();
         let addresses = ports.iter().map(|port| SocketAddr::from(([127, 0, 0, 1], *port))).collect();

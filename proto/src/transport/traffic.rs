@@ -10,15 +10,16 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep_until};
 
-/// A read of at least this size carries payload: pings and window updates are shorter, a TCP segment is longer.
+/// Minimum size of a read that counts as payload. Pings and window updates are shorter, and a full TCP segment is
+/// longer.
 const PAYLOAD_BYTES: usize = 512;
 /// A timer that fires this late shows that the process was paused.
 const PAUSED_AFTER: Duration = Duration::from_secs(1);
 
-/// Records when a connection last moved payload.
+/// The time at which a connection last transferred payload.
 ///
-/// Received payload counts. Sent bytes count only if they had to wait for the link: a peer with a hanging disk still
-/// accepts new requests, but it accepts them immediately.
+/// Received payload always counts. Sent bytes count only if the write had to wait for the link, because a peer with a
+/// hung disk still accepts new requests immediately.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     last_moved: Mutex<Option<Instant>>,
@@ -34,8 +35,8 @@ impl Traffic {
     }
 }
 
-/// Returns once `limit` has passed since the time that `last_progress` returns; immediately if it returns none.
-/// After a pause of this process the limit starts again, since no progress could be observed meanwhile.
+/// Waits until `limit` has passed since `last_progress()`, or returns immediately if that is `None`. The limit restarts
+/// after this process was paused, since no progress could be observed meanwhile.
 pub async fn stalled(limit: Duration, last_progress: impl Fn() -> Option<Instant>) {
     let mut earliest_end = Instant::now();
     while let Some(end) = last_progress().map(|last| earliest_end.max(last + limit)).filter(|end| Instant::now() < *end)
@@ -47,7 +48,7 @@ pub async fn stalled(limit: Duration, last_progress: impl Fn() -> Option<Instant
     }
 }
 
-/// A stream that reports to a [`Traffic`].
+/// A stream that records its progress in a [`Traffic`].
 pub(super) struct MeteredStream<T> {
     stream: T,
     traffic: Arc<Traffic>,

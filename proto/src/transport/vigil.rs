@@ -1,4 +1,4 @@
-//! Slow is not gone: how whoever waits for a peer learns that there is nothing to wait for.
+//! Failure detection that distinguishes a slow peer from a dead one.
 
 #[cfg(test)]
 mod tests;
@@ -16,29 +16,31 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{DirectChannel, stalled};
 
-/// Nobody is probed for what is done within this time.
+/// Time that a request may take before its peer is pinged.
 const TRUST: Duration = Duration::from_millis(250);
-/// From the answer to a probe to the next one.
+/// Delay between a ping response and the next ping.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Probes that others answer, one after the other, while a peer that is gone answers none.
+/// Number of consecutive pings that other peers must answer before an unresponsive peer is declared dead.
 const BEATS: u32 = 8;
-/// Others that are probed beside a peer, at most.
+/// Maximum number of other peers that are pinged for comparison.
 const COMPANY: usize = 8;
 
-/// Why there is nothing to wait for.
+/// The reason why a [`Vigil`] stopped waiting for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Gone {
-    /// Probes stay unanswered.
-    #[error("answers nothing, while others do")]
+    /// The peer does not respond to pings.
+    #[error("does not respond to pings, while other peers do")]
     Silent,
-    /// Only probes are answered.
-    #[error("is there, and finished nothing for {} s", .0.as_secs())]
+    /// The peer responds to pings but has made no progress for the given time.
+    #[error("responds to pings, but has made no progress for {} s", .0.as_secs())]
     Hangs(Duration),
 }
 
-/// Failure detector for one peer. A request may take any time, as long as the peer answers probes and makes progress for
-/// any caller: it finishes a request or moves payload. The peer is silent when it leaves a probe unanswered and moves
-/// nothing while most other peers answer several in a row. So a load that slows all peers, or this process, blames none.
+/// A failure detector for one peer.
+///
+/// A request may take any time as long as the peer responds to pings and makes progress for some caller, by finishing a
+/// request or transferring payload. The peer is declared dead if it does neither while most other peers respond to
+/// several pings in a row. Load that slows all peers, or this process, therefore causes no false alarm.
 #[derive(Debug)]
 pub struct Vigil {
     peer: PeerChannels,
@@ -60,7 +62,7 @@ impl PeerChannels {
     }
 }
 
-/// Goes on while anybody waits.
+/// A ping task that runs while any caller waits for the peer.
 #[derive(Debug)]
 struct Probing {
     silent: CancellationToken,
@@ -68,27 +70,28 @@ struct Probing {
 }
 
 impl Vigil {
-    /// Probes go over `peer`, which should not carry bulk. A peer that answers them hangs when it has neither finished a
-    /// request nor moved payload for `hangs_after`.
+    /// Creates a detector that pings over `peer`, which should carry no bulk data. A peer that responds to pings counts
+    /// as hung if it neither finishes a request nor transfers payload for `hangs_after`.
     pub fn over(peer: DirectChannel, hangs_after: Duration) -> Self {
         let peer = PeerChannels { probed: peer, bulk: Vec::new() };
         Self { peer, hangs_after, finished: Mutex::new(Instant::now()), probing: Mutex::default() }
     }
 
-    /// Also counts the bytes on these connections to the same peer as its progress.
+    /// Also counts transfers on `bulk`, further connections to the same peer, as progress.
     #[must_use]
     pub fn with_bulk(mut self, bulk: impl IntoIterator<Item = DirectChannel>) -> Self {
         self.peer.bulk.extend(bulk);
         self
     }
 
-    /// Returns when the peer last finished a request or moved payload.
+    /// Returns when the peer last finished a request or transferred payload.
     pub fn last_progress(&self) -> Instant {
         let finished = *self.finished.lock();
         self.peer.last_moved().map_or(finished, |moved| moved.max(finished))
     }
 
-    /// Waits for `work` that the peer does, unless that is gone. `others`: whom to compare it with; the first few count.
+    /// Awaits `work`, or fails if the peer is dead or hung. `others` returns the peers to compare with, of which the
+    /// first 8 are used.
     pub async fn unless_gone<T>(
         &self,
         others: impl FnOnce() -> Vec<DirectChannel>,
@@ -131,9 +134,9 @@ impl Vigil {
     }
 }
 
-/// Whom a probe can be sent to.
+/// A peer that can be pinged.
 trait Probed: Sync {
-    /// Whether it is answered; waits for as long as that is open.
+    /// Pings the peer and waits for the response. Returns false if the connection fails.
     fn answers(&self) -> impl Future<Output = bool> + Send;
 }
 
@@ -143,20 +146,21 @@ impl Probed for DirectChannel {
     }
 }
 
-/// Returns once `peer` has left a probe unanswered while more than half of `others` answered [`BEATS`] in a row, and has
-/// moved no payload for as long as that took. Without others it never returns: the connection's own timeout applies.
+/// Returns once `peer` has left a ping unanswered while more than half of `others` responded to [`BEATS`] in a row, and
+/// has transferred no payload for as long as that took. Never returns without `others`; the connection's own timeout
+/// then applies.
 async fn silence_among<P: Probed>(peer: &P, others: &[P], last_moved: impl Fn() -> Option<Instant>) {
     loop {
         let overdue = async {
             let probed = Instant::now();
             most_beat(others).await;
-            // On a slow link the probe queues behind payload.
+            // On a slow link the ping queues behind payload.
             stalled(probed.elapsed(), &last_moved).await;
         };
         tokio::select! {
-            // An answer that came late, with all the others, is one.
+            // Prefer the peer's response if it arrives at the same time as the others'.
             biased;
-            () = answer(peer) => {}
+            () = ping_until_response(peer) => {}
             () = overdue => return,
         }
         sleep(PAUSE).await;
@@ -174,13 +178,13 @@ async fn most_beat<P: Probed>(others: &[P]) {
 
 async fn beat<P: Probed>(other: &P) {
     for _ in 0..BEATS {
-        answer(other).await;
+        ping_until_response(other).await;
         sleep(PAUSE).await;
     }
 }
 
-/// Probes until there is an answer: a connection that broke is made again.
-async fn answer<P: Probed>(peer: &P) {
+/// Pings `peer` until it responds, reconnecting if necessary.
+async fn ping_until_response<P: Probed>(peer: &P) {
     while !peer.answers().await {
         sleep(PAUSE).await;
     }

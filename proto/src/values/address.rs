@@ -2,24 +2,24 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::InvalidValue;
 
-/// Parses the address of a peer and returns it as `host:port`, without blanks, `http://` or a final slash.
+/// Parses a peer's address and returns it as `host:port`, without whitespace, `http://` or a trailing slash.
 pub fn address(text: &str) -> Result<String, InvalidValue> {
     let (host, port) = host_and_port(text)?;
     if is_ipv6(host) {
         return Err(InvalidValue::new(text, format!("is ambiguous; write an IPv6 address as [{host}]:{port}")));
     }
     if port.parse() == Ok(0_u16) {
-        return Err(InvalidValue::new(text, "has port 0; write the port at which the daemon listens"));
+        return Err(InvalidValue::new(text, "has port 0; write the port on which the daemon listens"));
     }
     Ok(format!("{host}:{port}"))
 }
 
-/// Parses any number of [`address`]es, separated by commas, semicolons or blanks.
+/// Parses a list of [`address`]es, separated by commas, semicolons or whitespace.
 pub fn addresses(text: &str) -> Result<Vec<String>, InvalidValue> {
     text.split(is_separator).filter(|entry| !entry.is_empty()).map(address).collect()
 }
 
-/// Parses an address to listen at. Unlike [`address`], it accepts port 0, and IPv6 without brackets as the resolver does.
+/// Parses a listen address. Unlike [`address`], it accepts port 0 and IPv6 addresses without brackets.
 pub fn listen_address(text: &str) -> Result<String, InvalidValue> {
     let (host, port) = host_and_port(text)?;
     Ok(if is_ipv6(host) { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
@@ -35,12 +35,13 @@ fn is_separator(character: char) -> bool {
     character.is_whitespace() || matches!(character, ',' | ';')
 }
 
-/// Returns both parts as written, because masters compare the addresses of members with stored ones.
+/// Splits an address into host and port. Neither is normalized, because masters compare member addresses with stored
+/// ones.
 fn host_and_port(text: &str) -> Result<(&str, &str), InvalidValue> {
     let invalid = |why: &str| Err(InvalidValue::new(text, why));
     let trimmed = text.trim();
     if trimmed.contains(is_separator) {
-        return invalid("is not a single address; write one host:port, without blanks");
+        return invalid("is not a single address; write one host:port, without spaces");
     }
     let authority = match trimmed.split_once("://") {
         None => trimmed,

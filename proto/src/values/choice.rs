@@ -1,6 +1,6 @@
 use super::InvalidValue;
 
-/// Returns the canonical spelling of a name of an enumeration: trimmed, in lower case, with `-` between words.
+/// Normalizes the name of an enum variant: trimmed, in lower case, with `-` between words.
 pub fn choice(text: &str) -> String {
     text.trim().to_ascii_lowercase().replace(['_', ' '], "-")
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::InvalidValue;
 
-/// Sums of such durations and clock readings cannot overflow.
+/// Maximum accepted duration, low enough that adding it to a timestamp cannot overflow.
 const LONGEST: Duration = Duration::from_hours(100_000 * 366 * 24);
 
 /// Parses a duration such as `90s`, `1h 30m` or `2 Days`. Fails for `M`, and for a number other than 0 without a unit.
@@ -35,7 +35,7 @@ pub fn period(text: &str) -> Result<Duration, InvalidValue> {
     Ok(period)
 }
 
-/// `humantime` reads `1 30m` as 130 minutes.
+/// Detects input such as `1 30m`, which `humantime` would read as 130 minutes.
 fn has_adjacent_numbers(text: &str) -> bool {
     let is_digit = |character: char| character.is_ascii_digit();
     let words = text.split_whitespace();

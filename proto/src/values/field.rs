@@ -57,7 +57,7 @@ pub fn optional_choice<'de, D: Deserializer<'de>, T: DeserializeOwned>(deseriali
     choice(deserializer).map(Some)
 }
 
-/// Passes numbers to the parser too, so that its message names the missing unit.
+/// A serde visitor for one value. It passes numbers to the parser too, so that the error mentions the missing unit.
 struct Single<T>(fn(&str) -> Result<T, InvalidValue>);
 
 impl<T> Visitor<'_> for Single<T> {

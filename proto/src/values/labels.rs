@@ -3,10 +3,11 @@ use crate::wire::Label;
 
 const QUOTES: [char; 2] = ['"', '\''];
 
-/// Parses locality labels `key=value`, separated by commas, semicolons or blanks.
+/// Parses locality labels `key=value`, separated by commas, semicolons or whitespace.
 ///
-/// Blanks and quotes around keys and values are dropped. A key or value may contain blanks if commas set its label apart.
-/// The value of a single label may also contain a comma that a blank follows, as in `dc=Washington, DC`.
+/// Whitespace and quotes around keys and values are dropped. A key or value may contain spaces if the labels are
+/// separated by commas. The value of a single label may also contain a comma followed by a space, as in `dc=Washington,
+/// DC`.
 pub fn labels(text: &str) -> Result<Vec<Label>, InvalidValue> {
     let entries: Vec<&str> = if is_one_label(text) { vec![text] } else { entries(text).collect() };
     let mut labels = Vec::new();
@@ -34,7 +35,7 @@ fn unquoted(word: &str) -> Option<&str> {
     Some(inner.unwrap_or(word).trim()).filter(|word| !word.is_empty() && word.trim_matches(QUOTES) == *word)
 }
 
-/// Parses keys of labels, separated by commas or semicolons.
+/// Parses label keys, separated by commas or semicolons.
 pub fn label_keys(text: &str) -> Result<Vec<String>, InvalidValue> {
     let key = |entry: &str| match entry.split_once('=') {
         Some((key, _)) => Err(InvalidValue::new(entry, format!("is a whole label; write only its key, {key:?}"))),

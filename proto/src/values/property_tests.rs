@@ -19,7 +19,7 @@ const SEPARATORS: &[&str] = &[",", ", ", " ", ";", " ,\n"];
 const SIZE_UNITS: &[(&str, u64)] =
     &[("B", 1), ("kB", 1000), ("MB", 1_000_000), ("GB", 1_000_000_000), ("KiB", 1 << 10), ("TiB", 1 << 40)];
 const TIME_UNITS: &[(&str, u64)] = &[("s", 1), ("Sec", 1), ("m", 60), ("MIN", 60), ("H", 3600), ("days", 86_400)];
-/// Parts of valid values, and what breaks them.
+/// Fragments of valid and invalid values, from which random inputs are built.
 const FRAGMENTS: &str =
     "0|1|64|7001|18446744073709551615|.|,|;| |=|:|::|+|-|/|/s|[|]|%|http://|a|K|M|iB|B|b|s|ns|y|µ|ä|\0";
 
@@ -81,7 +81,7 @@ proptest! {
         prop_assert_eq!((layout.data(), layout.code()), (data, code));
     }
 
-    /// Files written for earlier versions went through these two libraries.
+    /// Format 1 and 2 releases parsed configuration files directly with these two libraries.
     #[test]
     fn accepted_noise_means_what_it_means_to_the_libraries(text in noise()) {
         for parsed in [size(&text), capacity(&text), bandwidth(&text)] {

@@ -2,15 +2,15 @@ use bytesize::{ByteSize, MIB};
 
 use super::InvalidValue;
 
-/// A smaller capacity without a unit was meant in megabytes or gigabytes.
+/// Smallest capacity accepted without a unit. A smaller number was probably meant as megabytes or gigabytes.
 const SMALLEST_BARE_CAPACITY: u64 = MIB;
-/// A smaller bandwidth without a unit was meant in kilobytes or megabytes.
+/// Smallest bandwidth accepted without a unit. A smaller number was probably meant as kilobytes or megabytes.
 const SMALLEST_BARE_BANDWIDTH: u64 = 10_000;
 
 /// Parses a number of bytes. `KiB`, `MiB` and so on are powers of 1024; `kB`, `MB`, `K` and `M` are powers of 1000.
 pub fn size(text: &str) -> Result<ByteSize, InvalidValue> {
     match text.trim().parse() {
-        // `ByteSize` saturates.
+        // `ByteSize` saturates on overflow.
         Ok(ByteSize(u64::MAX)) if text.trim().parse::<u64>().is_err() => {
             Err(InvalidValue::new(text, "is too large; write less than 16EiB"))
         }

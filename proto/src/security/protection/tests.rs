@@ -16,7 +16,7 @@ use crate::wire::{
     PutValueRequest, PutValueResponse,
 };
 
-/// Answers a look-up with whom it came from.
+/// A service that responds to `get` with the caller's identity.
 struct Mirror;
 
 #[tonic::async_trait]
@@ -39,7 +39,7 @@ impl KeyValue for Mirror {
     }
 }
 
-/// Admits whoever asks for what begins with an `a`.
+/// A guard that allows only reads of keys that start with `a`.
 #[derive(Default)]
 struct OnlyA(Mutex<Vec<Peer>>);
 
@@ -58,7 +58,7 @@ fn protection(pem: &str, takes_plaintext: bool) -> Protection {
     Protection::new(&Credentials::parse(pem).unwrap(), takes_plaintext).unwrap()
 }
 
-/// A master that serves behind a door; its address.
+/// Starts a TLS server with master credentials and returns its address.
 async fn serve(authority: &Authority, guard: Arc<OnlyA>) -> String {
     serve_with(protection(&authority.issue(Peer::Master).unwrap(), false), guard).await
 }
@@ -75,7 +75,7 @@ async fn ask(connector: Arc<dyn Connector>, address: &str, key: &str) -> Result<
     let request = || GetValueRequest { key: key.to_owned() };
     let direct = DirectChannel::new(Arc::clone(&connector), address, Liveness::USUAL).unwrap();
     let first = KeyValueClient::new(direct).get(request()).await;
-    // A channel of tonic connects by itself, and must come to the same.
+    // A tonic channel connects through its own code path and must get the same result.
     let second = KeyValueClient::new(channel(&*connector, address, Liveness::USUAL).unwrap()).get(request()).await;
     assert_eq!(first.is_ok(), second.is_ok(), "{first:?} and {second:?}");
     Ok(String::from_utf8(first?.into_inner().value.unwrap_or_default().to_vec()).unwrap())
@@ -94,7 +94,7 @@ async fn each_end_knows_the_other_and_the_guard_decides() {
     assert_eq!(ask(by(&key, Peer::Master), &address, "a").await.unwrap(), format!("Caller({:?})", Peer::Key(id)));
     let refused = ask(by(&key, Peer::Master), &address, "b").await.unwrap_err();
     assert_eq!(Refusal::from_status(&refused), Some(Refusal::AccessDenied { why: "not yours".to_owned() }));
-    // Who takes it for a node does not talk to it.
+    // A client that expects a node must reject the master's certificate.
     ask(by(&key, Peer::Node), &address, "a").await.unwrap_err();
     assert!(guard.0.lock().iter().all(|peer| *peer == Peer::Key(id)));
 }
@@ -112,12 +112,12 @@ async fn certificates_of_another_authority_or_time_are_refused() {
     let address = serve(&authority, Arc::clone(&guard)).await;
     let own = authority.issue(Peer::Administrator).unwrap();
     let foreign = Authority::create().unwrap().issue(Peer::Administrator).unwrap();
-    // The certificate of the other authority, and trust in this one: it is the master that must refuse.
+    // A foreign certificate that trusts this authority, so that the rejection has to come from the master.
     let trusting = format!("{foreign}{}", &own[own.rfind("-----BEGIN CERTIFICATE").unwrap()..]);
     for refused in [foreign, trusting, authority.issue_expired(Peer::Administrator)] {
         ask(by(&refused, Peer::Master), &address, "a").await.unwrap_err();
     }
-    assert!(guard.0.lock().is_empty(), "no request came through");
+    assert!(guard.0.lock().is_empty(), "no request may reach the guard");
     ask(by(&own, Peer::Master), &address, "a").await.unwrap();
 }
 
@@ -178,6 +178,6 @@ fn a_daemon_takes_no_credentials_of_another_kind() {
     write_secret(&path, &authority.issue(Peer::Node).unwrap()).unwrap();
     assert_eq!(Protection::of_daemon(Some(&path), Peer::Node, false).unwrap().unwrap().peer(), Peer::Node);
     let refused = Protection::of_daemon(Some(&path), Peer::Master, false).unwrap_err().to_string();
-    assert!(refused.ends_with("it is for node.cairn, not master.cairn"), "{refused}");
+    assert!(refused.ends_with("the certificate is for node.cairn, not master.cairn"), "{refused}");
     assert!(Protection::of_daemon(None, Peer::Node, false).unwrap().is_none());
 }

@@ -22,28 +22,28 @@ use crate::wire;
 use crate::wire::key_value_client::KeyValueClient;
 use crate::wire::key_value_server::{KeyValue, KeyValueServer};
 
-/// What a connection may hold that nobody reads.
+/// Buffer size of an in-memory connection.
 const PIPE_BYTES: usize = 1 << 16;
 const STREAMS: u32 = 100;
 
-/// Connects to a server in the same process, and counts.
+/// A connector to an in-process server that counts connections and writes.
 #[derive(Debug, Clone, Default)]
 struct Pipes(Arc<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Where the server gets its ends; none: nobody serves.
+    /// Sends the server side of each connection to the server; `None` if no server is running.
     server: Mutex<Option<UnboundedSender<io::Result<DuplexStream>>>>,
     dialled: AtomicUsize,
     writes: Arc<AtomicUsize>,
-    /// Requests that the server has answered.
+    /// Number of requests that the server has handled.
     answered: Arc<AtomicUsize>,
     hold: Arc<Hold>,
-    /// Ends of connections that nobody serves.
+    /// Server sides of the connections that were opened while no server was running.
     unserved: Mutex<Vec<DuplexStream>>,
 }
 
-/// While it is on, what the server sends is on its way.
+/// A switch that delays delivery of the server's responses while it is on.
 #[derive(Debug, Default)]
 struct Hold {
     is_on: AtomicBool,
@@ -61,7 +61,7 @@ impl Hold {
 
 impl Connector for Pipes {
     fn connect(&self, _: &Endpoint) -> Channel {
-        unreachable!("a direct channel dials")
+        unreachable!("a direct channel uses only `dial`")
     }
 
     fn dial(&self, _: &str) -> Dialling {
@@ -85,14 +85,14 @@ impl Connector for Pipes {
 }
 
 impl Pipes {
-    /// With a server.
+    /// Creates a connector with a running server.
     fn served() -> Self {
         let pipes = Self::default();
         pipes.serve_on(&Handle::current());
         pipes
     }
 
-    /// From now on a new server takes the connections.
+    /// Starts a new server that receives all further connections.
     fn serve_on(&self, runtime: &Handle) {
         let (sender, ends) = unbounded_channel();
         *self.0.server.lock() = Some(sender);
@@ -117,7 +117,7 @@ impl Pipes {
     }
 }
 
-/// Counts the writes of the client's end.
+/// A client-side stream that counts its writes.
 struct Counted {
     stream: DuplexStream,
     writes: Arc<AtomicUsize>,
@@ -149,7 +149,7 @@ impl AsyncWrite for Counted {
     }
 }
 
-/// Answers with the key and counts that, refuses to put, and never ends appending.
+/// A service whose `get` echoes the key, whose `put` fails and whose `append` never returns.
 struct Echo(Arc<AtomicUsize>);
 
 #[async_trait]
@@ -202,7 +202,7 @@ async fn requests_are_answered_over_one_connection() {
     assert_eq!(refused.message(), "refused");
 }
 
-/// As readers do that have what they need from other nodes: by then the answers are on their way.
+/// Readers cancel requests whose responses are already in flight once they have enough cells from other nodes.
 #[tokio::test]
 async fn answers_that_are_given_up_do_not_break_the_connection() {
     let pipes = Pipes::served();
@@ -224,12 +224,12 @@ async fn answers_that_are_given_up_do_not_break_the_connection() {
         }
         drop(asked);
         pipes.0.hold.set(false);
-        client.get(get("key")).await.expect("the peer is well");
+        client.get(get("the connection must still work")).await.expect("the peer is well");
     }
     assert_eq!(pipes.dialled(), 1);
 }
 
-/// As readers do that took other chunks while a node was late.
+/// Readers cancel requests to a slow node after they have read other chunks.
 #[tokio::test]
 async fn requests_that_are_given_up_before_a_slow_server_reads_them_do_not_break_the_connection() {
     let pipes = Pipes::served();
@@ -244,9 +244,9 @@ async fn requests_that_are_given_up_before_a_slow_server_reads_them_do_not_break
         for answer in &mut asked {
             assert!(poll_fn(|context| Poll::Ready(answer.as_mut().poll(context))).await.is_pending());
         }
-        // The server has the same thread, and has not run yet.
+        // The server shares this thread, so it has not seen the requests yet.
         drop(asked);
-        client.get(get("key")).await.expect("the peer is well");
+        client.get(get("the connection must still work")).await.expect("the peer is well");
     }
     assert_eq!(pipes.dialled(), 1);
 }
@@ -255,7 +255,7 @@ async fn requests_that_are_given_up_before_a_slow_server_reads_them_do_not_break
 async fn head_and_message_leave_in_one_write() {
     let pipes = Pipes::served();
     let mut client = pipes.client();
-    // What two peers have to tell each other at first is told by then.
+    // Let the initial exchange of HTTP/2 settings finish.
     for _ in 0..3 {
         client.get(get("key")).await.unwrap();
     }
@@ -274,7 +274,7 @@ async fn a_connection_that_broke_fails_what_is_under_way_and_is_made_again() {
     let mut waiting = client.clone();
     let append = tokio::spawn(async move { waiting.append(wire::AppendValueRequest::default()).await });
     tokio::task::yield_now().await;
-    // Its connections end with it, all before the next request.
+    // Shutting down the runtime closes the server's connections before the next request.
     tokio::task::spawn_blocking(|| server.shutdown_timeout(Duration::from_secs(20))).await.unwrap();
     pipes.serve_on(&Handle::current());
     append.await.unwrap().unwrap_err();
@@ -288,7 +288,7 @@ async fn a_connection_that_cannot_be_made_is_told_from_one_that_broke() {
     let (closed, _) = unbounded_channel();
     *pipes.0.server.lock() = Some(closed);
     let status = pipes.client().get(get("key")).await.unwrap_err();
-    let source = std::error::Error::source(&status).expect("it has a cause");
+    let source = std::error::Error::source(&status).expect("the status has a source error");
     assert!(source.is::<tonic::ConnectError>(), "{status:?}");
 }
 
@@ -301,13 +301,13 @@ async fn a_peer_that_says_nothing_is_given_up_after_a_probe() {
     assert!((limit..limit + Duration::from_secs(1)).contains(&started.elapsed()), "{:?}", started.elapsed());
 }
 
-/// Connects to a server after a delay.
+/// A connector that connects after a delay.
 #[derive(Debug)]
 struct Delayed(Pipes, Duration);
 
 impl Connector for Delayed {
     fn connect(&self, _: &Endpoint) -> Channel {
-        unreachable!("a direct channel dials")
+        unreachable!("a direct channel uses only `dial`")
     }
 
     fn dial(&self, address: &str) -> Dialling {

@@ -1,4 +1,4 @@
-//! The sending end of a stream of messages.
+//! Encoding of message streams as HTTP bodies.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,13 +15,13 @@ use tonic::body::Body;
 use super::framing::framed;
 use super::pieces::Pieces;
 
-/// The body of a request. A message above the limit breaks it off.
+/// Encodes `messages` as a request body. A message above the limit aborts the request.
 pub(crate) fn request_body<M: Message>(messages: impl Stream<Item = M> + Send + 'static, limit_bytes: usize) -> Body {
     let messages = Some(messages.map(move |message| framed(&message, limit_bytes)).boxed());
     Body::new(MessageBody { messages, current: Pieces::default(), is_answer: false })
 }
 
-/// The body of an answer. It ends with a status: the first error, or OK.
+/// Encodes `messages` as a response body, whose trailers carry the first error or OK.
 pub(crate) fn answer_body<M: Message>(
     messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
     limit_bytes: usize,
@@ -31,9 +31,9 @@ pub(crate) fn answer_body<M: Message>(
 }
 
 struct MessageBody {
-    /// `None` after their end.
+    /// The remaining messages; `None` after the stream has ended.
     messages: Option<BoxStream<'static, Result<Pieces, Status>>>,
-    /// What is left of the message that is being sent.
+    /// The unsent part of the current message.
     current: Pieces,
     is_answer: bool,
 }
@@ -67,7 +67,7 @@ impl http_body::Body for MessageBody {
         }
     }
 
-    /// The lower bound tells the sender that a message goes on, so that all of it leaves in one write.
+    /// Reports the unsent bytes of the current message, so that the sender can send the whole message in one write.
     fn size_hint(&self) -> SizeHint {
         let mut hint = SizeHint::new();
         hint.set_lower(self.current.remaining() as u64);

@@ -5,28 +5,28 @@ use tonic::Status;
 use super::pieces::Pieces;
 use super::{PREFIX_BYTES, check_length};
 
-/// Messages of a gRPC stream, decoded where the network left them: large `bytes` fields are slices of what arrived,
-/// unless they lie across two pieces. Compressed messages are refused: no peer was offered compression.
+/// A zero-copy decoder for the messages of a gRPC stream. Large `bytes` fields are slices of the received buffers
+/// unless they span two buffers. Compressed messages are rejected, because compression is never offered.
 #[derive(Debug)]
 pub(super) struct MessageBuffer {
     pieces: Pieces,
-    /// Length of the message whose prefix was taken off.
+    /// Length of the next message, if its prefix has already been consumed.
     due: Option<usize>,
     limit_bytes: usize,
 }
 
 impl MessageBuffer {
-    /// Nothing has arrived. Messages longer than the limit are refused.
+    /// Creates an empty buffer that rejects messages longer than `limit_bytes`.
     pub(super) fn new(limit_bytes: usize) -> Self {
         Self { pieces: Pieces::default(), due: None, limit_bytes }
     }
 
-    /// Takes in what arrived next.
+    /// Appends received bytes.
     pub(super) fn push(&mut self, piece: Bytes) {
         self.pieces.push(piece);
     }
 
-    /// The next message; `None` until all of it has arrived.
+    /// Decodes the next message, or returns `None` if it is incomplete.
     pub(super) fn pop<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let length = match self.due {
             Some(length) => length,
@@ -39,22 +39,22 @@ impl MessageBuffer {
         self.due = None;
         self.pieces.largest_lent_bytes = 0;
         let message = M::decode((&mut self.pieces).take(length));
-        message.map(Some).map_err(|error| Status::internal(format!("a message does not parse: {error}")))
+        message.map(Some).map_err(|error| Status::internal(format!("cannot decode a message: {error}")))
     }
 
-    /// The most that a field of the last message keeps in memory, as a slice of something larger.
+    /// Returns the size of the largest receive buffer that a field of the last message keeps alive.
     pub(super) fn pinned_bytes(&self) -> usize {
         self.pieces.largest_lent_bytes
     }
 
-    /// Whether the stream may end here: no message has begun.
+    /// Returns whether no partial message is buffered, so that the stream may end here.
     pub(super) fn is_empty(&self) -> bool {
         self.due.is_none() && self.pieces.remaining() == 0
     }
 
     fn take_prefix(&mut self) -> Result<usize, Status> {
         if self.pieces.get_u8() != 0 {
-            return Err(Status::unimplemented("a message is compressed, and nobody asked for that"));
+            return Err(Status::unimplemented("compressed messages are not supported"));
         }
         let length = usize::try_from(self.pieces.get_u32()).unwrap_or(usize::MAX);
         check_length(length, self.limit_bytes)?;
@@ -134,7 +134,7 @@ mod tests {
         };
         assert_eq!(refused(&[0, 0xff, 0xff, 0xff, 0xff]), Code::OutOfRange);
         assert_eq!(refused(&[1, 0, 0, 0, 0]), Code::Unimplemented);
-        // A field that is longer than its message, with more bytes behind it.
+        // A field that claims to be longer than its message, followed by more bytes.
         let mut garbled = BytesMut::from(&[0, 0, 0, 0, 2, 0x0a, 0x7f][..]);
         garbled.extend_from_slice(&[0; 200]);
         assert_eq!(refused(&garbled), Code::Internal);

@@ -6,37 +6,37 @@ use tonic::Status;
 use super::pieces::Pieces;
 use super::{PREFIX_BYTES, SHARED_FROM_BYTES, check_length};
 
-/// Room for what lies between the shared fields of a long message; it grows where that is more.
+/// Initial buffer capacity for the copied parts of a large message.
 const ENVELOPE_BYTES: usize = 512;
 
-/// One message as a stream carries it. Each large `bytes` field is a piece of its own, and not copied.
+/// Encodes a message with its gRPC prefix. Large `bytes` fields become separate pieces and are not copied.
 pub(super) fn framed(message: &impl Message, limit_bytes: usize) -> Result<Pieces, Status> {
     let length = message.encoded_len();
     check_length(length, limit_bytes)?;
     let room = if length < SHARED_FROM_BYTES { PREFIX_BYTES + length } else { ENVELOPE_BYTES };
     let mut writer = PieceWriter { pieces: Pieces::default(), tail: BytesMut::with_capacity(room) };
     writer.put_u8(0);
-    writer.put_u32(u32::try_from(length).expect("every limit is far below 4 GiB"));
+    writer.put_u32(u32::try_from(length).expect("the message size limit is below 4 GiB"));
     message.encode_raw(&mut writer);
     writer.pieces.push(writer.tail.freeze());
     Ok(writer.pieces)
 }
 
-/// What was written is `pieces`, and then `tail`.
+/// A write buffer that shares large fields. Its contents are `pieces` followed by `tail`.
 struct PieceWriter {
     pieces: Pieces,
     tail: BytesMut,
 }
 
 #[allow(unsafe_code)]
-// SAFETY: all memory that is handed out, and the count of it, is that of one `BytesMut`.
+// SAFETY: `remaining_mut`, `advance_mut` and `chunk_mut` all delegate to the same `BytesMut`.
 unsafe impl BufMut for PieceWriter {
     fn remaining_mut(&self) -> usize {
         self.tail.remaining_mut()
     }
 
     unsafe fn advance_mut(&mut self, count: usize) {
-        // SAFETY: the caller has written so many bytes to `chunk_mut`, which is that of `tail`.
+        // SAFETY: the caller has initialized `count` bytes of `chunk_mut`, which belongs to `tail`.
         unsafe { self.tail.advance_mut(count) }
     }
 
@@ -44,7 +44,8 @@ unsafe impl BufMut for PieceWriter {
         self.tail.chunk_mut()
     }
 
-    /// prost passes a `bytes` field here as `Bytes`, whose `copy_to_bytes` only counts a reference.
+    /// Appends a field. prost passes `bytes` fields as `Bytes`, whose `copy_to_bytes` only increments a reference
+    /// count.
     fn put<T: Buf>(&mut self, mut field: T) {
         if field.remaining() < SHARED_FROM_BYTES {
             return self.tail.put(field);

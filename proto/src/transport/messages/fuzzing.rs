@@ -8,13 +8,13 @@ use crate::wire::PutChunkRequest;
 
 const LIMIT_BYTES: usize = 1 << 20;
 
-/// Decodes `input` without its first byte, which is a piece size. Panics if the result depends on how the stream is cut.
+/// Decodes `input` after its first byte, which selects a piece size. Panics if the result depends on the piece size.
 pub fn fuzz_stream_framing(input: &[u8]) {
     let Some((piece_bytes, stream)) = input.split_first() else { return };
     assert_eq!(decode(stream, usize::from(*piece_bytes) + 1), decode(stream, usize::MAX));
 }
 
-/// Returns the messages, and the error or whether the stream ends between two messages.
+/// Returns the decoded messages, and either the error or whether the stream ended at a message boundary.
 fn decode(stream: &[u8], piece_bytes: usize) -> (Vec<PutChunkRequest>, Result<bool, Code>) {
     let (mut buffer, mut messages) = (MessageBuffer::new(LIMIT_BYTES), Vec::new());
     for piece in stream.chunks(piece_bytes) {

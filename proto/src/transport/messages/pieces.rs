@@ -5,16 +5,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::SHARED_FROM_BYTES;
 
-/// Bytes in pieces, as one buffer.
+/// A queue of byte buffers that reads as one [`Buf`].
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
     queue: VecDeque<Piece>,
     length: usize,
-    /// Size, on arrival, of the largest piece of which a slice was given out.
+    /// Original size of the largest buffer from which a slice was handed out.
     pub(super) largest_lent_bytes: usize,
 }
 
-/// What is left of bytes that arrived together; never empty.
+/// The unread part of one buffer; never empty.
 #[derive(Debug)]
 struct Piece {
     bytes: Bytes,
@@ -53,7 +53,7 @@ impl Buf for Pieces {
     }
 
     fn advance(&mut self, mut count: usize) {
-        assert!(count <= self.length, "advanced by {count}, past the {} bytes that are there", self.length);
+        assert!(count <= self.length, "cannot advance by {count} bytes: only {} remain", self.length);
         self.length -= count;
         while let Some(first) = self.queue.front_mut() {
             if count < first.bytes.len() {
@@ -73,7 +73,7 @@ impl Buf for Pieces {
             self.advance(length);
             return bytes;
         }
-        assert!(length <= self.length, "asked for {length} of {} bytes", self.length);
+        assert!(length <= self.length, "cannot copy {length} bytes: only {} remain", self.length);
         let mut bytes = BytesMut::with_capacity(length);
         bytes.put(self.take(length));
         bytes.freeze()

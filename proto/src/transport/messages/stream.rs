@@ -1,4 +1,4 @@
-//! The receiving end of a stream of messages.
+//! Decoding of message streams from HTTP bodies.
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -13,13 +13,13 @@ use tonic::{Code, Status};
 
 use super::buffer::MessageBuffer;
 
-/// The messages that a peer sends in one call. A stream that broke off ends with an error, and nothing follows an error.
+/// The stream of messages received in one call. An interrupted stream ends with an error, and nothing follows an error.
 #[derive(Debug)]
 pub struct MessageStream<M> {
-    /// `None` after the end. Never locked: the mutex only lets the owner of a stream be `Sync`.
+    /// The body; `None` after the stream has ended. The mutex is never locked and only makes the stream `Sync`.
     body: Option<Mutex<Body>>,
     arrived: MessageBuffer,
-    /// An answer is whole only if it ends with a status.
+    /// True for a response, which is complete only if it ends with a gRPC status.
     awaits_status: bool,
     messages: PhantomData<fn() -> M>,
 }
@@ -30,30 +30,30 @@ impl<M: Message + Default> MessageStream<M> {
         Self { body, arrived, awaits_status: false, messages: PhantomData }
     }
 
-    /// Fails if the head of the answer refuses the request.
+    /// Wraps a response body. Fails if the response headers carry an error.
     pub(crate) fn of_answer(answer: http::Response<Body>, limit_bytes: usize) -> Result<Self, Status> {
         let status = Status::from_header_map(answer.headers()).map(require_ok).transpose()?;
         if answer.status() != http::StatusCode::OK {
-            return Err(Status::unknown(format!("the peer answered with HTTP status {}", answer.status())));
+            return Err(Status::unknown(format!("the peer responded with HTTP status {}", answer.status())));
         }
         Ok(Self { awaits_status: status.is_none(), ..Self::of_request(answer.into_body(), limit_bytes) })
     }
 
-    /// The next message; `None` once the peer has ended the stream well. A wait that is given up loses nothing.
+    /// Returns the next message, or `None` if the stream ended normally. Cancel-safe.
     pub async fn message(&mut self) -> Result<Option<M>, Status> {
         self.try_next().await
     }
 
-    /// The most that a field of the last message keeps in memory, as a slice of what arrived.
+    /// Returns the size of the largest receive buffer that a field of the last message keeps alive.
     pub fn pinned_bytes(&self) -> usize {
         self.arrived.pinned_bytes()
     }
 
-    /// The message of a stream that has exactly one.
+    /// Returns the stream's single message. Fails unless there is exactly one.
     pub(crate) async fn only(mut self) -> Result<M, Status> {
         match (self.message().await?, self.message().await?) {
             (Some(message), None) => Ok(message),
-            _ => Err(Status::internal("this call carries exactly one message")),
+            _ => Err(Status::internal("expected exactly one message in this call")),
         }
     }
 
@@ -93,7 +93,7 @@ fn require_ok(status: Status) -> Result<(), Status> {
 }
 
 fn cut_off() -> Status {
-    Status::unavailable("the stream was cut off")
+    Status::unavailable("the stream ended unexpectedly")
 }
 
 #[cfg(test)]
@@ -120,7 +120,7 @@ mod tests {
         MessageStream::of_answer(Response::new(body), LIMIT_BYTES).unwrap()
     }
 
-    /// OK for each message, and the code of each error.
+    /// Returns OK for each message and the status code of each error.
     async fn codes(messages: MessageStream<GetChunkResponse>) -> Vec<Code> {
         messages.map(|next| next.map_or_else(|status| status.code(), |_| Code::Ok)).collect().await
     }

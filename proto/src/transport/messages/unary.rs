@@ -6,30 +6,31 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 
 use crate::transport::SENT_TOGETHER_BYTES;
 
-/// Room for a message before its length is known. Most messages are shorter; a longer one gets its room at once.
+/// Initial buffer size for a message. Most messages fit; for a longer one the buffer grows once.
 const FIRST_ROOM_BYTES: usize = 512;
 
-/// Gives messages memory of their own size. By default tonic takes 8 KiB for each, both ways, which an allocator is slow
-/// to find, and which a value that is kept of a small message would hold on to.
+/// Returns buffer settings that keep allocations small. tonic's default of 8 KiB per message and direction is slow to
+/// allocate, and a field retained from a small message would pin all of it.
 pub fn buffer_settings() -> BufferSettings {
     BufferSettings::new(FIRST_ROOM_BYTES, SENT_TOGETHER_BYTES)
 }
 
-/// A message that one call carries. Around it a call has no types, so that only this crate compiles it, and only once.
+/// A request or response of a unary call. The trait erases the message type, so that the call path is compiled only
+/// once, in this crate.
 pub trait WireMessage: Send + Sync + 'static {
-    /// Adds the message as protobuf.
+    /// Appends the protobuf encoding of the message to `buffer`.
     fn write_to(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), Status>;
 
-    /// The message that these bytes are.
+    /// Decodes a message from its protobuf encoding.
     fn read_from(message: Bytes) -> Result<Self, Status>
     where
         Self: Sized;
 }
 
-/// Some message on its way out.
+/// A type-erased outgoing message.
 pub type AnyMessage = Arc<dyn WireMessage>;
 
-/// Implements [`WireMessage`] for one message. A single implementation for all would be compiled by every crate again.
+/// Implements [`WireMessage`] for one message type. A blanket implementation would be compiled again in every crate.
 macro_rules! wire_message {
     ($message:ty) => {
         impl crate::transport::WireMessage for $message {
@@ -47,7 +48,7 @@ macro_rules! wire_message {
 
 pub(crate) use wire_message;
 
-/// Carries messages that are bytes when they arrive.
+/// A tonic codec that encodes type-erased messages and leaves received messages as bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct UntypedCodec;
 

@@ -27,7 +27,7 @@ const PIPE_BYTES: usize = 1 << 16;
 
 type Ended = JoinHandle<Result<(), h2::Error>>;
 
-/// The other end of a connection on which `answer` is asked.
+/// Serves an in-memory connection with the handler `answer`, and returns the client's end.
 fn serve<F, A>(answer: F, stop: &CancellationToken) -> (DuplexStream, Ended)
 where
     F: FnMut(Request<Body>) -> A + Send + 'static,
@@ -53,7 +53,7 @@ async fn empty(_: Request<Body>) -> Result<Response<Body>, Infallible> {
     Ok(Response::new(Body::empty()))
 }
 
-/// Says that it has begun, and answers when it is told to go on.
+/// A handler that signals `begun`, then waits for permission to respond.
 async fn answer_when_told(
     begun: mpsc::Sender<oneshot::Sender<()>>,
     request: Request<Body>,
@@ -89,7 +89,7 @@ async fn a_request_that_its_peer_gives_up_is_dropped_by_one_of_many_threads() {
 #[tokio::test]
 async fn a_request_that_panics_breaks_nothing_else() {
     let answer = |request: Request<Body>| async move {
-        assert_ne!(request.uri().path(), "/panic", "on purpose");
+        assert_ne!(request.uri().path(), "deliberate panic", "on purpose");
         empty(request).await
     };
     let (stream, _ended) = serve(answer, &CancellationToken::new());
@@ -114,9 +114,9 @@ async fn an_answer_is_not_made_faster_than_it_is_read() {
     };
     let (stream, _ended) = serve(answer, &CancellationToken::new());
     let mut body = get(&connect(stream).await, "").await.unwrap().into_body();
-    // Time stands still while anything can go on.
+    // The paused clock advances only when all tasks are blocked.
     sleep(Duration::from_secs(1)).await;
-    assert!(made.load(Ordering::Relaxed) <= 3, "{made:?} pieces for a window of one");
+    assert!(made.load(Ordering::Relaxed) <= 3, "produced {made:?} pieces although the window holds one");
     let mut read_bytes = 0;
     while let Some(piece) = body.data().await {
         let piece = piece.unwrap();
@@ -139,7 +139,7 @@ async fn a_stop_waits_for_requests_under_way() {
     });
     let go_on = has_begun.recv().await.unwrap();
     stop.cancel();
-    // The peer has been told by then.
+    // Wait until the client has received GOAWAY.
     while get(&client, "late").await.is_ok() {}
     assert!(!ended.is_finished());
     go_on.send(()).unwrap();
@@ -158,7 +158,7 @@ async fn a_peer_that_says_nothing_is_given_up() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_answers_no_probe_is_given_up() {
     let (stream, ended) = serve(empty, &CancellationToken::new());
-    // Nobody moves its bytes from now on.
+    // The client connection is never polled, so it does not respond to pings.
     let _unmoved = client::handshake::<_>(stream).await.unwrap();
     let started = Instant::now();
     ended.await.unwrap().unwrap();

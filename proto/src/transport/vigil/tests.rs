@@ -4,7 +4,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{BEATS, PAUSE, Probed, silence_among};
 
-/// Answers every probe after the same time; `None`: never.
+/// A fake peer that responds to each ping after a fixed delay, or never if the delay is `None`.
 struct Peer(Option<Duration>);
 
 impl Probed for Peer {
@@ -21,7 +21,7 @@ const QUICK: Peer = Peer(Some(Duration::from_millis(1)));
 const SLOW: Peer = Peer(Some(Duration::from_secs(1)));
 const STOPPED: Peer = Peer(None);
 
-/// After how long a peer is found silent in an hour.
+/// Returns how long it takes to declare `peer` dead, or `None` if that does not happen within an hour.
 async fn found_silent(peer: Peer, others: &[Peer]) -> Option<Duration> {
     let start = Instant::now();
     timeout(Duration::from_hours(1), silence_among(&peer, others, || None)).await.ok().map(|()| start.elapsed())
