@@ -7,8 +7,6 @@ use reed_solomon_erasure::galois_8::{ReedSolomon, mul_slice, mul_slice_xor};
 use crate::Layout;
 use crate::decoder::{CODING_SLICE_BYTES, Decoder, TooFewCells};
 
-
-
 /// A Reed-Solomon encoder and decoder for one layout. Clones share the lookup tables.
 #[derive(Clone)]
 pub struct Coder {
@@ -24,15 +22,15 @@ struct Tables {
 struct CodeTables {
     reed_solomon: ReedSolomon,
     /// The M x N coefficient matrix: the weight of each data cell in each code cell.
-    factors: Vec<u8>,
+    coefficients: Vec<u8>,
 }
 
 impl CodeTables {
     fn new(layout: &Layout) -> Self {
         let reed_solomon = ReedSolomon::new(layout.data(), layout.code())
             .expect("the layout has 1 to 254 data chunks, at least one code chunk and at most 255 in total");
-        let factors = code_factors(&reed_solomon);
-        Self { reed_solomon, factors }
+        let coefficients = encoding_coefficients(&reed_solomon);
+        Self { reed_solomon, coefficients }
     }
 }
 
@@ -65,12 +63,12 @@ impl Coder {
         for start in (0..longest).step_by(CODING_SLICE_BYTES) {
             for (chunk, cell) in data.iter().enumerate().take_while(|(_, cell)| cell.len() > start) {
                 let end = cell.len().min(start + CODING_SLICE_BYTES);
-                let factors = tables.factors.iter().skip(chunk).step_by(layout.data());
-                for (factor, output) in factors.zip(code.iter_mut()) {
+                let coefficients = tables.coefficients.iter().skip(chunk).step_by(layout.data());
+                for (coefficient, output) in coefficients.zip(code.iter_mut()) {
                     // The first cell is the longest, so it overwrites the whole slice and the output need not be
                     // zeroed.
                     let apply = if chunk == 0 { mul_slice } else { mul_slice_xor };
-                    apply(*factor, &cell[start..end], &mut output[start..end]);
+                    apply(*coefficient, &cell[start..end], &mut output[start..end]);
                 }
             }
         }
@@ -98,13 +96,13 @@ impl Coder {
 
 /// Computes the coefficient matrix by encoding N unit vectors: byte `p` of code cell `i` is the weight of data cell `p`
 /// in that code cell.
-fn code_factors(reed_solomon: &ReedSolomon) -> Vec<u8> {
+fn encoding_coefficients(reed_solomon: &ReedSolomon) -> Vec<u8> {
     let data = reed_solomon.data_shard_count();
     let mut unit_vectors = vec![0; data * data];
     unit_vectors.iter_mut().step_by(data + 1).for_each(|diagonal| *diagonal = 1);
-    let mut factors = vec![0; reed_solomon.parity_shard_count() * data];
+    let mut coefficients = vec![0; reed_solomon.parity_shard_count() * data];
     let inputs: Vec<&[u8]> = unit_vectors.chunks_exact(data).collect();
-    let mut outputs: Vec<&mut [u8]> = factors.chunks_exact_mut(data).collect();
+    let mut outputs: Vec<&mut [u8]> = coefficients.chunks_exact_mut(data).collect();
     reed_solomon.encode_sep(&inputs, &mut outputs).expect("there are N inputs and M outputs of N bytes each");
-    factors
+    coefficients
 }

@@ -81,12 +81,12 @@ mod tests {
     use super::{MissingCpuFeature, check, require_cpu_features};
 
     #[test]
-    fn the_processor_that_runs_this_build_is_accepted() {
+    fn current_cpu_is_supported() {
         assert_eq!(require_cpu_features(), Ok(()));
     }
 
     #[test]
-    fn exactly_the_missing_features_are_named_with_the_next_step() {
+    fn error_lists_missing_features_and_next_step() {
         let refused = check(vec![("sse4.2", true), ("avx2", false), ("bmi2", false)]).expect_err("two are missing");
         assert_eq!(refused, MissingCpuFeature { missing: vec!["avx2", "bmi2"] });
         let message = refused.to_string();
@@ -97,7 +97,7 @@ mod tests {
 
     #[cfg(target_arch = "x86_64")]
     #[test]
-    fn the_kernel_and_the_compiler_are_both_asked_for() {
+    fn required_features_cover_kernel_and_compiler() {
         let names: Vec<&str> = super::required().into_iter().map(|(name, _)| name).collect();
         assert_eq!(names.contains(&"sse4.2"), cfg!(target_feature = "sse4.2"));
         assert_eq!(names.contains(&"avx2"), option_env!("RUST_REED_SOLOMON_ERASURE_ARCH").is_none());

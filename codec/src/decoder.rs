@@ -4,7 +4,6 @@ use reed_solomon_erasure::galois_8::{ReedSolomon, mul_slice_xor};
 
 use crate::Layout;
 
-
 /// Cells are coded in slices of this size, so that the output slices stay in the CPU cache while each input is added to
 /// them. The size does not affect the coded bytes.
 pub(crate) const CODING_SLICE_BYTES: usize = 32 << 10;
@@ -54,18 +53,18 @@ impl<'a> Decoder<'a> {
         if lost.is_empty() {
             return Ok(cells);
         }
-        let used = self.used_chunks()?;
+        let used = self.select_inputs()?;
         let reed_solomon = reed_solomon.expect("a layout with N available cells and a lost cell has code chunks");
-        let factors = factors(reed_solomon, &used);
+        let coefficients = coefficients(reed_solomon, &used);
         for index in &lost {
             cells[*index] = vec![0; self.layout.cell_length(self.row_length, want[*index])];
         }
-        self.accumulate(&used, &factors, &lost, want, &mut cells);
+        self.accumulate(&used, &coefficients, &lost, want, &mut cells);
         Ok(cells)
     }
 
     /// Selects the first N available chunks, which prefers data chunks to code chunks.
-    fn used_chunks(&self) -> Result<Vec<usize>, TooFewCells> {
+    fn select_inputs(&self) -> Result<Vec<usize>, TooFewCells> {
         let needed = self.layout.data();
         let mut usable: Vec<usize> = (0..self.cells.len()).filter(|chunk| self.cells[*chunk].is_some()).collect();
         if usable.len() < needed {
@@ -76,16 +75,16 @@ impl<'a> Decoder<'a> {
     }
 
     /// Adds the weighted input cells to each lost cell, slice by slice. `outputs` must start zeroed.
-    fn accumulate(&self, used: &[usize], factors: &[u8], lost: &[usize], want: &[usize], outputs: &mut [Vec<u8>]) {
+    fn accumulate(&self, used: &[usize], coefficients: &[u8], lost: &[usize], want: &[usize], outputs: &mut [Vec<u8>]) {
         let inputs = || used.iter().map(|chunk| self.cells[*chunk].unwrap_or(&[])).enumerate();
         for start in (0..self.layout.cell_length(self.row_length, 0)).step_by(CODING_SLICE_BYTES) {
             for (place, input) in inputs() {
                 for index in lost {
                     let output = &mut outputs[*index];
                     let end = input.len().min(output.len()).min(start + CODING_SLICE_BYTES);
-                    let factor = factors[want[*index] * used.len() + place];
-                    if start < end && factor != 0 {
-                        mul_slice_xor(factor, &input[start..end], &mut output[start..end]);
+                    let coefficient = coefficients[want[*index] * used.len() + place];
+                    if start < end && coefficient != 0 {
+                        mul_slice_xor(coefficient, &input[start..end], &mut output[start..end]);
                     }
                 }
             }
@@ -95,16 +94,16 @@ impl<'a> Decoder<'a> {
 
 /// Computes the weight of each input cell in every chunk. Decoding is linear, so decoding unit vectors yields the
 /// coefficients.
-fn factors(reed_solomon: &ReedSolomon, used: &[usize]) -> Vec<u8> {
-    let mut factors = vec![0; reed_solomon.total_shard_count() * used.len()];
+fn coefficients(reed_solomon: &ReedSolomon, used: &[usize]) -> Vec<u8> {
+    let mut coefficients = vec![0; reed_solomon.total_shard_count() * used.len()];
     for (place, chunk) in used.iter().enumerate() {
-        factors[chunk * used.len() + place] = 1;
+        coefficients[chunk * used.len() + place] = 1;
     }
-    let mut vectors: Vec<(&mut [u8], bool)> = factors
+    let mut vectors: Vec<(&mut [u8], bool)> = coefficients
         .chunks_exact_mut(used.len())
         .enumerate()
         .map(|(chunk, vector)| (vector, used.contains(&chunk)))
         .collect();
     reed_solomon.reconstruct(&mut vectors).expect("there are N non-empty input vectors");
-    factors
+    coefficients
 }

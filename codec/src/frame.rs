@@ -3,21 +3,21 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::{CellId, Digest, LARGEST_CELL_BYTES, cell_digest};
+use crate::{CellId, Digest, MAX_CELL_BYTES, cell_digest};
 
 /// Size of the frame header.
 pub const FRAME_HEADER_BYTES: usize = 32;
 
 const VERSION: u8 = 1;
-const LARGEST_FRAME_BYTES: usize = FRAME_HEADER_BYTES + LARGEST_CELL_BYTES as usize;
+const MAX_FRAME_BYTES: usize = FRAME_HEADER_BYTES + MAX_CELL_BYTES as usize;
 
-const VERSION_AT: usize = 0;
-const CHUNK_AT: usize = 1;
-const ZERO_AT: usize = 2;
-const CRC_AT: usize = 4;
-const SEGMENT_AT: usize = 8;
-const STRIPE_AT: usize = 24;
-const ROW_AT: usize = 28;
+const VERSION_OFFSET: usize = 0;
+const CHUNK_OFFSET: usize = 1;
+const RESERVED_OFFSET: usize = 2;
+const CRC_OFFSET: usize = 4;
+const SEGMENT_OFFSET: usize = 8;
+const STRIPE_OFFSET: usize = 24;
+const ROW_OFFSET: usize = 28;
 
 /// The parsed header of a cell frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum DamagedFrame {
         length: usize,
     },
     /// The payload exceeds the maximum cell size.
-    #[error("cell frame is too long: {length} bytes exceed the maximum of {LARGEST_FRAME_BYTES}")]
+    #[error("cell frame is too long: {length} bytes exceed the maximum of {MAX_FRAME_BYTES}")]
     TooLong {
         /// Length of the frame in bytes.
         length: usize,
@@ -86,19 +86,19 @@ pub struct WrongCell {
 /// Panics if the payload is empty or exceeds the maximum cell size.
 pub fn write_header(frame: &mut [u8], id: &CellId) -> u32 {
     assert!(
-        (FRAME_HEADER_BYTES + 1..=LARGEST_FRAME_BYTES).contains(&frame.len()),
-        "cell payload must be 1 to {LARGEST_CELL_BYTES} bytes long"
+        (FRAME_HEADER_BYTES + 1..=MAX_FRAME_BYTES).contains(&frame.len()),
+        "cell payload must be 1 to {MAX_CELL_BYTES} bytes long"
     );
     let (header, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
-    header[VERSION_AT] = VERSION;
-    header[CHUNK_AT] = id.chunk;
-    header[ZERO_AT..CRC_AT].fill(0);
-    header[CRC_AT..SEGMENT_AT].fill(0);
-    header[SEGMENT_AT..STRIPE_AT].copy_from_slice(&id.segment);
-    header[STRIPE_AT..ROW_AT].copy_from_slice(&id.stripe.to_be_bytes());
-    header[ROW_AT..].copy_from_slice(&id.row.to_be_bytes());
+    header[VERSION_OFFSET] = VERSION;
+    header[CHUNK_OFFSET] = id.chunk;
+    header[RESERVED_OFFSET..CRC_OFFSET].fill(0);
+    header[CRC_OFFSET..SEGMENT_OFFSET].fill(0);
+    header[SEGMENT_OFFSET..STRIPE_OFFSET].copy_from_slice(&id.segment);
+    header[STRIPE_OFFSET..ROW_OFFSET].copy_from_slice(&id.stripe.to_be_bytes());
+    header[ROW_OFFSET..].copy_from_slice(&id.row.to_be_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(header), payload);
-    header[CRC_AT..SEGMENT_AT].copy_from_slice(&crc.to_be_bytes());
+    header[CRC_OFFSET..SEGMENT_OFFSET].copy_from_slice(&crc.to_be_bytes());
     crc
 }
 
@@ -110,23 +110,23 @@ impl FrameHeader {
             .split_first_chunk::<FRAME_HEADER_BYTES>()
             .filter(|(_, payload)| !payload.is_empty())
             .ok_or(DamagedFrame::TooShort { length })?;
-        if length > LARGEST_FRAME_BYTES {
+        if length > MAX_FRAME_BYTES {
             return Err(DamagedFrame::TooLong { length });
         }
-        if header[VERSION_AT] != VERSION {
-            return Err(DamagedFrame::UnknownVersion { version: header[VERSION_AT] });
+        if header[VERSION_OFFSET] != VERSION {
+            return Err(DamagedFrame::UnknownVersion { version: header[VERSION_OFFSET] });
         }
-        let reserved = u16::from_be_bytes(field(header, ZERO_AT));
+        let reserved = u16::from_be_bytes(field(header, RESERVED_OFFSET));
         if reserved != 0 {
             return Err(DamagedFrame::ReservedInUse { reserved });
         }
         let id = CellId {
-            segment: field(header, SEGMENT_AT),
-            stripe: u32::from_be_bytes(field(header, STRIPE_AT)),
-            row: u32::from_be_bytes(field(header, ROW_AT)),
-            chunk: header[CHUNK_AT],
+            segment: field(header, SEGMENT_OFFSET),
+            stripe: u32::from_be_bytes(field(header, STRIPE_OFFSET)),
+            row: u32::from_be_bytes(field(header, ROW_OFFSET)),
+            chunk: header[CHUNK_OFFSET],
         };
-        Ok(Self { id, crc: u32::from_be_bytes(field(header, CRC_AT)) })
+        Ok(Self { id, crc: u32::from_be_bytes(field(header, CRC_OFFSET)) })
     }
 
     /// Fails with [`WrongCell`] unless the header names the cell `expected`.
@@ -180,7 +180,8 @@ impl Frame {
 
     /// Returns this cell's contribution to the digest of its chunk.
     pub fn digest(&self) -> Digest {
-        let payload_len = u32::try_from(self.payload_len()).expect("the payload length was checked against the maximum cell size");
+        let payload_len =
+            u32::try_from(self.payload_len()).expect("the payload length was checked against the maximum cell size");
         cell_digest(&self.header.id, payload_len, self.header.crc)
     }
 
@@ -204,7 +205,7 @@ impl Frame {
 fn checksum(frame: &[u8]) -> u32 {
     let (header, payload) = frame.split_first_chunk::<FRAME_HEADER_BYTES>().expect("a frame has a header");
     let mut header = *header;
-    header[CRC_AT..SEGMENT_AT].fill(0);
+    header[CRC_OFFSET..SEGMENT_OFFSET].fill(0);
     crc32c::crc32c_append(crc32c::crc32c(&header), payload)
 }
 

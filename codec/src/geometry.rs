@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::Layout;
 
 /// Upper bound on any length, so that an offset plus a length cannot overflow 64 bits.
-const LARGEST_LENGTH_BYTES: u64 = u64::MAX / 2;
+const MAX_LENGTH_BYTES: u64 = u64::MAX / 2;
 
 /// The position of a row: its stripe and its index within that stripe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,7 +40,7 @@ impl Layout {
     /// Returns the maximum length of a segment or blob: 2^32 full stripes, capped at `u64::MAX / 2` bytes.
     pub fn largest_length_bytes(&self) -> u64 {
         let rows = (u64::from(u32::MAX) + 1).saturating_mul(u64::from(self.rows_per_stripe()));
-        rows.saturating_mul(self.row_size_u64()).min(LARGEST_LENGTH_BYTES)
+        rows.saturating_mul(self.row_size_u64()).min(MAX_LENGTH_BYTES)
     }
 
     /// Returns the number of rows needed for `length` user bytes.
@@ -51,7 +51,7 @@ impl Layout {
     /// Returns the number of user bytes in row `row` of a segment of `length` bytes, or 0 past the last row.
     pub fn row_length(&self, length: u64, row: u64) -> usize {
         let start = row.saturating_mul(self.row_size_u64());
-        narrow(length.saturating_sub(start).min(self.row_size_u64()))
+        to_usize(length.saturating_sub(start).min(self.row_size_u64()))
     }
 
     /// Converts a row index into a stripe and a row within that stripe.
@@ -96,7 +96,7 @@ impl Layout {
             return ChunkSize::default();
         }
         let full_rows = length / self.row_size_u64();
-        let last = self.cell_length(narrow(length % self.row_size_u64()), chunk) as u64;
+        let last = self.cell_length(to_usize(length % self.row_size_u64()), chunk) as u64;
         ChunkSize {
             cells: full_rows + u64::from(last > 0),
             length_bytes: full_rows * self.cell_size_bytes() as u64 + last,
@@ -120,14 +120,14 @@ impl Iterator for Pieces {
 
     fn next(&mut self) -> Option<Piece> {
         let left = self.end.checked_sub(self.next).filter(|left| *left > 0)?;
-        let in_row = narrow(self.next % self.layout.row_size_u64());
+        let in_row = to_usize(self.next % self.layout.row_size_u64());
         let cell_size = self.layout.cell_size_bytes();
         let start = in_row % cell_size;
         let taken = left.min((cell_size - start) as u64);
         let piece = Piece {
             row: self.next / self.layout.row_size_u64(),
             chunk: in_row / cell_size,
-            within: start..start + narrow(taken),
+            within: start..start + to_usize(taken),
         };
         self.next += taken;
         Some(piece)
@@ -135,6 +135,6 @@ impl Iterator for Pieces {
 }
 
 /// Converts a byte count within one row to `usize`.
-fn narrow(bytes_in_row: u64) -> usize {
+fn to_usize(bytes_in_row: u64) -> usize {
     usize::try_from(bytes_in_row).expect("a row is at most 255 cells of 4 MiB")
 }

@@ -4,13 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Maximum number of data plus code chunks. A chunk index fits in one byte, and index 255 is never used.
-pub const MOST_CHUNKS: u32 = 255;
+pub const MAX_CHUNKS: u32 = 255;
 /// Minimum cell size.
-pub const SMALLEST_CELL_BYTES: u32 = 4 << 10;
+pub const MIN_CELL_BYTES: u32 = 4 << 10;
 /// Maximum cell size.
-pub const LARGEST_CELL_BYTES: u32 = 4 << 20;
+pub const MAX_CELL_BYTES: u32 = 4 << 20;
 /// Every cell size is a multiple of this, so that cells start on cache lines.
-const CELL_MULTIPLE_BYTES: u32 = 64;
+const CELL_ALIGNMENT_BYTES: u32 = 64;
 
 const DEFAULT_CELL_SIZE_BYTES: u32 = 64 << 10;
 const DEFAULT_STRIPE_SIZE_BYTES: u64 = 64 << 20;
@@ -30,8 +30,8 @@ pub enum InvalidLayout {
     /// The number of data chunks is 0.
     #[error("the number of data chunks must be at least 1")]
     NoDataChunk,
-    /// The total number of chunks exceeds [`MOST_CHUNKS`].
-    #[error("{data}+{code} has too many chunks; the maximum is {MOST_CHUNKS} in total")]
+    /// The total number of chunks exceeds [`MAX_CHUNKS`].
+    #[error("{data}+{code} has too many chunks; the maximum is {MAX_CHUNKS} in total")]
     TooManyChunks {
         /// The requested number of data chunks.
         data: u32,
@@ -40,8 +40,8 @@ pub enum InvalidLayout {
     },
     /// The cell size is out of range or not a multiple of 64.
     #[error(
-        "cell size {cell_size_bytes} is not allowed; use a multiple of {CELL_MULTIPLE_BYTES} from \
-         {SMALLEST_CELL_BYTES} to {LARGEST_CELL_BYTES} bytes"
+        "cell size {cell_size_bytes} is not allowed; use a multiple of {CELL_ALIGNMENT_BYTES} from \
+         {MIN_CELL_BYTES} to {MAX_CELL_BYTES} bytes"
     )]
     CellSize {
         /// The requested cell size.
@@ -56,7 +56,9 @@ pub enum InvalidLayout {
         row_size_bytes: u64,
     },
     /// The number of rows per stripe does not fit in 32 bits.
-    #[error("stripe size {stripe_size_bytes} is too large; it must hold at most 2^32 - 1 rows of {row_size_bytes} bytes")]
+    #[error(
+        "stripe size {stripe_size_bytes} is too large; it must hold at most 2^32 - 1 rows of {row_size_bytes} bytes"
+    )]
     StripeTooLarge {
         /// The requested stripe size.
         stripe_size_bytes: u64,
@@ -85,11 +87,11 @@ impl Layout {
         if data == 0 {
             return Err(InvalidLayout::NoDataChunk);
         }
-        if data.checked_add(code).is_none_or(|chunks| chunks > MOST_CHUNKS) {
+        if data.checked_add(code).is_none_or(|chunks| chunks > MAX_CHUNKS) {
             return Err(InvalidLayout::TooManyChunks { data, code });
         }
-        if !(SMALLEST_CELL_BYTES..=LARGEST_CELL_BYTES).contains(&cell_size_bytes)
-            || !cell_size_bytes.is_multiple_of(CELL_MULTIPLE_BYTES)
+        if !(MIN_CELL_BYTES..=MAX_CELL_BYTES).contains(&cell_size_bytes)
+            || !cell_size_bytes.is_multiple_of(CELL_ALIGNMENT_BYTES)
         {
             return Err(InvalidLayout::CellSize { cell_size_bytes });
         }

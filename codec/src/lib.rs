@@ -16,4 +16,4 @@ pub use decoder::TooFewCells;
 pub use digest::{Digest, cell_digest, row_digest};
 pub use frame::{DamagedFrame, FRAME_HEADER_BYTES, Frame, FrameHeader, WrongCell, write_header};
 pub use geometry::{ChunkSize, Piece, RowPosition};
-pub use layout::{InvalidLayout, LARGEST_CELL_BYTES, Layout, MOST_CHUNKS, SMALLEST_CELL_BYTES};
+pub use layout::{InvalidLayout, Layout, MAX_CELL_BYTES, MAX_CHUNKS, MIN_CELL_BYTES};

@@ -7,7 +7,7 @@ use proptest::{collection, prop_assert_eq, proptest};
 const ID: CellId = CellId { segment: [7; 16], stripe: 1, row: 2, chunk: 3 };
 
 /// Adds two numbers modulo 2^256 byte by byte, as a reference implementation.
-fn sum_on_paper(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
+fn reference_sum(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
     let mut carry = 0;
     std::array::from_fn(|index| {
         let [low, high] = (u16::from(left[index]) + u16::from(right[index]) + carry).to_le_bytes();
@@ -32,12 +32,12 @@ fn digests() -> impl Strategy<Value = Digest> {
 
 proptest! {
     #[test]
-    fn adding_is_the_sum_on_paper(left in digests(), right in digests()) {
-        prop_assert_eq!(sum(&[left, right]), Digest::from_bytes(sum_on_paper(left.as_bytes(), right.as_bytes())));
+    fn add_matches_reference_sum(left in digests(), right in digests()) {
+        prop_assert_eq!(sum(&[left, right]), Digest::from_bytes(reference_sum(left.as_bytes(), right.as_bytes())));
     }
 
     #[test]
-    fn removing_undoes_adding(left in digests(), right in digests()) {
+    fn remove_undoes_add(left in digests(), right in digests()) {
         let mut total = sum(&[left, right]);
         total.remove(&left);
         prop_assert_eq!(total, right);
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_does_not_matter(
+    fn sum_is_order_independent(
         (digests, shuffled) in collection::vec(digests(), 0..20).prop_flat_map(|list| (Just(list.clone()), Just(list).prop_shuffle()))
     ) {
         prop_assert_eq!(sum(&digests), sum(&shuffled));
@@ -67,7 +67,7 @@ fn carries_and_borrows_pass_through_every_limb() {
 }
 
 #[test]
-fn a_cell_digest_depends_on_every_part_of_the_cell() {
+fn cell_digest_depends_on_every_field() {
     let mut segment = ID.segment;
     segment[15] ^= 1;
     let all = [
@@ -86,7 +86,7 @@ fn a_cell_digest_depends_on_every_part_of_the_cell() {
 }
 
 #[test]
-fn swapped_rows_give_another_blob_digest() {
+fn swapping_rows_changes_blob_digest() {
     let in_order = sum(&[row_digest(0, b"first"), row_digest(1, b"second")]);
     let swapped = sum(&[row_digest(1, b"first"), row_digest(0, b"second")]);
     assert_ne!(in_order, swapped);
@@ -95,7 +95,7 @@ fn swapped_rows_give_another_blob_digest() {
 
 /// Digests are stored permanently, so their computation must never change.
 #[test]
-fn digests_of_known_members_are_the_known_ones() {
+fn digests_match_known_values() {
     assert_eq!(
         cell_digest(&ID, 100, 5).to_string(),
         "2aafc74bf6e73cb5bb3186ddb816484ea5dd4f1d4f2089e5f0279944bcadd0a3"

@@ -16,7 +16,7 @@ struct Row {
 impl Row {
     fn encoded(coder: &Coder, length: usize, seed: u64) -> Self {
         let layout = coder.layout();
-        let user_bytes = noise(length, seed);
+        let user_bytes = random_bytes(length, seed);
         let data: Vec<&[u8]> = user_bytes.chunks(layout.cell_size_bytes()).collect();
         let longest = data.first().map_or(0, |cell| cell.len());
         let mut code = vec![vec![0xA5; longest]; layout.code()];
@@ -41,7 +41,7 @@ impl Row {
 }
 
 /// Generates pseudo-random bytes with a xorshift generator.
-fn noise(length: usize, seed: u64) -> Vec<u8> {
+fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let mut next = || {
         state ^= state << 13;
@@ -112,24 +112,24 @@ fn assert_every_pattern_survives(data: u32, code: u32) {
 }
 
 #[test]
-fn every_loss_of_two_cells_of_4_plus_2_is_decoded() {
+fn layout_4_2_survives_any_two_losses() {
     assert_every_pattern_survives(4, 2);
 }
 
 #[test]
-fn every_loss_of_three_cells_of_6_plus_3_is_decoded() {
+fn layout_6_3_survives_any_three_losses() {
     assert_every_pattern_survives(6, 3);
 }
 
 #[test]
-fn every_loss_that_other_layouts_allow_is_decoded() {
+fn other_layouts_survive_up_to_m_losses() {
     for (data, code) in [(1, 2), (2, 1), (10, 4), (4, 0), (1, 0), (3, 5)] {
         assert_every_pattern_survives(data, code);
     }
 }
 
 #[test]
-fn cells_of_several_coding_slices_are_decoded() {
+fn decodes_cells_spanning_several_slices() {
     const SLICE_BYTES: usize = 32 << 10;
     let patterns = patterns(6, 2);
     for cell_bytes in [SLICE_BYTES - 64, SLICE_BYTES, SLICE_BYTES + 64, 2 * SLICE_BYTES + 64] {
@@ -148,7 +148,7 @@ fn cells_of_several_coding_slices_are_decoded() {
 }
 
 #[test]
-fn code_cells_are_those_of_the_row_filled_up_with_zeros() {
+fn short_row_encodes_like_zero_padded_row() {
     for (data, code) in [(4, 2), (6, 3), (1, 2), (10, 4)] {
         let coder = coder(data, code, CELL_BYTES);
         let plain = ReedSolomon::new(coder.layout().data(), coder.layout().code()).expect("a code");
@@ -166,7 +166,7 @@ fn code_cells_are_those_of_the_row_filled_up_with_zeros() {
 
 /// Stored data depends on the coding matrix, so the matrix must never change.
 #[test]
-fn the_code_of_4_plus_2_is_the_systematic_vandermonde_one() {
+fn layout_4_2_uses_systematic_vandermonde_matrix() {
     let coder = coder(4, 2, CELL_BYTES);
     let data: [[u8; 4]; 4] = [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]];
     let mut code = [[0; 4]; 2];
@@ -176,7 +176,7 @@ fn the_code_of_4_plus_2_is_the_systematic_vandermonde_one() {
 }
 
 #[test]
-fn one_data_chunk_is_replication() {
+fn single_data_chunk_is_replicated() {
     let coder = coder(1, 2, CELL_BYTES);
     let row = Row::encoded(&coder, 1000, 1);
     assert_eq!(row.cells[1], row.cells[0]);
@@ -184,7 +184,7 @@ fn one_data_chunk_is_replication() {
 }
 
 #[test]
-fn a_blob_of_one_cell_is_decoded_from_one_code_cell() {
+fn single_cell_blob_decodes_from_one_code_cell() {
     let coder = coder(4, 2, CELL_BYTES);
     let row = Row::encoded(&coder, 77, 1);
     for chunk in [4, 5] {
@@ -194,16 +194,18 @@ fn a_blob_of_one_cell_is_decoded_from_one_code_cell() {
 }
 
 #[test]
-fn wanted_cells_come_in_the_order_asked_for_had_lost_and_absent_ones_alike() {
+fn reconstruct_returns_cells_in_requested_order() {
     let coder = coder(4, 2, CELL_BYTES);
     let row = Row::encoded(&coder, 2 * CELL_BYTES, 1);
     let want = [5, 3, 0, 1, 0];
-    let found = coder.reconstruct(row.length, &row.without(&[0, 5]), &want).expect("one data cell and one code cell are enough");
+    let found = coder
+        .reconstruct(row.length, &row.without(&[0, 5]), &want)
+        .expect("one data cell and one code cell are enough");
     assert_eq!(found, want.map(|chunk| row.cells[chunk].clone()));
 }
 
 #[test]
-fn one_loss_more_than_code_chunks_is_refused() {
+fn reconstruct_fails_with_more_than_m_losses() {
     for (data, code) in [(4, 2), (6, 3), (1, 2), (4, 0), (1, 0)] {
         let coder = coder(data, code, CELL_BYTES);
         let row = Row::encoded(&coder, coder.layout().row_size_bytes(), 1);
@@ -215,7 +217,7 @@ fn one_loss_more_than_code_chunks_is_refused() {
 }
 
 #[test]
-fn cells_that_do_not_fit_the_row_count_as_lost() {
+fn invalid_cells_are_treated_as_lost() {
     let coder = coder(4, 2, CELL_BYTES);
     let row = Row::encoded(&coder, 4 * CELL_BYTES - 1, 1);
     let cell = |chunk: usize| (chunk, row.cells[chunk].as_slice());
@@ -231,7 +233,7 @@ fn cells_that_do_not_fit_the_row_count_as_lost() {
 }
 
 #[test]
-fn an_empty_row_needs_no_cell() {
+fn empty_row_needs_no_cells() {
     let coder = coder(4, 2, CELL_BYTES);
     coder.encode(&[], &mut [&mut [], &mut []]);
     assert_eq!(coder.reconstruct(0, &[], &[0, 5]), Ok(vec![Vec::new(), Vec::new()]));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_codec::{
-    CellId, DamagedFrame, FRAME_HEADER_BYTES, Frame, LARGEST_CELL_BYTES, WrongCell, cell_digest, write_header,
+    CellId, DamagedFrame, FRAME_HEADER_BYTES, Frame, MAX_CELL_BYTES, WrongCell, cell_digest, write_header,
 };
 use proptest::prelude::{Strategy, any};
 use proptest::{collection, prop_assert, prop_assert_eq, proptest};
@@ -15,24 +15,24 @@ const ID: CellId = CellId {
 };
 
 /// Computes CRC32C bit by bit, as a reference implementation.
-fn crc_by_definition(bytes: &[u8]) -> u32 {
+fn reference_crc(bytes: &[u8]) -> u32 {
     let shifted = |crc: u32| if crc & 1 == 1 { (crc >> 1) ^ 0x82F6_3B78 } else { crc >> 1 };
     !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), |crc, _| shifted(crc)))
 }
 
 /// Builds the frame for `ID` and `payload` field by field.
-fn frame_by_definition(payload: &[u8]) -> Vec<u8> {
+fn reference_frame(payload: &[u8]) -> Vec<u8> {
     let mut frame = vec![1, 5, 0, 0, 0, 0, 0, 0];
     frame.extend(0xA0..=0xAF);
     frame.extend([0x01, 0x02, 0x03, 0x04, 0x11, 0x12, 0x13, 0x14]);
     frame.extend(payload);
-    restore_crc(&mut frame);
+    update_crc(&mut frame);
     frame
 }
 
-fn restore_crc(frame: &mut [u8]) {
+fn update_crc(frame: &mut [u8]) {
     frame[4..8].fill(0);
-    let crc = crc_by_definition(frame);
+    let crc = reference_crc(frame);
     frame[4..8].copy_from_slice(&crc.to_be_bytes());
 }
 
@@ -42,8 +42,8 @@ fn ids() -> impl Strategy<Value = CellId> {
 }
 
 #[test]
-fn a_frame_has_exactly_the_documented_bytes() {
-    let expected = frame_by_definition(b"payload");
+fn frame_matches_documented_format() {
+    let expected = reference_frame(b"payload");
     let frame = Frame::from_payload(&ID, b"payload");
     assert_eq!(frame.bytes(), expected.as_slice());
     let mut in_place = [&[0xFF; FRAME_HEADER_BYTES], b"payload".as_slice()].concat();
@@ -52,8 +52,8 @@ fn a_frame_has_exactly_the_documented_bytes() {
 }
 
 #[test]
-fn a_parsed_frame_shares_the_memory_it_came_in() {
-    let bytes = Bytes::from(frame_by_definition(b"payload"));
+fn parse_does_not_copy() {
+    let bytes = Bytes::from(reference_frame(b"payload"));
     let frame = Frame::parse(bytes.clone()).unwrap();
     assert_eq!(frame.payload().as_ptr(), bytes[FRAME_HEADER_BYTES..].as_ptr());
     assert_eq!(frame.payload_len(), 7);
@@ -62,8 +62,8 @@ fn a_parsed_frame_shares_the_memory_it_came_in() {
 }
 
 #[test]
-fn every_flipped_bit_is_found() {
-    let sound = frame_by_definition(b"a payload of some bytes");
+fn every_bit_flip_is_detected() {
+    let sound = reference_frame(b"a payload of some bytes");
     for byte in 0..sound.len() {
         for bit in 0..8 {
             let mut flipped = sound.clone();
@@ -80,11 +80,11 @@ fn every_flipped_bit_is_found() {
 
 /// The checksum is recomputed, so that the altered field is the cause of the error.
 #[test]
-fn unknown_versions_and_reserved_bytes_in_use_are_refused() {
+fn parse_rejects_unknown_version_and_reserved_bytes() {
     let altered = |at: usize, value: u8| {
-        let mut frame = frame_by_definition(b"payload");
+        let mut frame = reference_frame(b"payload");
         frame[at] = value;
-        restore_crc(&mut frame);
+        update_crc(&mut frame);
         Frame::parse(Bytes::from(frame)).map(|frame| frame.id())
     };
     assert_eq!(altered(0, 0), Err(DamagedFrame::UnknownVersion { version: 0 }));
@@ -95,8 +95,8 @@ fn unknown_versions_and_reserved_bytes_in_use_are_refused() {
 }
 
 #[test]
-fn frames_cut_short_or_run_on_are_refused() {
-    let sound = Bytes::from(frame_by_definition(b"payload"));
+fn parse_rejects_truncated_and_extended_frames() {
+    let sound = Bytes::from(reference_frame(b"payload"));
     for length in 0..=FRAME_HEADER_BYTES {
         assert_eq!(Frame::parse(sound.slice(..length)), Err(DamagedFrame::TooShort { length }));
     }
@@ -108,8 +108,8 @@ fn frames_cut_short_or_run_on_are_refused() {
 }
 
 #[test]
-fn the_largest_cell_has_a_frame_and_one_byte_more_has_none() {
-    let largest = Frame::from_payload(&ID, &vec![7; LARGEST_CELL_BYTES as usize]);
+fn parse_enforces_max_cell_size() {
+    let largest = Frame::from_payload(&ID, &vec![7; MAX_CELL_BYTES as usize]);
     assert_eq!(Frame::parse(largest.bytes().clone()).as_ref(), Ok(&largest));
     let mut longer = largest.bytes().to_vec();
     longer.push(0);
@@ -119,12 +119,12 @@ fn the_largest_cell_has_a_frame_and_one_byte_more_has_none() {
 
 #[test]
 #[should_panic(expected = "cell payload must be 1 to")]
-fn a_cell_without_bytes_gets_no_header() {
+fn write_header_panics_on_empty_payload() {
     write_header(&mut [0; FRAME_HEADER_BYTES], &ID);
 }
 
 #[test]
-fn a_cell_that_was_not_asked_for_is_refused() {
+fn check_id_rejects_other_cells() {
     let frame = Frame::from_payload(&ID, b"payload");
     assert_eq!(frame.check_id(&ID), Ok(()));
     let others = [
@@ -139,7 +139,7 @@ fn a_cell_that_was_not_asked_for_is_refused() {
 }
 
 #[test]
-fn a_cell_is_named_by_segment_stripe_row_and_chunk() {
+fn cell_id_displays_all_fields() {
     assert_eq!(ID.to_string(), "a0a1a2a3-a4a5-a6a7-a8a9-aaabacadaeaf:16909060:286397204/5");
 }
 
@@ -149,7 +149,7 @@ proptest! {
         let frame = Frame::parse(Frame::from_payload(&id, &payload).into_bytes())?;
         prop_assert_eq!(frame.id(), id);
         prop_assert_eq!(frame.payload(), payload);
-        prop_assert_eq!(frame.crc(), crc_by_definition(&{
+        prop_assert_eq!(frame.crc(), reference_crc(&{
             let mut bytes = frame.bytes().to_vec();
             bytes[4..8].fill(0);
             bytes
@@ -157,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_are_refused_and_never_a_panic(mut bytes in collection::vec(any::<u8>(), 0..200), plausible: bool) {
+    fn parse_rejects_random_bytes_without_panic(mut bytes in collection::vec(any::<u8>(), 0..200), plausible: bool) {
         if plausible && bytes.len() > 4 {
             bytes[..4].copy_from_slice(&[1, 0, 0, 0]);
         }

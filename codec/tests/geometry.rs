@@ -6,7 +6,7 @@ use proptest::{prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 /// The location of one user byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct ByteLocation {
     position: RowPosition,
     row: u64,
     chunk: usize,
@@ -14,8 +14,8 @@ struct Place {
 }
 
 /// Assigns a location to each of `length` bytes, one at a time.
-fn dealt(layout: &Layout, length: usize) -> Vec<Place> {
-    let mut place = Place { position: RowPosition { stripe: 0, row: 0 }, row: 0, chunk: 0, offset: 0 };
+fn model_locations(layout: &Layout, length: usize) -> Vec<ByteLocation> {
+    let mut place = ByteLocation { position: RowPosition { stripe: 0, row: 0 }, row: 0, chunk: 0, offset: 0 };
     let mut stripe_bytes_left = layout.stripe_size_bytes();
     let mut places = Vec::with_capacity(length);
     for _ in 0..length {
@@ -39,12 +39,12 @@ fn dealt(layout: &Layout, length: usize) -> Vec<Place> {
     places
 }
 
-fn count(places: &[Place], wanted: impl Fn(&Place) -> bool) -> usize {
+fn count(places: &[ByteLocation], wanted: impl Fn(&ByteLocation) -> bool) -> usize {
     places.iter().filter(|place| wanted(place)).count()
 }
 
 /// Returns the model's cell length for each chunk of a row. Code cells are as long as the longest data cell.
-fn dealt_cells(layout: &Layout, places: &[Place], row: u64) -> Vec<usize> {
+fn model_cell_lengths(layout: &Layout, places: &[ByteLocation], row: u64) -> Vec<usize> {
     let data = (0..layout.data()).map(|chunk| count(places, |place| place.row == row && place.chunk == chunk));
     let mut cells: Vec<usize> = data.collect();
     let longest = cells.iter().copied().max().unwrap_or(0);
@@ -79,15 +79,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn rows_and_cells_are_those_of_the_model((layout, length) in blobs()) {
-        let places = dealt(&layout, length);
+    fn rows_and_cells_match_model((layout, length) in blobs()) {
+        let places = model_locations(&layout, length);
         let rows = places.last().map_or(0, |place| place.row + 1);
         prop_assert_eq!(layout.row_count(length as u64), rows);
         let mut chunks = vec![ChunkSize::default(); layout.chunks()];
         for row in 0..=rows {
             let row_length = layout.row_length(length as u64, row);
             prop_assert_eq!(row_length, count(&places, |place| place.row == row));
-            let cells = dealt_cells(&layout, &places, row);
+            let cells = model_cell_lengths(&layout, &places, row);
             for (chunk, cell) in cells.iter().enumerate() {
                 prop_assert_eq!(layout.cell_length(row_length, chunk), *cell);
                 chunks[chunk].cells += u64::from(*cell > 0);
@@ -103,8 +103,8 @@ proptest! {
     }
 
     #[test]
-    fn positions_are_those_of_the_model((layout, length) in blobs()) {
-        for place in dealt(&layout, length).iter().step_by(layout.row_size_bytes()) {
+    fn positions_match_model((layout, length) in blobs()) {
+        for place in model_locations(&layout, length).iter().step_by(layout.row_size_bytes()) {
             prop_assert_eq!(layout.position(place.row), place.position);
             prop_assert_eq!(layout.row_at(place.position), Some(place.row));
         }
@@ -112,12 +112,12 @@ proptest! {
     }
 
     #[test]
-    fn pieces_are_the_bytes_of_the_model_in_order(
+    fn pieces_match_model(
         (layout, length, start, end) in blobs().prop_flat_map(|(layout, length)| {
             (Just(layout), Just(length), 0..=length + 2, 0..=length + 2)
         })
     ) {
-        let places = dealt(&layout, length);
+        let places = model_locations(&layout, length);
         let mut expected = places.iter().take(end).skip(start);
         for piece in layout.pieces(length as u64, start as u64..end as u64) {
             prop_assert!(!piece.within.is_empty());
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn pieces_never_cut_a_cell_that_is_wanted_whole((layout, length) in blobs()) {
+    fn full_range_yields_one_piece_per_cell((layout, length) in blobs()) {
         let pieces: Vec<_> = layout.pieces(length as u64, 0..u64::MAX).collect();
         for piece in &pieces {
             let row_length = layout.row_length(length as u64, piece.row);
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn the_largest_lengths_overflow_nothing(layout in any_layout(), below in any::<u64>(), length in any::<u64>()) {
+    fn max_lengths_do_not_overflow(layout in any_layout(), below in any::<u64>(), length in any::<u64>()) {
         let largest = layout.largest_length_bytes();
         prop_assert!(largest <= u64::MAX / 2);
         for length in [largest, largest - below % largest, length] {
@@ -175,7 +175,7 @@ fn any_layout() -> impl Strategy<Value = Layout> {
 }
 
 #[test]
-fn the_default_layout_is_a_valid_one() {
+fn default_layout_is_valid() {
     let layout = Layout::DEFAULT;
     let cell_bytes = u32::try_from(layout.cell_size_bytes()).unwrap();
     assert_eq!(Layout::new(4, 2, cell_bytes, layout.stripe_size_bytes()), Ok(layout));
@@ -184,7 +184,7 @@ fn the_default_layout_is_a_valid_one() {
 }
 
 #[test]
-fn a_row_whose_start_is_past_64_bits_is_empty() {
+fn row_beyond_u64_range_is_empty() {
     let layout = Layout::DEFAULT;
     let rows_in_64_bits = u64::MAX / layout.row_size_bytes() as u64 + 1;
     assert_eq!(layout.row_length(u64::MAX, rows_in_64_bits - 1), layout.row_size_bytes() - 1);
@@ -192,7 +192,7 @@ fn a_row_whose_start_is_past_64_bits_is_empty() {
 }
 
 #[test]
-fn numbers_that_are_no_layout_are_refused() {
+fn new_rejects_invalid_parameters() {
     use InvalidLayout::{CellSize, NoDataChunk, StripeTooLarge, StripeTooSmall, TooManyChunks};
     const KIB: u32 = 1 << 10;
     let small = |stripe_size_bytes| StripeTooSmall { stripe_size_bytes, row_size_bytes: 4 << 16 };
@@ -222,7 +222,7 @@ fn numbers_that_are_no_layout_are_refused() {
 }
 
 #[test]
-fn a_layout_is_read_from_the_text_it_is_written_as() {
+fn layout_round_trips_through_text() {
     for text in ["4+2", "1+0", "200+55"] {
         assert_eq!(text.parse::<Layout>().map(|layout| layout.to_string()), Ok(text.to_owned()));
     }
@@ -233,7 +233,7 @@ fn a_layout_is_read_from_the_text_it_is_written_as() {
 }
 
 #[test]
-fn other_texts_are_no_layout() {
+fn parse_rejects_malformed_layouts() {
     for text in
         ["", "4", "+", "4+", "+2", "4+2+1", "4 2", "1 4+2", "-4+2", "4+-2", "++2", "4++2", "4294967296+1", "a+b"]
     {

@@ -79,32 +79,32 @@ fn client(service: &Service) -> String {
         };
         format!(
             "pub async fn {function}(&mut self, request: {request}) -> Result<Response<{answer}>, Status> {{
-                self.calls.{kind}(Self::{constant}, request).await
+                self.client.{kind}(Self::{constant}, request).await
             }}\n"
         )
     });
     format!(
         "pub mod {module}_client {{
-            use crate::transport::{{Calls, Method, Route}};
+            use crate::transport::{{RpcClient, Method, Route}};
             use tonic::{{Response, Status}};
 
             /// Client for the `{name}` service.
             #[derive(Debug, Clone)]
             pub struct {name}Client {{
-                calls: Calls,
+                client: RpcClient,
             }}
 
             impl {name}Client {{
                 {constants}
 
                 pub fn new(route: impl Into<Route>) -> Self {{
-                    Self {{ calls: Calls::new(route.into()) }}
+                    Self {{ client: RpcClient::new(route.into()) }}
                 }}
 
                 /// Sets the maximum size of request and response messages.
                 #[must_use]
                 pub fn message_limit(self, limit_bytes: usize) -> Self {{
-                    Self {{ calls: self.calls.message_limit(limit_bytes) }}
+                    Self {{ client: self.client.message_limit(limit_bytes) }}
                 }}
 
                 {methods}
@@ -145,8 +145,8 @@ fn server(service: &Service) -> String {
         };
         format!(
             "\"{path}\" => {{
-                static METHOD: MeasuredMethod = MeasuredMethod::new(\"{name}\", \"{proto_name}\");
-                serving::{kind}(&METHOD, limit, request, move |request| {{
+                static METHOD: MethodMetrics = MethodMetrics::new(\"{name}\", \"{proto_name}\");
+                dispatch::{kind}(&METHOD, limit, request, move |request| {{
                     let service = Arc::clone(&service);
                     async move {{ service.{function}(request).await }}
                 }})
@@ -159,8 +159,8 @@ fn server(service: &Service) -> String {
             use std::sync::Arc;
             use std::task::{{Context, Poll}};
 
-            use crate::transport::MeasuredMethod;
-            use crate::transport::serving::{{self, ResponseFuture}};
+            use crate::transport::MethodMetrics;
+            use crate::transport::dispatch::{{self, ResponseFuture}};
             use tonic::body::Body;
             use tonic::codegen::http;
             use tonic::{{Request, Response, Status}};
@@ -213,7 +213,7 @@ fn server(service: &Service) -> String {
                     let (service, limit) = (Arc::clone(&self.service), self.limit_bytes);
                     match request.uri().path() {{
                         {arms}
-                        _ => serving::unknown(&request),
+                        _ => dispatch::unknown(&request),
                     }}
                 }}
             }}

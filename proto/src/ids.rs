@@ -144,14 +144,14 @@ mod tests {
     use super::{InvalidId, SegmentId};
 
     #[test]
-    fn an_id_survives_the_wire() {
+    fn id_round_trips() {
         let id = SegmentId::generate();
         assert_eq!(SegmentId::from_wire(&id.to_wire()), Ok(id));
         assert_eq!(id.to_string().parse::<SegmentId>().unwrap(), id);
     }
 
     #[test]
-    fn an_id_of_the_wrong_length_is_refused() {
+    fn id_with_wrong_length_is_rejected() {
         assert_eq!(SegmentId::from_wire(&[0; 15]), Err(InvalidId { what: "segment", length: 15 }));
         assert_eq!(SegmentId::from_wire_opt(&[]), Ok(None));
         assert!(SegmentId::from_wire_opt(&[1]).is_err());

@@ -1,5 +1,6 @@
 //! Cairn's gRPC protocol: generated messages and services, typed ids and records, errors, transport and TLS.
 
+mod dial;
 pub mod ids;
 mod rate_limit;
 pub mod records;

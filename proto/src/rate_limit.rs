@@ -35,7 +35,7 @@ impl RateLimit {
 
     /// Returns the time at which the last caller of [`Self::spend`] may continue. It can be in the past.
     pub fn busy_until(&self) -> Instant {
-        self.0.lock().paid_by()
+        self.0.lock().ready_at()
     }
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::RateLimit;
 
     #[tokio::test(start_paused = true)]
-    async fn all_who_work_at_once_share_the_rate() {
+    async fn concurrent_tasks_share_the_rate() {
         let limit = Arc::new(RateLimit::new(1_000_000));
         let start = Instant::now();
         let workers = (0..4).map(|_| {

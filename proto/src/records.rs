@@ -2,7 +2,7 @@
 
 mod blob;
 mod change_time;
-mod kept_contents;
+mod inline_data;
 mod key;
 mod key_change;
 mod layout;
@@ -13,7 +13,7 @@ mod stamped_entry;
 
 pub use blob::{Blob, BlobState, EXTENTS_LIMIT, Extent};
 pub use change_time::ChangeTime;
-pub use kept_contents::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
+pub use inline_data::{INLINE_DATA_LIMIT_BYTES, InlineData};
 pub use key::{Attributes, InvalidKey, KEY_LIMIT_BYTES, Key, KeyEntry, literal_start};
 pub use key_change::{KeyChange, KeyEvent};
 pub use layout::{checked_layout, wire_layout};
@@ -24,6 +24,14 @@ pub use stamped_entry::StampedEntry;
 
 use crate::Refusal;
 
+/// The former name of [`InlineData`].
+#[deprecated(note = "renamed to `InlineData`")]
+pub type KeptContents = InlineData;
+
+/// The former name of [`INLINE_DATA_LIMIT_BYTES`].
+#[deprecated(note = "renamed to `INLINE_DATA_LIMIT_BYTES`")]
+pub const KEPT_CONTENTS_LIMIT_BYTES: usize = INLINE_DATA_LIMIT_BYTES;
+
 /// Returns the error for a missing required field.
 pub(crate) fn missing(field: &str) -> Refusal {
     Refusal::InvalidRequest { why: format!("missing field: {field}") }
@@ -31,5 +39,7 @@ pub(crate) fn missing(field: &str) -> Refusal {
 
 /// Converts a digest field to an array. Fails unless it has exactly 32 bytes.
 pub(crate) fn digest(field: &str, bytes: &[u8]) -> Result<[u8; 32], Refusal> {
-    bytes.try_into().map_err(|_| Refusal::InvalidRequest { why: format!("{field} must be 32 bytes long, got {}", bytes.len()) })
+    bytes
+        .try_into()
+        .map_err(|_| Refusal::InvalidRequest { why: format!("{field} must be 32 bytes long, got {}", bytes.len()) })
 }

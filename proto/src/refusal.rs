@@ -15,7 +15,7 @@ const DOMAIN: &str = "cairn";
 /// headers, and a peer closes the connection if those exceed 16 KiB.
 const FIELD_LIMIT_BYTES: usize = 2048;
 /// Suffix of a truncated field.
-const CUT_MARK: &str = "…";
+const TRUNCATION_MARK: &str = "…";
 
 /// Reasons why a node is temporarily unavailable for placement. [`Refusal::TooFewNodes`] lists them in parentheses
 /// after the node's name, and clients match the exact text.
@@ -76,8 +76,8 @@ macro_rules! refusals {
                 match self { $(Self::$variant { .. } => Code::$code,)* }
             }
 
-            fn cut(self) -> Self {
-                match self { $(Self::$variant $({ $($field),+ })? => Self::$variant $({ $($field: cut($field)),+ })?,)* }
+            fn truncate_fields(self) -> Self {
+                match self { $(Self::$variant $({ $($field),+ })? => Self::$variant $({ $($field: truncate_field($field)),+ })?,)* }
             }
 
             fn metadata(&self) -> HashMap<String, String> {
@@ -112,19 +112,23 @@ refusals! {
     /// The sender is permanently excluded from the master group: it was removed, or its id belongs to another disk.
     NotMember(why) = "NOT_MEMBER", FailedPrecondition, "not a member of the master group: {why}";
     /// The request is addressed to another disk that has, or had, this master's id.
-    WrongDisk(disk) = "WRONG_DISK", FailedPrecondition, "the request is addressed to master disk {disk}, but this master has a different disk";
+    WrongDisk(disk) = "WRONG_DISK", FailedPrecondition,
+        "the request is addressed to master disk {disk}, but this master has a different disk";
     /// The requested change to the master group is not allowed.
     GroupRefused(why) = "GROUP_REFUSED", FailedPrecondition, "{why}";
     /// The service is starting or temporarily unable to serve. The caller should retry soon.
     NotReady(why) = "NOT_READY", Unavailable, "not ready: {why}";
     /// The peer belongs to another cluster.
-    ForeignCluster(ours, theirs) = "FOREIGN_CLUSTER", PermissionDenied, "cluster mismatch: the sender belongs to cluster {theirs}, but the receiver belongs to {ours}; check the configured addresses";
+    ForeignCluster(ours, theirs) = "FOREIGN_CLUSTER", PermissionDenied,
+        "cluster mismatch: the sender belongs to cluster {theirs}, but the receiver belongs to {ours}; check the \
+         configured addresses";
     /// The sender has no credentials, or its access key is not valid.
     NotAuthenticated(why) = "NOT_AUTHENTICATED", Unauthenticated, "{why}";
     /// The sender lacks the rights for the request.
     AccessDenied(why) = "ACCESS_DENIED", PermissionDenied, "{why}";
     /// The read token for the segment is missing, invalid or expired.
-    TokenRefused(segment) = "TOKEN_REFUSED", PermissionDenied, "the read token for segment {segment} is missing or expired; look the blob up again";
+    TokenRefused(segment) = "TOKEN_REFUSED", PermissionDenied,
+        "the read token for segment {segment} is missing or expired; look the blob up again";
     /// The request is malformed.
     InvalidRequest(why) = "INVALID_REQUEST", InvalidArgument, "invalid request: {why}";
 
@@ -140,13 +144,16 @@ refusals! {
     /// The key no longer points at the blob that the client expected.
     KeyChanged(key) = "KEY_CHANGED", Aborted, "key {key:?} was changed by another client";
     /// Key changes up to log index `lost` are no longer retained. The watcher must list the keys again.
-    HistoryLost(lost) = "HISTORY_LOST", OutOfRange, "changes up to index {lost} are no longer retained; list the keys again and start a new watch";
+    HistoryLost(lost) = "HISTORY_LOST", OutOfRange,
+        "changes up to index {lost} are no longer retained; list the keys again and start a new watch";
     /// The master has reached its limit of concurrent watches.
-    TooManyWatchers(limit) = "TOO_MANY_WATCHERS", ResourceExhausted, "too many watches on this master (limit: {limit}); close a watch or retry later";
+    TooManyWatchers(limit) = "TOO_MANY_WATCHERS", ResourceExhausted,
+        "too many watches on this master (limit: {limit}); close a watch or retry later";
     /// The key is not valid.
     InvalidKey(why) = "INVALID_KEY", InvalidArgument, "invalid key: {why}";
     /// The value would exceed the size limit of the key-value service.
-    ValueTooLong(key, limit) = "VALUE_TOO_LONG", OutOfRange, "the value of {key:?} would exceed the limit of {limit} bytes";
+    ValueTooLong(key, limit) = "VALUE_TOO_LONG", OutOfRange,
+        "the value of {key:?} would exceed the limit of {limit} bytes";
     /// The blob does not exist or has been deleted.
     BlobNotFound(blob) = "BLOB_NOT_FOUND", NotFound, "blob {blob} not found";
     /// The layout is invalid.
@@ -161,11 +168,14 @@ refusals! {
     NoSpace(what) = "NO_SPACE", ResourceExhausted, "no space left: {what}";
 
     /// The command's epochs are lower than the highest that this node has seen.
-    StaleOrder(seen) = "STALE_ORDER", FailedPrecondition, "stale command: this node has received commands from a more recently elected master ({seen})";
+    StaleOrder(seen) = "STALE_ORDER", FailedPrecondition,
+        "stale command: this node has received commands from a more recently elected master ({seen})";
     /// The request is addressed to another incarnation of this node's data.
-    WrongIncarnation(current) = "WRONG_INCARNATION", FailedPrecondition, "the node's data was wiped or restored; its incarnation is now {current}";
+    WrongIncarnation(current) = "WRONG_INCARNATION", FailedPrecondition,
+        "the node's data was wiped or restored; its incarnation is now {current}";
     /// The node has restarted since the write began, and its unsealed cells are lost.
-    WrongBoot(current) = "WRONG_BOOT", FailedPrecondition, "the node restarted and lost its unsealed cells; its boot id is now {current}";
+    WrongBoot(current) = "WRONG_BOOT", FailedPrecondition,
+        "the node restarted and lost its unsealed cells; its boot id is now {current}";
     /// The session is not, or no longer, admitted on this node.
     NotAdmitted(session) = "NOT_ADMITTED", FailedPrecondition, "session {session} is not admitted on this node";
     /// The segment is sealed and accepts no more cells.
@@ -177,7 +187,8 @@ refusals! {
     /// A cell frame arrived damaged or with the wrong cell id.
     DamagedCell(why) = "DAMAGED_CELL", DataLoss, "damaged cell: {why}";
     /// The node does not have the requested chunk or cell.
-    ChunkNotFound(segment) = "CHUNK_NOT_FOUND", NotFound, "the requested chunk or cell of segment {segment} was not found on this node";
+    ChunkNotFound(segment) = "CHUNK_NOT_FOUND", NotFound,
+        "the requested chunk or cell of segment {segment} was not found on this node";
     /// The node's chunk differs from the one in the metadata.
     ChunkStale(segment) = "CHUNK_STALE", DataLoss, "this node's chunk of segment {segment} does not match the metadata";
     /// A chunk could not be rebuilt from the other chunks of its segment.
@@ -222,16 +233,16 @@ impl Refusal {
 
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
-        let refusal = refusal.cut();
+        let refusal = refusal.truncate_fields();
         let details = ErrorDetails::with_error_info(refusal.reason(), DOMAIN, refusal.metadata());
         Status::with_error_details(refusal.code(), refusal.to_string(), details)
     }
 }
 
-fn cut(mut field: String) -> String {
+fn truncate_field(mut field: String) -> String {
     if field.len() > FIELD_LIMIT_BYTES {
-        field.truncate(field.floor_char_boundary(FIELD_LIMIT_BYTES - CUT_MARK.len()));
-        field.push_str(CUT_MARK);
+        field.truncate(field.floor_char_boundary(FIELD_LIMIT_BYTES - TRUNCATION_MARK.len()));
+        field.push_str(TRUNCATION_MARK);
     }
     field
 }
@@ -248,7 +259,7 @@ mod tests {
     use tonic::Status;
 
     #[test]
-    fn every_refusal_survives_the_wire() {
+    fn every_refusal_round_trips() {
         for refusal in Refusal::one_of_each() {
             assert_eq!(Refusal::from_status(&Status::from(refusal.clone())), Some(refusal.clone()));
             assert_eq!(Refusal::from_details(refusal.clone().into_details()), Some(refusal));
@@ -256,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_refusal_is_cut_to_what_the_headers_of_an_answer_may_hold() {
+    fn long_refusal_is_truncated_to_fit_headers() {
         for missing in ["node-1 (dead), ".repeat(10_000), "ключ".repeat(10_000)] {
             let refusal = Refusal::TooFewNodes { needed: "5".into(), serving: "4".into(), missing: missing.clone() };
             let status = Status::from(refusal);
@@ -272,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn only_late_nodes_are_worth_waiting_for() {
+    fn waits_only_for_temporarily_unavailable_nodes() {
         let refusal =
             |missing: &str| Refusal::TooFewNodes { needed: "5".into(), serving: "4".into(), missing: missing.into() };
         assert!(refusal("node-1 (dead), node-2 (not answering)").waits_for_late_nodes());
@@ -282,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_status_is_a_transport_failure() {
+    fn status_without_details_is_transport_failure() {
         assert!(matches!(WireRefusal::from(Status::unavailable("gone")), WireRefusal::Transport(_)));
     }
 }

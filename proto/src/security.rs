@@ -4,16 +4,18 @@
 //! its private key. The certificate names the holder's role instead of a host, so hosts can change address. Connections
 //! use mutual TLS 1.3.
 
+mod acceptor;
 mod access_key;
 mod authority;
 mod authority_certificate;
+mod authority_error;
 mod caller;
 mod credentials;
 mod credentials_file;
 mod current_tls;
-mod door;
 mod grants;
 mod needs;
+mod peeked_stream;
 mod peer;
 mod pem_file;
 mod pem_sections;
@@ -22,19 +24,19 @@ mod redaction;
 mod refusal_log;
 mod rejection;
 mod requester;
-mod rewound;
 mod secured_connector;
 mod segment_tokens;
 mod tls;
 
-pub use authority::{Authority, AuthorityError};
+pub use acceptor::Acceptor;
+pub use authority::Authority;
 pub use authority_certificate::AuthorityCertificate;
+pub use authority_error::AuthorityError;
 pub use caller::{Caller, Guard};
 pub use credentials::{Credentials, CredentialsError};
 pub use credentials_file::CredentialsFile;
-pub use door::Door;
 pub use grants::{Right, is_granted};
-pub(crate) use needs::Guarded;
+pub(crate) use needs::AuthorizedRequest;
 pub use needs::{Needs, Role};
 pub use peer::Peer;
 pub use pem_file::{SecretFileError, write_secret};
@@ -43,5 +45,9 @@ pub use redaction::redact;
 use refusal_log::RefusalLog;
 pub use rejection::Rejection;
 pub use requester::{AUDIT_TARGET, Requester};
-pub(crate) use requester::{RemoteAddress, clipped};
+pub(crate) use requester::{RemoteAddress, truncate_for_log};
 use secured_connector::SecuredConnector;
+
+/// The former name of [`Acceptor`].
+#[deprecated(note = "renamed to `Acceptor`")]
+pub type Door = Acceptor;

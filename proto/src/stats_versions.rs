@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_changes_is_told() {
+    fn changed_stats_are_sent_in_full() {
         let versions = StatsVersions::default();
         let known = versions.answer(0, full()).version;
         let moved = NodeInfo { address: "127.0.0.1:1".to_owned(), ..full().node.unwrap() };
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn another_process_knows_nothing_of_the_versions_of_this_one() {
+    fn versions_differ_between_processes() {
         let known = StatsVersions::default().answer(0, full()).version;
         assert!(!StatsVersions::default().answer(known, full()).unchanged);
     }

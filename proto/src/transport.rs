@@ -1,45 +1,52 @@
 //! The gRPC transport over HTTP/2: clients, servers, connection settings and failure detection.
 
-mod caller;
-mod calls;
-mod connector;
-mod dialler;
+mod body_sender;
 mod direct_channel;
+pub(crate) mod dispatch;
 mod endpoint;
-mod held_address;
-mod measured_method;
+mod failure_detector;
+mod keepalive;
 mod messages;
-mod sending;
-mod served_connection;
+mod method_metrics;
+mod reserved_address;
+mod rpc_client;
 mod server;
+mod server_connection;
 mod services;
-pub(crate) mod serving;
-mod silence;
-pub(crate) mod tcp;
 mod traffic;
-mod vigil;
+mod user_agent;
 
 use std::time::Duration;
 
-pub use calls::{Calls, Method, Route};
-pub use connector::{ByteStream, Connector, Dialling, TcpConnector};
-pub use dialler::connect_by;
 pub use direct_channel::{DirectChannel, ReceivedBody};
 pub use endpoint::{InvalidAddress, Liveness, channel, endpoint};
-pub use held_address::HeldAddress;
-pub(crate) use measured_method::MeasuredMethod;
+pub use failure_detector::{FailureDetector, PeerFailure};
 #[cfg(any(test, fuzzing))]
 pub use messages::fuzzing::fuzz_stream_framing;
 pub(crate) use messages::wire_message;
 pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
-pub use served_connection::serve_connection;
+pub(crate) use method_metrics::MethodMetrics;
+pub use reserved_address::HeldAddress;
+pub use rpc_client::{Method, Route, RpcClient};
 pub use server::{serve, serve_all, serve_tcp, tcp_incoming};
+pub use server_connection::serve_connection;
 pub use services::Services;
 pub use traffic::stalled;
-pub use vigil::{Gone, Vigil};
 
-/// How long a connection attempt runs alone before an alternative is tried beside it: the cost of a dead host.
-const CONNECT_STAGGER: Duration = Duration::from_millis(500);
+pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, connect_by};
+
+/// The former name of [`FailureDetector`].
+#[deprecated(note = "renamed to `FailureDetector`")]
+pub type Vigil = FailureDetector;
+
+/// The former name of [`PeerFailure`].
+#[deprecated(note = "renamed to `PeerFailure`")]
+pub type Gone = PeerFailure;
+
+/// The former name of [`RpcClient`].
+#[deprecated(note = "renamed to `RpcClient`")]
+pub type Calls = RpcClient;
+
 /// HTTP/2 flow control window of one stream.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 /// HTTP/2 flow control window of one connection.
@@ -48,9 +55,9 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// throughput.
 const FRAME_BYTES: u32 = 1 << 20;
 /// Short messages that are ready together are batched into one write, up to this size.
-const SENT_TOGETHER_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 /// Number of reset streams that a connection remembers in order to ignore their late frames. Otherwise `h2` treats
 /// those frames as an attack and closes the connection.
-const GIVEN_UP_STREAMS: usize = 1024;
+const MAX_RESET_STREAMS: usize = 1024;
 /// How long a reset stream is remembered. The peer stops sending as soon as it receives the reset.
-const GIVEN_UP_TIME: Duration = Duration::from_secs(5);
+const RESET_STREAM_DURATION: Duration = Duration::from_secs(5);

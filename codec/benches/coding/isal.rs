@@ -36,12 +36,12 @@ impl Isal {
             )
         };
         let (data, code) = (coder.layout().data(), coder.layout().code());
-        let mut factors = factors(coder);
+        let mut coefficients = coefficients(coder);
         let mut tables = vec![0; TABLE_BYTES * data * code];
         // SAFETY: the call reads M x N coefficients and writes 32 bytes for each; both buffers have those sizes.
         #[allow(unsafe_code)]
         unsafe {
-            init_tables(narrow(data), narrow(code), factors.as_mut_ptr(), tables.as_mut_ptr());
+            init_tables(to_c_int(data), to_c_int(code), coefficients.as_mut_ptr(), tables.as_mut_ptr());
         }
         Some(Self { encode_data, tables, data, code })
     }
@@ -54,7 +54,7 @@ impl Isal {
         assert!(lengths.into_iter().all(|cell| cell == length), "all cells must have the same length");
         let mut data: Vec<*mut c_uchar> = data.iter().map(|cell| cell.as_ptr().cast_mut()).collect();
         let mut code: Vec<*mut c_uchar> = code.iter_mut().map(|cell| cell.as_mut_ptr()).collect();
-        let (tables, sizes) = (self.tables.as_mut_ptr(), [length, self.data, self.code].map(narrow));
+        let (tables, sizes) = (self.tables.as_mut_ptr(), [length, self.data, self.code].map(to_c_int));
         // SAFETY: the call reads N cells and the tables, and writes M cells. Each cell has `length` bytes, as checked
         // above. The data cells are not modified, although the C signature is not `const`.
         #[allow(unsafe_code)]
@@ -79,17 +79,17 @@ fn symbol(name: &CStr) -> Option<*mut c_void> {
 }
 
 /// Returns the coder's coefficient matrix, obtained by encoding N unit vectors.
-fn factors(coder: &Coder) -> Vec<u8> {
+fn coefficients(coder: &Coder) -> Vec<u8> {
     let layout: &Layout = coder.layout();
     let unit = |chunk: usize| (0..layout.data()).map(|place| u8::from(place == chunk)).collect::<Vec<u8>>();
     let data: Vec<Vec<u8>> = (0..layout.data()).map(unit).collect();
-    let mut factors = vec![0; layout.code() * layout.data()];
+    let mut coefficients = vec![0; layout.code() * layout.data()];
     let inputs: Vec<&[u8]> = data.iter().map(Vec::as_slice).collect();
-    let mut outputs: Vec<&mut [u8]> = factors.chunks_exact_mut(layout.data()).collect();
+    let mut outputs: Vec<&mut [u8]> = coefficients.chunks_exact_mut(layout.data()).collect();
     coder.encode(&inputs, &mut outputs);
-    factors
+    coefficients
 }
 
-fn narrow(size: usize) -> c_int {
+fn to_c_int(size: usize) -> c_int {
     c_int::try_from(size).expect("a cell is at most 4 MiB")
 }

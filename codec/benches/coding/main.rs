@@ -16,7 +16,7 @@ const STRIPE_BYTES: u64 = 64 << 20;
 /// Number of rows to cycle through, so that the current row is not always in the L1 cache.
 const ROWS: usize = 8;
 
-const SHAPES: [(u32, u32, u32); 5] =
+const LAYOUTS: [(u32, u32, u32); 5] =
     [(4, 2, 64 * KIB), (4, 2, 128 * KIB), (4, 2, 256 * KIB), (6, 3, 64 * KIB), (10, 4, 64 * KIB)];
 
 /// The cell frames of one row, each with space for a header before the payload.
@@ -33,10 +33,10 @@ impl Row {
     }
 
     fn encode(&mut self, coder: &Coder) {
-        self.encode_by(coder.layout(), |data, code| coder.encode(data, code));
+        self.encode_with(coder.layout(), |data, code| coder.encode(data, code));
     }
 
-    fn encode_by(&mut self, layout: &Layout, encode: impl FnOnce(&[&[u8]], &mut [&mut [u8]])) {
+    fn encode_with(&mut self, layout: &Layout, encode: impl FnOnce(&[&[u8]], &mut [&mut [u8]])) {
         let (data, code) = self.0.split_at_mut(layout.data());
         let data: Vec<&[u8]> = data.iter().map(|frame| &frame[FRAME_HEADER_BYTES..]).collect();
         let mut code: Vec<&mut [u8]> = code.iter_mut().map(|frame| &mut frame[FRAME_HEADER_BYTES..]).collect();
@@ -55,7 +55,7 @@ impl Row {
 }
 
 /// Benchmarks `work`, cycling through `rows`.
-fn per_row<R>(group: &mut BenchmarkGroup<'_, WallTime>, name: &str, rows: &mut [R], mut work: impl FnMut(&mut R)) {
+fn bench_rows<R>(group: &mut BenchmarkGroup<'_, WallTime>, name: &str, rows: &mut [R], mut work: impl FnMut(&mut R)) {
     let mut turn = 0;
     group.bench_function(name, |bencher| {
         bencher.iter(|| {
@@ -72,10 +72,12 @@ fn bench_isal(group: &mut BenchmarkGroup<'_, WallTime>, coder: &Coder, rows: &mu
         row.encode(coder);
         let ours = row.0.clone();
         row.0[coder.layout().data()..].iter_mut().for_each(|frame| frame[FRAME_HEADER_BYTES..].fill(0));
-        row.encode_by(coder.layout(), |data, code| isal.encode(data, code));
+        row.encode_with(coder.layout(), |data, code| isal.encode(data, code));
         assert!(row.0 == ours, "ISA-L produced different code cells");
     }
-    per_row(group, "encode, ISA-L", rows, |row| row.encode_by(coder.layout(), |data, code| isal.encode(data, code)));
+    bench_rows(group, "encode, ISA-L", rows, |row| {
+        row.encode_with(coder.layout(), |data, code| isal.encode(data, code));
+    });
 }
 
 fn bench_layout(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, u32, u32)) {
@@ -87,22 +89,22 @@ fn bench_layout(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, 
     }
     let mut group = criterion.benchmark_group(format!("{layout} {} KiB", cell_size_bytes / KIB));
     group.throughput(Throughput::Bytes(layout.row_size_bytes() as u64));
-    per_row(&mut group, "encode", &mut rows, |row| row.encode(&coder));
+    bench_rows(&mut group, "encode", &mut rows, |row| row.encode(&coder));
     bench_isal(&mut group, &coder, &mut rows);
     for lost in [1, layout.code()] {
         let wanted: Vec<usize> = (0..lost).collect();
-        per_row(&mut group, &format!("reconstruct {lost}"), &mut rows, |row| {
+        bench_rows(&mut group, &format!("reconstruct {lost}"), &mut rows, |row| {
             let cells = coder.reconstruct(layout.row_size_bytes(), &row.without_first(lost), &wanted);
             black_box(cells.expect("no more than M cells are lost"));
         });
     }
-    per_row(&mut group, "frame", &mut rows, Row::frame);
-    per_row(&mut group, "encode and frame", &mut rows, |row| {
+    bench_rows(&mut group, "frame", &mut rows, Row::frame);
+    bench_rows(&mut group, "encode and frame", &mut rows, |row| {
         row.encode(&coder);
         row.frame();
     });
     let mut user_rows: Vec<Vec<u8>> = (0_u8..8).map(|seed| vec![seed; layout.row_size_bytes()]).collect();
-    per_row(&mut group, "row digest", &mut user_rows, |user_bytes| {
+    bench_rows(&mut group, "row digest", &mut user_rows, |user_bytes| {
         black_box(row_digest(7, user_bytes));
     });
     group.finish();
@@ -110,11 +112,13 @@ fn bench_layout(criterion: &mut Criterion, (data, code, cell_size_bytes): (u32, 
 
 fn coding(criterion: &mut Criterion) {
     if Isal::load(&Coder::new(Layout::DEFAULT)).is_none() {
-        let written =
-            writeln!(io::stderr(), "NOTICE: libisal.so.2 is not installed (Debian: libisal2); skipping the ISA-L benchmarks");
+        let written = writeln!(
+            io::stderr(),
+            "NOTICE: libisal.so.2 is not installed (Debian: libisal2); skipping the ISA-L benchmarks"
+        );
         written.expect("standard error is open");
     }
-    for numbers in SHAPES {
+    for numbers in LAYOUTS {
         bench_layout(criterion, numbers);
     }
 }

@@ -10,24 +10,24 @@ const BURST: Duration = Duration::from_millis(250);
 pub(super) struct TokenBucket {
     bytes_per_second: u64,
     /// The time at which the rate has covered all bytes taken so far.
-    paid_by: Instant,
+    ready_at: Instant,
 }
 
 impl TokenBucket {
     /// Creates a full bucket. `bytes_per_second` must not be 0.
     pub(super) fn new(bytes_per_second: u64, now: Instant) -> Self {
-        Self { bytes_per_second, paid_by: now.checked_sub(BURST).unwrap_or(now) }
+        Self { bytes_per_second, ready_at: now.checked_sub(BURST).unwrap_or(now) }
     }
 
     /// Takes `bytes` from the bucket and returns the time at which the caller may continue.
     pub(super) fn take(&mut self, bytes: u64, now: Instant) -> Instant {
         let oldest = now.checked_sub(BURST).unwrap_or(now);
-        self.paid_by = self.paid_by.max(oldest) + self.time_for(bytes);
-        self.paid_by
+        self.ready_at = self.ready_at.max(oldest) + self.time_for(bytes);
+        self.ready_at
     }
 
-    pub(super) fn paid_by(&self) -> Instant {
-        self.paid_by
+    pub(super) fn ready_at(&self) -> Instant {
+        self.ready_at
     }
 
     fn time_for(&self, bytes: u64) -> Duration {
@@ -49,12 +49,16 @@ mod tests {
     const RATE: u64 = 1_000_000;
 
     #[test]
-    fn a_burst_is_free_and_all_behind_it_takes_its_time() {
+    fn bytes_beyond_the_burst_are_delayed() {
         let start = Instant::now();
         let mut bucket = TokenBucket::new(RATE, start);
         assert_eq!(bucket.take(250_000, start), start);
         assert_eq!(bucket.take(500_000, start), start + Duration::from_millis(500));
-        assert_eq!(bucket.take(100_000, start), start + Duration::from_millis(600), "a later caller must wait for earlier ones");
+        assert_eq!(
+            bucket.take(100_000, start),
+            start + Duration::from_millis(600),
+            "a later caller must wait for earlier ones"
+        );
     }
 
     #[test]
@@ -67,7 +71,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_span_of_time_has_more_than_the_rate_and_a_burst(
+        fn throughput_never_exceeds_rate_plus_burst(
             takes in vec((0_u64..200_000, 0_u64..400), 1..80),
         ) {
             let mut now = Instant::now();

@@ -94,7 +94,9 @@ impl TryFrom<wire::Attributes> for Attributes {
 
     fn try_from(attributes: wire::Attributes) -> Result<Self, Refusal> {
         if attributes.mtime_nanoseconds >= 1_000_000_000 {
-            return Err(Refusal::InvalidRequest { why: "the nanosecond part of mtime must be below 1000000000".to_owned() });
+            return Err(Refusal::InvalidRequest {
+                why: "the nanosecond part of mtime must be below 1000000000".to_owned(),
+            });
         }
         Ok(Self {
             mode: attributes.mode & 0o7777,
@@ -191,7 +193,7 @@ mod tests {
     use crate::wire;
 
     #[test]
-    fn keys_are_checked() {
+    fn invalid_keys_are_rejected() {
         assert!(Key::try_from("photo/2026.jpg").is_ok());
         assert_eq!(Key::try_from(""), Err(InvalidKey::Empty));
         assert_eq!(Key::try_from("a\0b"), Err(InvalidKey::Nul));
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_an_earlier_build_is_a_file_of_its_own() {
+    fn format_1_entry_uses_serial_as_file_number() {
         let attributes = Some(wire::Attributes::default());
         let blob = BlobId::generate().to_wire();
         let old = wire::KeyEntry { blob, serial: 7, attributes, ..wire::KeyEntry::default() };
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_that_grew_begins_with_its_earlier_bytes() {
+    fn begins_with_holds_only_after_appends() {
         let grown = entry(9, 7, 8);
         assert!(grown.begins_with(&entry(8, 7, 8)) && grown.begins_with(&grown));
         assert!(!grown.begins_with(&entry(7, 7, 7)), "the file was overwritten in between");
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_is_literal_up_to_its_first_special_character() {
+    fn literal_start_stops_at_first_wildcard() {
         for (pattern, start) in
             [("", ""), ("photos/*", "photos/"), ("a?b", "a"), ("{a,b}", ""), ("a\\*", "a"), ("k", "k")]
         {

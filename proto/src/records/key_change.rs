@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_checked() {
+    fn key_change_is_validated() {
         for kind in [ChangeKind::Created, ChangeKind::Replaced, ChangeKind::Attributes] {
             let checked = KeyChange::try_from(change(kind, Some(entry()))).unwrap();
             assert_eq!((checked.index, checked.event.entry().unwrap().serial), (7, 3));

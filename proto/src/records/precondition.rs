@@ -56,14 +56,14 @@ mod tests {
     use crate::records::{Attributes, Key, KeyEntry};
 
     #[test]
-    fn each_precondition_survives_the_wire() {
+    fn preconditions_round_trip() {
         for sent in [Precondition::None, Precondition::Absent, Precondition::Blob(BlobId::generate())] {
             assert_eq!(Precondition::try_from(sent.to_wire()), Ok(sent));
         }
     }
 
     #[test]
-    fn each_precondition_refuses_in_its_own_words() {
+    fn each_precondition_has_its_own_refusal() {
         let key = Key::try_from("a").unwrap();
         let blob = BlobId::generate();
         let entry =

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 
-use super::{KeptContents, digest, missing};
+use super::{InlineData, digest, missing};
 use crate::ids::{IncarnationId, NodeId, SegmentId, TransactionId};
 use crate::{Refusal, wire};
 
@@ -48,7 +48,7 @@ pub struct Segment {
     /// The data chunks followed by the code chunks.
     pub chunks: Vec<Chunk>,
     /// The segment's inline data. If set, no chunk has cells.
-    pub contents: Option<KeptContents>,
+    pub contents: Option<InlineData>,
     /// Reference count: the number of blobs, live or awaiting collection, with an extent in this segment.
     pub uses: u64,
     /// Incremented each time a chunk's location changes.
@@ -60,10 +60,17 @@ pub struct Segment {
 impl Segment {
     /// Creates a segment with inline data and no chunks on nodes.
     #[must_use]
-    pub fn kept(id: SegmentId, layout: wire::Layout, contents: KeptContents, transaction: TransactionId) -> Self {
+    pub fn inline(id: SegmentId, layout: wire::Layout, contents: InlineData, transaction: TransactionId) -> Self {
         let chunks = (0..layout.data + layout.code).map(|_| Chunk::default()).collect();
         let length_bytes = contents.bytes().len() as u64;
         Self { id, layout, length_bytes, chunks, contents: Some(contents), uses: 0, version: 0, transaction }
+    }
+
+    /// The former name of [`Self::inline`].
+    #[deprecated(note = "renamed to `inline`")]
+    #[must_use]
+    pub fn kept(id: SegmentId, layout: wire::Layout, contents: InlineData, transaction: TransactionId) -> Self {
+        Self::inline(id, layout, contents, transaction)
     }
 }
 
@@ -104,14 +111,20 @@ impl TryFrom<wire::Segment> for Segment {
         let chunks = segment.chunks.into_iter().map(Chunk::try_from).collect::<Result<Vec<_>, _>>()?;
         if chunks.len() as u64 != u64::from(layout.data) + u64::from(layout.code) {
             return Err(Refusal::InvalidRequest {
-                why: format!("wrong number of chunks in segment: got {} for layout {}+{}", chunks.len(), layout.data, layout.code),
+                why: format!(
+                    "wrong number of chunks in segment: got {} for layout {}+{}",
+                    chunks.len(),
+                    layout.data,
+                    layout.code
+                ),
             });
         }
-        let contents = KeptContents::from_wire(segment.contents, segment.contents_crc32c)?;
+        let contents = InlineData::from_wire(segment.contents, segment.contents_crc32c)?;
         if let Some(contents) = &contents {
             let has_chunks = chunks.iter().any(|chunk| chunk.cells > 0 || chunk.place.is_some());
             if has_chunks || contents.bytes().len() as u64 != segment.length_bytes {
-                let why = "a segment with inline data must have the same length as the data, and no chunks on nodes".to_owned();
+                let why = "a segment with inline data must have the same length as the data, and no chunks on nodes"
+                    .to_owned();
                 return Err(Refusal::InvalidRequest { why });
             }
         }
@@ -130,7 +143,7 @@ impl TryFrom<wire::Segment> for Segment {
 
 impl From<&Segment> for wire::Segment {
     fn from(segment: &Segment) -> Self {
-        let (contents, contents_crc32c) = KeptContents::to_wire(segment.contents.as_ref());
+        let (contents, contents_crc32c) = InlineData::to_wire(segment.contents.as_ref());
         Self {
             id: segment.id.to_wire(),
             layout: Some(segment.layout),
@@ -149,45 +162,45 @@ impl From<&Segment> for wire::Segment {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents};
+    use super::super::{INLINE_DATA_LIMIT_BYTES, InlineData};
     use super::Segment;
     use crate::ids::SegmentId;
     use crate::{Refusal, wire};
 
-    fn kept(bytes: &'static [u8]) -> wire::Segment {
+    fn inline(bytes: &'static [u8]) -> wire::Segment {
         let layout = wire::Layout { data: 4, code: 2, cell_size_bytes: 4096, stripe_size_bytes: 1 << 20 };
-        let contents = KeptContents::new(Bytes::from_static(bytes)).unwrap();
+        let contents = InlineData::new(Bytes::from_static(bytes)).unwrap();
         let transaction = wire::TransactionId { session: 1, sequence: 1 }.into();
-        wire::Segment::from(&Segment::kept(SegmentId::generate(), layout, contents, transaction))
+        wire::Segment::from(&Segment::inline(SegmentId::generate(), layout, contents, transaction))
     }
 
     #[test]
-    fn a_segment_with_its_bytes_is_read_as_it_was_written() {
-        let segment = Segment::try_from(kept(b"some bytes")).unwrap();
+    fn inline_segment_round_trips() {
+        let segment = Segment::try_from(inline(b"some bytes")).unwrap();
         assert_eq!(segment.contents.as_ref().unwrap().bytes(), &b"some bytes"[..]);
         assert_eq!((segment.length_bytes, segment.chunks.len()), (10, 6));
         assert_eq!(Segment::try_from(wire::Segment::from(&segment)), Ok(segment));
     }
 
     #[test]
-    fn kept_bytes_that_were_changed_are_refused() {
-        let changed = wire::Segment { contents: Bytes::from_static(b"same bytes"), ..kept(b"some bytes") };
+    fn corrupt_inline_data_is_rejected() {
+        let changed = wire::Segment { contents: Bytes::from_static(b"same bytes"), ..inline(b"some bytes") };
         assert!(Segment::try_from(changed).unwrap_err().to_string().contains("checksum"));
     }
 
     #[test]
-    fn kept_bytes_are_all_of_a_small_segment_and_nowhere_else() {
-        let longer = wire::Segment { length_bytes: 11, ..kept(b"some bytes") };
-        let mut placed = kept(b"some bytes");
+    fn inconsistent_inline_segment_is_rejected() {
+        let longer = wire::Segment { length_bytes: 11, ..inline(b"some bytes") };
+        let mut placed = inline(b"some bytes");
         placed.chunks[0].cells = 1;
         placed.chunks[0].digest = vec![0; 32].into();
-        let large = vec![1; KEPT_CONTENTS_LIMIT_BYTES + 1];
+        let large = vec![1; INLINE_DATA_LIMIT_BYTES + 1];
         let crc32c = crc32c::crc32c(&large);
         let large = wire::Segment {
             length_bytes: large.len() as u64,
             contents: large.into(),
             contents_crc32c: crc32c,
-            ..kept(b"some bytes")
+            ..inline(b"some bytes")
         };
         for refused in [longer, placed, large] {
             assert!(matches!(Segment::try_from(refused), Err(Refusal::InvalidRequest { .. })));

@@ -7,17 +7,17 @@ use rcgen::{
 };
 
 use super::authority_certificate::distinct_name;
-use super::pem_file::{SecretFileError, read_secret};
+use super::pem_file::read_secret;
 use super::pem_sections::PemSections;
-use super::{AuthorityCertificate, Peer};
+use super::{AuthorityCertificate, AuthorityError, Peer};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 /// Validity period of issued credentials. It is long so that no cluster stops because of a forgotten expiry date. To
 /// revoke access, disable the access key or replace the authority.
-const CREDENTIALS_LIFE: Duration = YEAR.saturating_mul(20);
-const AUTHORITY_LIFE: Duration = YEAR.saturating_mul(30);
+const CREDENTIALS_VALIDITY: Duration = YEAR.saturating_mul(20);
+const AUTHORITY_VALIDITY: Duration = YEAR.saturating_mul(30);
 /// Certificates are backdated by this much to tolerate clock skew.
-const BACKDATED: Duration = Duration::from_hours(24);
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_hours(24);
 
 /// The certificate authority of a cluster, including its private key.
 #[derive(Debug)]
@@ -26,25 +26,6 @@ pub struct Authority {
     /// PEM certificates that issued credentials trust: this authority's and any others in its file.
     trusted: String,
     key: KeyPair,
-}
-
-/// Error returned when an authority cannot be loaded or cannot sign a certificate.
-#[derive(Debug, thiserror::Error)]
-pub enum AuthorityError {
-    /// The authority's file is unreadable or has unsafe permissions.
-    #[error(transparent)]
-    File(#[from] SecretFileError),
-    /// The file does not contain a valid authority.
-    #[error("{path} is not a valid certificate authority file: {why}")]
-    Invalid {
-        /// Path of the file.
-        path: String,
-        /// Description of the problem.
-        why: String,
-    },
-    /// Generating or signing a certificate failed.
-    #[error("cannot create a certificate: {0}")]
-    Signing(#[from] rcgen::Error),
 }
 
 impl Authority {
@@ -99,7 +80,8 @@ impl Authority {
         let mut parameters = CertificateParams::new(Vec::from_iter(peer.name()))?;
         parameters.distinguished_name.push(DnType::CommonName, peer.name().unwrap_or_default());
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        (parameters.not_before, parameters.not_after) = ((now - BACKDATED).into(), (now + CREDENTIALS_LIFE).into());
+        (parameters.not_before, parameters.not_after) =
+            ((now - CLOCK_SKEW_ALLOWANCE).into(), (now + CREDENTIALS_VALIDITY).into());
         // Include both key identifiers, which OpenSSL uses to choose among several authorities.
         (parameters.is_ca, parameters.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
         let key = KeyPair::generate()?;
@@ -117,7 +99,7 @@ impl Authority {
     /// Issues credentials that have already expired.
     #[cfg(test)]
     pub(super) fn issue_expired(&self, peer: Peer) -> String {
-        self.issue_at(peer, SystemTime::now() - CREDENTIALS_LIFE - YEAR).unwrap()
+        self.issue_at(peer, SystemTime::now() - CREDENTIALS_VALIDITY - YEAR).unwrap()
     }
 }
 
@@ -128,7 +110,8 @@ fn authority_parameters(name: String) -> Result<CertificateParams, rcgen::Error>
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let now = SystemTime::now();
-    (parameters.not_before, parameters.not_after) = ((now - BACKDATED).into(), (now + AUTHORITY_LIFE).into());
+    (parameters.not_before, parameters.not_after) =
+        ((now - CLOCK_SKEW_ALLOWANCE).into(), (now + AUTHORITY_VALIDITY).into());
     Ok(parameters)
 }
 
@@ -138,21 +121,21 @@ mod tests {
     use crate::security::{Credentials, Peer, write_secret};
 
     #[test]
-    fn an_authority_read_from_its_file_signs_as_before() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("authority.pem");
+    fn authority_round_trips_through_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("authority.pem");
         let authority = Authority::create().unwrap();
         write_secret(&path, &authority.to_pem()).unwrap();
         let read = Authority::read(&path).unwrap();
         assert_eq!(read.to_pem(), authority.to_pem());
         assert_eq!(Credentials::parse(&read.issue(Peer::Node).unwrap()).unwrap().peer(), Peer::Node);
-        let other = folder.path().join("node.pem");
+        let other = dir.path().join("node.pem");
         write_secret(&other, "nothing").unwrap();
         assert!(Authority::read(&other).unwrap_err().to_string().ends_with("it contains no private key"));
     }
 
     #[test]
-    fn credentials_are_no_authority() {
+    fn node_or_client_credentials_are_rejected_as_authority() {
         let credentials = Authority::create().unwrap().issue(Peer::Administrator).unwrap();
         assert!(Authority::parse(&credentials).unwrap_err().starts_with("it belongs to a daemon or a client"));
     }

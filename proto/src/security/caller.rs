@@ -1,9 +1,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use http::header::USER_AGENT;
 use tonic::Request;
 
-use super::{Guarded, Needs, Peer, RefusalLog, Requester, Right};
+use super::{AuthorizedRequest, Needs, Peer, RefusalLog, RemoteAddress, Requester, Right};
 use crate::Refusal;
 
 /// An authorization policy for incoming requests.
@@ -12,7 +13,7 @@ pub trait Guard: Send + Sync {
     fn admit(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Refusal>;
 }
 
-/// The authenticated sender of a request. Attached as an extension to each request that passed an [`super::Door`].
+/// The authenticated sender of a request. Attached as an extension to each request that passed an [`super::Acceptor`].
 #[derive(Clone)]
 pub struct Caller {
     peer: Peer,
@@ -44,7 +45,12 @@ impl Caller {
 
     /// Authorizes `message`, and logs refusals for missing credentials or rights. Redirects, expired segment tokens and
     /// connection probes without the list right are routine and are not logged.
-    pub(crate) fn admit<T>(&self, request: &Request<T>, call: &str, message: &impl Guarded) -> Result<(), Refusal> {
+    pub(crate) fn admit<T>(
+        &self,
+        request: &Request<T>,
+        call: &str,
+        message: &impl AuthorizedRequest,
+    ) -> Result<(), Refusal> {
         self.guard.admit(self.peer, &message.needs()).inspect_err(|refusal| match refusal {
             Refusal::AccessDenied { .. } if message.is_connection_probe() => {}
             Refusal::AccessDenied { why } | Refusal::NotAuthenticated { why } => {
@@ -58,5 +64,19 @@ impl Caller {
 impl fmt::Debug for Caller {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_tuple("Caller").field(&self.peer).finish()
+    }
+}
+
+// This constructor needs `Caller`, which in turn logs refusals by `Requester`. It lives here to avoid an import cycle.
+impl Requester {
+    /// Returns the sender of `request`.
+    #[must_use]
+    pub fn of<T>(request: &Request<T>) -> Self {
+        let extensions = request.extensions();
+        Self {
+            peer: extensions.get::<Caller>().map_or(Peer::Stranger, Caller::peer),
+            address: extensions.get::<RemoteAddress>().map(|address| address.0),
+            agent: request.metadata().as_ref().get(USER_AGENT).cloned(),
+        }
     }
 }

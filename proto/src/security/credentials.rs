@@ -54,10 +54,10 @@ impl Credentials {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        Self::of_sections(&PemSections::parse(text)?)
+        Self::from_sections(&PemSections::parse(text)?)
     }
 
-    pub(super) fn of_sections(sections: &PemSections) -> Result<Self, String> {
+    pub(super) fn from_sections(sections: &PemSections) -> Result<Self, String> {
         let (own, trusted) = sections.certificates.split_first().ok_or("it contains no certificate")?;
         let key = sections.keys.first().ok_or("it contains no private key")?;
         let mut authorities = RootCertStore::empty();
@@ -68,7 +68,7 @@ impl Credentials {
             return Err("the authority's certificate is missing".to_owned());
         }
         Ok(Self {
-            peer: peer_of(&own.der)?,
+            peer: certificate_peer(&own.der)?,
             certificate: own.der.clone(),
             key: Arc::new(key.der.clone_key()),
             has_extra_key: sections.keys.iter().any(|other| other.pem != key.pem),
@@ -102,9 +102,9 @@ impl Credentials {
 }
 
 /// Returns the identity in a certificate. Does not verify the certificate.
-pub(super) fn peer_of(certificate: &CertificateDer<'_>) -> Result<Peer, String> {
+pub(super) fn certificate_peer(certificate: &CertificateDer<'_>) -> Result<Peer, String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).map_err(|error| error.to_string())?;
-    let peer = parsed.valid_dns_names().find_map(Peer::of_name);
+    let peer = parsed.valid_dns_names().find_map(Peer::from_dns_name);
     peer.ok_or_else(|| "its certificate was not issued to a master, node, administrator or access key".to_owned())
 }
 
@@ -121,7 +121,7 @@ mod tests {
     use crate::security::{Authority, Peer};
 
     #[test]
-    fn credentials_survive_their_file_and_show_no_secret() {
+    fn credentials_parse_and_debug_omits_key() {
         let text = Authority::create().unwrap().issue(Peer::Master).unwrap();
         let read = Credentials::parse(&text).unwrap();
         assert_eq!(read.peer(), Peer::Master);

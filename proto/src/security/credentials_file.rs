@@ -22,7 +22,7 @@ impl CredentialsFile {
     pub fn read(path: &Path) -> Result<Self, CredentialsError> {
         let invalid = |why: &str| CredentialsError::Invalid { place: path.display().to_string(), why: why.to_owned() };
         let sections = PemSections::parse(&read_secret(path)?).map_err(invalid)?;
-        let credentials = Credentials::of_sections(&sections).map_err(|why| invalid(&why))?;
+        let credentials = Credentials::from_sections(&sections).map_err(|why| invalid(&why))?;
         // Only the first private key is saved, so check that it matches the certificate.
         Protection::new(&credentials, false)?;
         let authorities: Result<_, _> = sections.certificates[1..].iter().map(AuthorityCertificate::of).collect();

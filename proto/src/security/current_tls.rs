@@ -21,22 +21,22 @@ pub(super) struct Tls {
 pub(super) struct CurrentTls {
     peer: Peer,
     file: Option<PathBuf>,
-    latest: Mutex<Latest>,
+    latest: Mutex<LoadedTls>,
 }
 
-struct Latest {
+struct LoadedTls {
     tls: Tls,
     /// The file's modification time and size at the last check.
-    seen: Option<Stamp>,
+    seen: Option<FileStamp>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     modified: SystemTime,
     length: u64,
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(file: &Path) -> Option<Self> {
         let metadata = fs::metadata(file).ok()?;
         Some(Self { modified: metadata.modified().ok()?, length: metadata.len() })
@@ -56,15 +56,15 @@ impl TryFrom<&Credentials> for Tls {
 impl CurrentTls {
     /// Creates a configuration that is never reloaded.
     pub(super) fn fixed(credentials: &Credentials) -> Result<Self, CredentialsError> {
-        let latest = Latest { tls: Tls::try_from(credentials)?, seen: None };
+        let latest = LoadedTls { tls: Tls::try_from(credentials)?, seen: None };
         Ok(Self { peer: credentials.peer(), file: None, latest: Mutex::new(latest) })
     }
 
     /// Loads the credentials for `peer` from `file`, and reloads them when the file changes.
-    pub(super) fn of_file(file: &Path, peer: Peer) -> Result<Self, CredentialsError> {
+    pub(super) fn from_file(file: &Path, peer: Peer) -> Result<Self, CredentialsError> {
         // Stat before reading, so that a change in between triggers another reload.
-        let seen = Stamp::of(file);
-        let latest = Latest { tls: read(file, peer)?, seen };
+        let seen = FileStamp::of(file);
+        let latest = LoadedTls { tls: read(file, peer)?, seen };
         Ok(Self { peer, file: Some(file.to_path_buf()), latest: Mutex::new(latest) })
     }
 
@@ -76,12 +76,12 @@ impl CurrentTls {
     pub(super) fn get(&self) -> Tls {
         let mut latest = self.latest.lock();
         if let Some(file) = &self.file {
-            let seen = Stamp::of(file);
+            let seen = FileStamp::of(file);
             if seen != latest.seen {
                 latest.seen = seen;
                 match read(file, self.peer) {
                     Ok(tls) => {
-                        tracing::info!(file = %file.display(), "reloaded the credentials; new connections will use them");
+                        tracing::info!(file = %file.display(), "reloaded the credentials for new connections");
                         latest.tls = tls;
                     }
                     Err(error) => tracing::warn!(%error, "cannot reload the credentials; keeping the previous ones"),
@@ -101,5 +101,8 @@ fn read(file: &Path, wanted: Peer) -> Result<Tls, CredentialsError> {
         return Tls::try_from(&credentials);
     }
     let [has, wanted] = [credentials.peer(), wanted].map(|peer| peer.name().unwrap_or_default());
-    Err(CredentialsError::Invalid { place: file.display().to_string(), why: format!("the certificate is for {has}, not {wanted}") })
+    Err(CredentialsError::Invalid {
+        place: file.display().to_string(),
+        why: format!("the certificate is for {has}, not {wanted}"),
+    })
 }

@@ -47,7 +47,7 @@ mod tests {
     use crate::wire::Grant;
 
     #[test]
-    fn a_right_holds_below_its_prefix_alone() {
+    fn grant_applies_only_to_its_prefix() {
         let photos = Grant { prefix: "photos/".to_owned(), read: true, list: true, ..Grant::default() };
         let all = Grant { write: true, ..Grant::default() };
         let grants = [photos, all];

@@ -60,21 +60,21 @@ impl<'a> Needs<'a> {
         Self { keys: keys.into(), ..Self::of(Role::Client) }
     }
 
-    fn within(self, session: u64) -> Self {
+    fn in_session(self, session: u64) -> Self {
         Self { session: Some(SessionId(session)), ..self }
     }
 
-    fn asked_by(self, request: Option<&RequestId>) -> Self {
-        self.within(request.map_or(0, |request| request.client))
+    fn in_request_session(self, request: Option<&RequestId>) -> Self {
+        self.in_session(request.map_or(0, |request| request.client))
     }
 
-    fn written_by(self, transaction: Option<&TransactionId>) -> Self {
-        self.within(transaction.map_or(0, |transaction| transaction.session))
+    fn in_transaction_session(self, transaction: Option<&TransactionId>) -> Self {
+        self.in_session(transaction.map_or(0, |transaction| transaction.session))
     }
 }
 
 /// A request message with authorization requirements.
-pub(crate) trait Guarded {
+pub(crate) trait AuthorizedRequest {
     /// Returns the requirements that the sender must meet.
     fn needs(&self) -> Needs<'_>;
 
@@ -89,9 +89,9 @@ pub(crate) trait Guarded {
     }
 }
 
-macro_rules! needed {
+macro_rules! require_role {
     ($role:ident: $($request:ident),+ $(,)?) => {$(
-        impl Guarded for $request {
+        impl AuthorizedRequest for $request {
             fn needs(&self) -> Needs<'_> {
                 Needs::of(Role::$role)
             }
@@ -101,7 +101,7 @@ macro_rules! needed {
 
 macro_rules! needs {
     ($($request:ident: |$this:ident| $needs:expr;)+) => {$(
-        impl Guarded for $request {
+        impl AuthorizedRequest for $request {
             fn needs(&self) -> Needs<'_> {
                 let $this = self;
                 $needs
@@ -110,11 +110,11 @@ macro_rules! needs {
     )+};
 }
 
-needed!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
+require_role!(Member: GetLeaderRequest, ListMastersRequest, GetSettingsRequest);
 // Writing cells also requires an admitted session and the segment's random id, which only its writer receives.
-needed!(Member: PutChunkRequest, SealBlobRequest);
-needed!(Client: OpenSessionRequest, GetStatusRequest);
-needed!(Administrator:
+require_role!(Member: PutChunkRequest, SealBlobRequest);
+require_role!(Client: OpenSessionRequest, GetStatusRequest);
+require_role!(Administrator:
     AddMasterRequest, RemoveMasterRequest, TransferElectedRequest, BackupRequest,
     ListNodesRequest, ListNodeEventsRequest, GetActivityRequest, PlanDrainRequest, SetNodeIntentRequest,
     PlanRemovalRequest, RemoveNodeRequest, GetRebalanceRequest, SetRebalanceRequest,
@@ -122,8 +122,8 @@ needed!(Administrator:
     GetHealStatusRequest, StartHealingRequest, FsckRequest, GetScrubStatusRequest, StartScrubsRequest,
     ListAccessKeysRequest, PutAccessKeyRequest,
 );
-needed!(Node: JoinRequest, LeaveRequest, LocateRequest);
-needed!(Master:
+require_role!(Node: JoinRequest, LeaveRequest, LocateRequest);
+require_role!(Master:
     AppendEntriesRequest, VoteRequest, SnapshotPiece, TransferLeaderRequest, ProposeRequest, IntroduceRequest,
     GetStatsRequest, CreateBlobRequest, RevokeSessionRequest, DeleteBlobRequest, ListBlobsRequest,
     RebuildChunkRequest, StartScrubRequest,
@@ -135,23 +135,23 @@ needs! {
         Some(get_chunk_request::Version::Unsealed(_)) => Needs::of(Role::Member),
         _ => Needs { segment: Some((&it.segment, &it.token)), ..Needs::of(Role::Member) },
     };
-    ChangeSettingsRequest: |it| Needs::of(Role::Administrator).asked_by(it.request.as_ref());
-    HeartbeatRequest: |it| Needs::of(Role::Client).within(it.session);
-    CloseSessionRequest: |it| Needs::of(Role::Client).within(it.session);
+    ChangeSettingsRequest: |it| Needs::of(Role::Administrator).in_request_session(it.request.as_ref());
+    HeartbeatRequest: |it| Needs::of(Role::Client).in_session(it.session);
+    CloseSessionRequest: |it| Needs::of(Role::Client).in_session(it.session);
     // Transactions opened in advance have no key yet. Their key is checked at the commit.
     OpenTransactionRequest: |it| {
         let keys: Vec<_> = Some((Right::Write, it.key.as_str())).filter(|_| !it.key.is_empty()).into_iter().collect();
-        Needs::keys(keys).written_by(it.transaction.as_ref())
+        Needs::keys(keys).in_transaction_session(it.transaction.as_ref())
     };
     ReplaceTargetRequest: |it| {
         let transaction = it.open.as_ref().and_then(|open| open.transaction.as_ref());
-        Needs::of(Role::Client).written_by(transaction)
+        Needs::of(Role::Client).in_transaction_session(transaction)
     };
-    AbortTransactionRequest: |it| Needs::of(Role::Client).written_by(it.transaction.as_ref());
+    AbortTransactionRequest: |it| Needs::of(Role::Client).in_transaction_session(it.transaction.as_ref());
     // The service checks the right to overwrite an existing key separately.
     CommitBlobRequest: |it| {
-        let needs = Needs::keys([needs_of_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
-        Needs { blob: BlobId::from_wire(&it.source).ok(), ..needs }.asked_by(it.request.as_ref())
+        let needs = Needs::keys([rights_for_changes(&it.before), vec![(Right::Write, it.key.as_str())]].concat());
+        Needs { blob: BlobId::from_wire(&it.source).ok(), ..needs }.in_request_session(it.request.as_ref())
     };
     LookUpRequest: |it| match &it.target {
         Some(look_up_request::Target::Key(key)) if it.entry_only => Needs::keys([(Right::List, key.as_str())]),
@@ -160,20 +160,20 @@ needs! {
         None => Needs::of(Role::Client),
     };
     WatchRequest: |it| Needs::keys([(Right::List, literal_start(&it.pattern))]);
-    DeleteRequest: |it| Needs::keys([(Right::Delete, it.key.as_str())]).asked_by(it.request.as_ref());
-    SetAttributesRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
+    DeleteRequest: |it| Needs::keys([(Right::Delete, it.key.as_str())]).in_request_session(it.request.as_ref());
+    SetAttributesRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
     RenameRequest: |it| {
         let (from, to) = (it.from.as_str(), it.to.as_str());
-        Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).asked_by(it.request.as_ref())
+        Needs::keys([(Right::Read, from), (Right::Delete, from), (Right::Write, to)]).in_request_session(it.request.as_ref())
     };
-    ChangeNamesRequest: |it| Needs::keys(needs_of_changes(&it.changes)).asked_by(it.request.as_ref());
+    ChangeNamesRequest: |it| Needs::keys(rights_for_changes(&it.changes)).in_request_session(it.request.as_ref());
     GetValueRequest: |it| Needs::keys([(Right::Read, it.key.as_str())]);
     ListValuesRequest: |it| Needs::keys([(Right::List, it.prefix.as_str()), (Right::Read, it.prefix.as_str())]);
-    PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
-    AppendValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).asked_by(it.request.as_ref());
+    PutValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
+    AppendValueRequest: |it| Needs::keys([(Right::Write, it.key.as_str())]).in_request_session(it.request.as_ref());
 }
 
-impl Guarded for ListRequest {
+impl AuthorizedRequest for ListRequest {
     fn needs(&self) -> Needs<'_> {
         Needs::keys([(Right::List, literal_start(&self.pattern))])
     }
@@ -183,8 +183,8 @@ impl Guarded for ListRequest {
     }
 }
 
-fn needs_of_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {
-    let needed = changes.iter().filter_map(|one| one.change.as_ref()).flat_map(|change| match change {
+fn rights_for_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {
+    let require_role = changes.iter().filter_map(|one| one.change.as_ref()).flat_map(|change| match change {
         name_change::Change::Delete(delete) => delete.needs().keys,
         // Always require the right to overwrite the target, because a batched change cannot report that it is missing.
         name_change::Change::Rename(rename) => {
@@ -192,24 +192,24 @@ fn needs_of_changes(changes: &[NameChange]) -> Vec<(Right, &str)> {
         }
         name_change::Change::Attributes(attributes) => attributes.needs().keys,
     });
-    needed.collect()
+    require_role.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Guarded, Right, Role};
+    use super::{AuthorizedRequest, Right, Role};
     use crate::ids::SessionId;
     use crate::wire::name_change::Change;
     use crate::wire::{ChangeNamesRequest, CommitBlobRequest, DeleteRequest, ListRequest, NameChange, RequestId};
 
     #[test]
-    fn a_listing_needs_the_right_on_what_its_pattern_begins_with() {
+    fn list_needs_right_on_pattern_prefix() {
         let list = ListRequest { pattern: "photos/2026-*".to_owned(), ..ListRequest::default() };
         assert_eq!(list.needs().keys, [(Right::List, "photos/2026-")]);
     }
 
     #[test]
-    fn changes_that_are_asked_for_together_need_the_rights_of_each() {
+    fn batch_needs_rights_for_every_change() {
         let delete = |key: &str| NameChange {
             change: Some(Change::Delete(DeleteRequest { key: key.to_owned(), ..DeleteRequest::default() })),
             ..NameChange::default()
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_asked_in_the_session_of_its_request() {
+    fn commit_needs_session_of_its_request_id() {
         let request = Some(RequestId { client: 7, ..RequestId::default() });
         let commit = CommitBlobRequest { key: "a".into(), request, ..CommitBlobRequest::default() };
         let needs = commit.needs();

@@ -47,7 +47,7 @@ impl Peer {
     }
 
     /// Parses a DNS name from a certificate.
-    pub(super) fn of_name(name: &str) -> Option<Self> {
+    pub(super) fn from_dns_name(name: &str) -> Option<Self> {
         match name {
             MASTER => Some(Self::Master),
             NODE => Some(Self::Node),
@@ -63,13 +63,13 @@ mod tests {
     use crate::ids::AccessKeyId;
 
     #[test]
-    fn a_name_leads_back_to_whom_it_stands_for() {
+    fn peer_name_round_trips() {
         for peer in [Peer::Master, Peer::Node, Peer::Administrator, Peer::Key(AccessKeyId::generate())] {
-            assert_eq!(Peer::of_name(&peer.name().unwrap()), Some(peer));
+            assert_eq!(Peer::from_dns_name(&peer.name().unwrap()), Some(peer));
         }
         assert_eq!(Peer::Stranger.name(), None);
         for other in ["", "cairn", "x.key.cairn", "master.cairn.example", "host.node.cairn"] {
-            assert_eq!(Peer::of_name(other), None, "{other}");
+            assert_eq!(Peer::from_dns_name(other), None, "{other}");
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::storage::{parent_of, sync_dir};
 
 /// Maximum number of bytes read from a credentials file, far more than a valid one has.
 const LIMIT_BYTES: u64 = 1 << 20;
-const OTHERS: u32 = 0o007;
-const OWNER_ALONE: u32 = 0o600;
+const OTHER_USERS_MODE: u32 = 0o007;
+const OWNER_ONLY_MODE: u32 = 0o600;
 
 /// Error returned when a file with a private key cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +35,11 @@ pub enum SecretFileError {
 /// Reads a secret file. Fails if anyone other than its owner and group can access it.
 pub(super) fn read_secret(path: &Path) -> Result<String, SecretFileError> {
     let (text, mode) = read_with_mode(path)?;
-    if mode & OTHERS == 0 { Ok(text) } else { Err(SecretFileError::Exposed { path: path.display().to_string() }) }
+    if mode & OTHER_USERS_MODE == 0 {
+        Ok(text)
+    } else {
+        Err(SecretFileError::Exposed { path: path.display().to_string() })
+    }
 }
 
 /// Reads a file without checking its permissions.
@@ -83,7 +87,7 @@ pub(super) fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
 
 /// Durably creates a file that only its owner can read. Fails if the file exists.
 pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ALONE).open(path)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY_MODE).open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     sync_dir(parent_of(path))
@@ -98,14 +102,14 @@ mod tests {
 
     #[test]
     fn world_readable_secret_file_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key.pem");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key.pem");
         write_secret(&path, "secret").unwrap();
         assert_eq!(read_secret(&path).unwrap(), "secret");
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let error = read_secret(&path).unwrap_err();
         assert!(matches!(&error, SecretFileError::Exposed { .. }) && !error.to_string().contains("secret\""));
         assert!(write_secret(&path, "an existing file must not be overwritten").is_err(), "nothing is written over");
-        assert!(matches!(read_secret(&folder.path().join("none")), Err(SecretFileError::Unreadable { .. })));
+        assert!(matches!(read_secret(&dir.path().join("none")), Err(SecretFileError::Unreadable { .. })));
     }
 }

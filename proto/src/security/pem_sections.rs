@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn pem_is_read_as_editors_and_shells_leave_it() {
+    fn parse_accepts_reformatted_pem() {
         let text = Authority::create().unwrap().issue(Peer::Node).unwrap();
         let expected = standard_form(&text).unwrap();
         assert_eq!(expected.len(), text.len());

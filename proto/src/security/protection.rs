@@ -3,8 +3,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::current_tls::CurrentTls;
-use super::{Credentials, CredentialsError, Door, Guard, Peer, SecuredConnector};
-use crate::transport::Connector;
+use super::{Acceptor, Credentials, CredentialsError, Guard, Peer, SecuredConnector};
+use crate::dial::Connector;
 
 /// The TLS settings of a process: its credentials, and whether it also allows plaintext connections.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ impl Protection {
         daemon: Peer,
         takes_plaintext: bool,
     ) -> Result<Option<Self>, CredentialsError> {
-        let tls = file.map(|file| CurrentTls::of_file(file, daemon)).transpose()?;
+        let tls = file.map(|file| CurrentTls::from_file(file, daemon)).transpose()?;
         Ok(tls.map(|tls| Self { tls: Arc::new(tls), takes_plaintext }))
     }
 
@@ -45,8 +45,15 @@ impl Protection {
 
     /// Returns an acceptor for incoming connections whose requests `guard` authorizes.
     #[must_use]
-    pub fn door(&self, guard: Arc<dyn Guard>) -> Door {
-        Door::new(Arc::clone(&self.tls), guard)
+    pub fn acceptor(&self, guard: Arc<dyn Guard>) -> Acceptor {
+        Acceptor::new(Arc::clone(&self.tls), guard)
+    }
+
+    /// The former name of [`Self::acceptor`].
+    #[deprecated(note = "renamed to `acceptor`")]
+    #[must_use]
+    pub fn door(&self, guard: Arc<dyn Guard>) -> Acceptor {
+        self.acceptor(guard)
     }
 
     /// Wraps `connector` so that it uses TLS and connects only to peers of type `to`. Returns it unchanged if

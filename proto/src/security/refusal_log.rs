@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
 
-use super::requester::clipped;
+use super::requester::truncate_for_log;
 use super::{AUDIT_TARGET, Peer, Requester};
 
 /// Length of a rate limit window, from its first refusal. Suppressed refusals are reported when it ends.
@@ -18,16 +18,16 @@ const WINDOW: Duration = Duration::from_secs(5);
 const LINES_LIMIT: u64 = 20;
 /// Maximum number of sources with their own budget in a window. Further addresses share one budget per identity.
 const SOURCES_LIMIT: usize = 64;
-const NEW_NAME: &str = "the metric is registered only once";
+const REGISTERED_ONCE: &str = "the metric is registered only once";
 
 static REFUSALS: LazyLock<IntCounter> = LazyLock::new(|| {
     let help = "Connections and requests refused because of invalid credentials or missing rights";
-    register_int_counter!("cairn_access_refusals_total", help).expect(NEW_NAME)
+    register_int_counter!("cairn_access_refusals_total", help).expect(REGISTERED_ONCE)
 });
 
 static SUPPRESSED: LazyLock<IntCounter> = LazyLock::new(|| {
     let help = "Refusals omitted from the audit log by its rate limit";
-    register_int_counter!("cairn_access_refusals_suppressed_total", help).expect(NEW_NAME)
+    register_int_counter!("cairn_access_refusals_suppressed_total", help).expect(REGISTERED_ONCE)
 });
 
 type Source = (Peer, Option<IpAddr>);
@@ -74,7 +74,7 @@ impl RefusalLog {
 
     pub(super) fn request_refused(self: &Arc<Self>, by: &Requester, call: &str, why: &str) {
         if self.count(by) {
-            let (identity, address, by, why) = (by.identity(), by.address(), by.agent(), clipped(why));
+            let (identity, address, by, why) = (by.identity(), by.address(), by.agent(), truncate_for_log(why));
             tracing::info!(target: AUDIT_TARGET, identity, address, by, call, why, "a request was refused");
         }
     }

@@ -27,7 +27,7 @@ impl Rejection {
             return Some(*rejection);
         }
         if let Some(tls) = error.downcast_ref::<rustls::Error>() {
-            return Self::of_tls(tls);
+            return Self::from_tls_error(tls);
         }
         // `source` of these two wrappers skips the wrapped error.
         if let Some(shared) = error.downcast_ref::<Arc<dyn Error + Send + Sync>>() {
@@ -45,7 +45,7 @@ impl Rejection {
     }
 
     /// Classifies a TLS error. Format 2 authorities all share one name, so a foreign one appears as a bad signature.
-    fn of_tls(error: &rustls::Error) -> Option<Self> {
+    fn from_tls_error(error: &rustls::Error) -> Option<Self> {
         match error {
             rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
                 Some(Self::PeerUntrusted)

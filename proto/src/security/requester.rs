@@ -1,10 +1,8 @@
 use std::net::SocketAddr;
 
 use http::HeaderValue;
-use http::header::USER_AGENT;
-use tonic::Request;
 
-use super::{Caller, Peer};
+use super::Peer;
 
 /// Log target of the audit trail.
 pub const AUDIT_TARGET: &str = "cairn_audit";
@@ -20,7 +18,7 @@ pub(crate) struct RemoteAddress(pub(crate) SocketAddr);
 pub struct Requester {
     pub(super) peer: Peer,
     pub(super) address: Option<SocketAddr>,
-    agent: Option<HeaderValue>,
+    pub(super) agent: Option<HeaderValue>,
 }
 
 impl Default for Requester {
@@ -30,17 +28,6 @@ impl Default for Requester {
 }
 
 impl Requester {
-    /// Returns the sender of `request`.
-    #[must_use]
-    pub fn of<T>(request: &Request<T>) -> Self {
-        let extensions = request.extensions();
-        Self {
-            peer: extensions.get::<Caller>().map_or(Peer::Stranger, Caller::peer),
-            address: extensions.get::<RemoteAddress>().map(|address| address.0),
-            agent: request.metadata().as_ref().get(USER_AGENT).cloned(),
-        }
-    }
-
     pub(super) fn at(peer: Peer, address: Option<SocketAddr>) -> Self {
         Self { peer, address, agent: None }
     }
@@ -60,11 +47,11 @@ impl Requester {
     /// Returns the program, user and host that the sender claims to be. Nothing verifies them.
     #[must_use]
     pub fn agent(&self) -> &str {
-        clipped(self.agent.as_ref().and_then(|agent| agent.to_str().ok()).unwrap_or_default())
+        truncate_for_log(self.agent.as_ref().and_then(|agent| agent.to_str().ok()).unwrap_or_default())
     }
 }
 
 /// Truncates client-supplied text for the audit log.
-pub(crate) fn clipped(text: &str) -> &str {
+pub(crate) fn truncate_for_log(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_LIMIT_BYTES)]
 }

@@ -7,10 +7,9 @@ use rustls::pki_types::ServerName;
 use tonic::transport::{Channel, Endpoint};
 
 use super::current_tls::CurrentTls;
-use super::rewound::Rewound;
+use super::peeked_stream::PeekedStream;
 use super::{Peer, Rejection};
-use crate::transport::tcp::within;
-use crate::transport::{ByteStream, Connector, Dialling, connect_by};
+use crate::dial::{ByteStream, Connector, Dialling, connect_by, with_step_timeout};
 
 /// TLS handshake timeout. It matches the server's timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,35 +29,31 @@ impl SecuredConnector {
     /// Creates a connector to peers of type `to`, which must be masters or nodes.
     pub(super) fn new(inner: Arc<dyn Connector>, tls: Arc<CurrentTls>, to: Peer, takes_plaintext: bool) -> Self {
         let name = to.name().and_then(|name| ServerName::try_from(name).ok());
-        Self {
-            inner,
-            tls,
-            to,
-            name: name.expect("the peer is a daemon, which has a valid DNS name"),
-            takes_plaintext,
-        }
+        Self { inner, tls, to, name: name.expect("the peer is a daemon, which has a valid DNS name"), takes_plaintext }
     }
 
     async fn connect_to(self, address: String) -> io::Result<Box<dyn ByteStream>> {
         let stream = self.inner.dial(&address).await?;
-        match within(HANDSHAKE_TIMEOUT, "TLS handshake", self.tls.get().connector.connect(self.name, stream)).await {
+        match with_step_timeout(HANDSHAKE_TIMEOUT, "TLS handshake", self.tls.get().connector.connect(self.name, stream))
+            .await
+        {
             // In TLS 1.3 a server rejects a client certificate only after the client has finished its handshake, so
             // wait for the server's HTTP/2 preface. Nodes are contacted only after a master, so skip that round trip
             // for them.
             Ok(stream) if self.to == Peer::Master => {
-                let greeted = within(HANDSHAKE_TIMEOUT, "TLS handshake", Rewound::peek(stream)).await;
+                let greeted = with_step_timeout(HANDSHAKE_TIMEOUT, "TLS handshake", PeekedStream::peek(stream)).await;
                 Ok(Box::new(greeted.map_err(Rejection::explain)?.1))
             }
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
             // The peer does not speak TLS. Never fall back after a certificate error.
-            Err(error) if self.takes_plaintext && !is_about_certificates(&error) => self.inner.dial(&address).await,
+            Err(error) if self.takes_plaintext && !is_certificate_error(&error) => self.inner.dial(&address).await,
             Err(error) => Err(Rejection::explain(error)),
         }
     }
 }
 
-fn is_about_certificates(error: &io::Error) -> bool {
+fn is_certificate_error(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     matches!(cause, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)))
 }

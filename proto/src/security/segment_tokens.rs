@@ -11,7 +11,7 @@ use crate::ids::SegmentId;
 use crate::wire::TokenKeys;
 
 /// Number of keys that are valid at a time: the previous, the current and the next signing key.
-const KEPT_KEYS: usize = 3;
+const VALID_KEY_COUNT: usize = 3;
 const PURPOSE: &str = "cairn segment token";
 
 fn token(secret: &[u8], segment: SegmentId) -> blake3::Hash {
@@ -22,7 +22,7 @@ impl TokenKeys {
     /// Returns the keys after a rotation that adds `secret`. Tokens from the last two periods stay valid.
     #[must_use]
     pub fn renewed(&self, secret: [u8; 32]) -> Self {
-        let kept = &self.secrets[self.secrets.len().saturating_sub(KEPT_KEYS - 1)..];
+        let kept = &self.secrets[self.secrets.len().saturating_sub(VALID_KEY_COUNT - 1)..];
         Self::with(kept, secret)
     }
 
@@ -67,7 +67,7 @@ mod tests {
     use crate::ids::SegmentId;
 
     #[test]
-    fn a_token_is_good_for_its_segment_alone() {
+    fn token_is_valid_only_for_its_segment() {
         let (keys, segment) = (TokenKeys::default().renewed([1; 32]), SegmentId::generate());
         let token = keys.sign(segment).unwrap();
         assert!(keys.accept(segment, &token));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_outlives_one_new_key_and_ends_with_the_second() {
+    fn token_expires_after_second_rotation() {
         let segment = SegmentId::generate();
         let first = TokenKeys::default().renewed([1; 32]).renewed([2; 32]);
         let token = first.sign(segment).unwrap();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn revoking_ends_every_token_and_nodes_know_the_key_of_the_new_ones_already() {
+    fn revocation_invalidates_only_issued_tokens() {
         let segment = SegmentId::generate();
         let told = (1..=3).fold(TokenKeys::default(), |keys, secret| keys.renewed([secret; 32]));
         let revoked = told.revoked([4; 32]);

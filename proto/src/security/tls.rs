@@ -11,10 +11,7 @@ use super::Credentials;
 
 const HTTP_2: &[u8] = b"h2";
 
-#[expect(
-    deprecated,
-    reason = "post-quantum key exchange needs a library that is six times as large to compile"
-)]
+#[expect(deprecated, reason = "post-quantum key exchange needs a library that is six times as large to compile")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

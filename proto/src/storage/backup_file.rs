@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use super::{DraftFile, parent_of, sync_dir};
+use super::{AtomicFile, parent_of, sync_dir};
 use crate::{MESSAGE_LIMIT_BYTES, wire};
 
 /// Magic bytes at the start of a master backup. The last byte is the format version.
@@ -31,14 +31,14 @@ pub enum BackupFileError {
 /// file appears at its path only when it is complete.
 #[derive(Debug)]
 pub struct BackupWriter {
-    file: BufWriter<DraftFile>,
+    file: BufWriter<AtomicFile>,
     path: PathBuf,
 }
 
 impl BackupWriter {
     /// Starts a backup that only its owner can read.
     pub fn create(path: &Path, header: &wire::BackupHeader) -> io::Result<Self> {
-        let file = DraftFile::create(path)?;
+        let file = AtomicFile::create(path)?;
         let mut writer = Self { file: BufWriter::new(file), path: path.to_owned() };
         writer.file.write_all(MAGIC)?;
         writer.message(header)?;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_as_it_was_written_and_appears_whole() {
+    fn backup_round_trips_and_appears_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         let header = wire::BackupHeader { made_at_ms: 5, program: "1".to_owned() };
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn other_and_damaged_files_are_refused() {
+    fn foreign_and_truncated_files_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         for foreign in [b"".as_slice(), b"short", b"something else altogether"] {

@@ -74,9 +74,9 @@ pub enum ManifestError {
 /// passes. Call this before opening the database, because `RocksDB` deletes files that a truncated manifest omits.
 pub fn check_manifest(dir: &Path) -> Result<(), ManifestError> {
     // Read the mark first: if the database is in use, its manifest can only grow afterwards.
-    let Some(synced) = ManifestMark::recorded(dir)? else { return Ok(()) };
-    match ManifestMark::found(dir).map_err(in_folder(dir))? {
-        Some(found) => synced.require_reached(found, dir),
+    let Some(synced) = ManifestMark::load(dir)? else { return Ok(()) };
+    match ManifestMark::current(dir).map_err(file_error(dir))? {
+        Some(found) => synced.check_not_older(found, dir),
         // RocksDB itself refuses to open a database without a manifest.
         None => Ok(()),
     }
@@ -89,22 +89,22 @@ pub fn forget_manifest(dir: &Path) -> Result<(), ManifestError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
-    .map_err(in_folder(dir))
+    .map_err(file_error(dir))
 }
 
 impl ManifestMark {
     /// Returns the current manifest's number and size, or `None` if there is no manifest.
-    pub(super) fn found(dir: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn current(dir: &Path) -> io::Result<Option<Self>> {
         let Some(number) = current_number(dir)? else { return Ok(None) };
-        let metadata = present(fs::metadata(dir.join(manifest_name(number))))?;
+        let metadata = none_if_not_found(fs::metadata(dir.join(manifest_name(number))))?;
         Ok(metadata.map(|metadata| Self { number, size_bytes: metadata.len() }))
     }
 
     /// Syncs the current manifest and returns its durable size. Returns `None` if there is no manifest or it is just
     /// being replaced.
-    pub(super) fn synced(dir: &Path) -> io::Result<Option<Self>> {
+    pub(super) fn sync_current(dir: &Path) -> io::Result<Option<Self>> {
         let Some(number) = current_number(dir)? else { return Ok(None) };
-        let Some(file) = present(File::open(dir.join(manifest_name(number))))? else { return Ok(None) };
+        let Some(file) = none_if_not_found(File::open(dir.join(manifest_name(number))))? else { return Ok(None) };
         // Read the size before syncing, because RocksDB may append unsynced data at any time.
         let size_bytes = file.metadata()?.len();
         file.sync_all()?;
@@ -124,19 +124,19 @@ impl ManifestMark {
     }
 
     /// Reads the mark file in `dir`, if it exists.
-    pub(super) fn recorded(dir: &Path) -> Result<Option<Self>, ManifestError> {
-        let text = present(fs::read(dir.join(MARK_FILE))).map_err(in_folder(dir))?;
+    pub(super) fn load(dir: &Path) -> Result<Option<Self>, ManifestError> {
+        let text = none_if_not_found(fs::read(dir.join(MARK_FILE))).map_err(file_error(dir))?;
         let damaged = || ManifestError::Damaged { path: dir.join(MARK_FILE) };
         text.map(|text| Self::decode(&text).ok_or_else(damaged)).transpose()
     }
 
     /// Durably writes the mark file in `dir`.
-    pub(super) fn record(self, dir: &Path) -> io::Result<()> {
+    pub(super) fn store(self, dir: &Path) -> io::Result<()> {
         replace_file(&dir.join(MARK_FILE), self.encode().as_bytes())
     }
 
     /// Fails if the manifest `found` is older or shorter than this mark.
-    fn require_reached(self, found: Self, dir: &Path) -> Result<(), ManifestError> {
+    fn check_not_older(self, found: Self, dir: &Path) -> Result<(), ManifestError> {
         let path = dir.join(manifest_name(found.number));
         let (found_bytes, synced_bytes) = (found.size_bytes, self.size_bytes);
         if found.number < self.number {
@@ -161,7 +161,7 @@ impl ManifestMark {
 }
 
 fn current_number(dir: &Path) -> io::Result<Option<u64>> {
-    let current = present(fs::read(dir.join(CURRENT_FILE)))?;
+    let current = none_if_not_found(fs::read(dir.join(CURRENT_FILE)))?;
     Ok(current.and_then(|text| number_of(str::from_utf8(&text).ok()?.strip_suffix('\n')?)))
 }
 
@@ -173,7 +173,7 @@ fn manifest_name(number: u64) -> String {
     format!("{MANIFEST_PREFIX}{number:06}")
 }
 
-fn present<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     match outcome {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -181,7 +181,7 @@ fn present<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-pub(super) fn in_folder(dir: &Path) -> impl FnOnce(io::Error) -> ManifestError {
+pub(super) fn file_error(dir: &Path) -> impl FnOnce(io::Error) -> ManifestError {
     let path = dir.to_owned();
     move |source| ManifestError::File { path, source }
 }
@@ -200,15 +200,15 @@ mod tests {
     }
 
     fn mark(dir: &Path) {
-        ManifestMark::synced(dir).unwrap().expect("there is a manifest").record(dir).unwrap();
+        ManifestMark::sync_current(dir).unwrap().expect("there is a manifest").store(dir).unwrap();
     }
 
     #[test]
-    fn a_mark_is_read_as_it_was_written_and_never_in_part() {
+    fn mark_round_trips_and_truncation_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let written = ManifestMark { number: 1_234_567, size_bytes: 890 };
-        written.record(dir.path()).unwrap();
-        assert_eq!(ManifestMark::recorded(dir.path()).unwrap(), Some(written));
+        written.store(dir.path()).unwrap();
+        assert_eq!(ManifestMark::load(dir.path()).unwrap(), Some(written));
         let whole = fs::read(dir.path().join(MARK_FILE)).unwrap();
         for length in 0..whole.len() {
             fs::write(dir.path().join(MARK_FILE), &whole[..length]).unwrap();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_passes_as_long_as_it_is_or_longer() {
+    fn check_rejects_only_shorter_manifest() {
         let dir = tempfile::tempdir().unwrap();
         database(dir.path(), 7, 100);
         check_manifest(dir.path()).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_manifest_passes_at_any_size_and_an_earlier_one_at_none() {
+    fn check_accepts_newer_manifest_and_rejects_older() {
         let dir = tempfile::tempdir().unwrap();
         database(dir.path(), 7, 100);
         mark(dir.path());
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_database_that_is_gone_says_nothing_about_the_next() {
+    fn removed_mark_does_not_affect_new_database() {
         let dir = tempfile::tempdir().unwrap();
         database(dir.path(), 7, 100);
         mark(dir.path());

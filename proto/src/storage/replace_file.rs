@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// Mode of a daemon's data directories: accessible only to the owner.
 pub const DATA_DIR_MODE: u32 = 0o700;
 /// Suffix of the temporary file that [`replace_file`] writes.
-const DRAFT_ENDING: &str = ".new";
+const TEMP_SUFFIX: &str = ".new";
 
 /// Returns the directory that contains `path`, or `.` for a bare file name.
 #[must_use]
@@ -23,17 +23,17 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Replaces a file atomically and durably. A crash leaves the old or the new contents, and possibly a temporary file
 /// with the suffix `.new`.
 pub fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
-    let draft = draft_of(path);
-    let mut file = File::create(&draft)?;
+    let temp = temp_path(path);
+    let mut file = File::create(&temp)?;
     file.write_all(contents)?;
     file.sync_all()?;
-    fs::rename(&draft, path)?;
+    fs::rename(&temp, path)?;
     sync_dir(parent_of(path))
 }
 
-fn draft_of(path: &Path) -> PathBuf {
+fn temp_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
-    name.push(DRAFT_ENDING);
+    name.push(TEMP_SUFFIX);
     PathBuf::from(name)
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use super::replace_file;
 
     #[test]
-    fn a_file_is_replaced_whatever_a_crash_left_of_its_draft() {
+    fn replace_file_overwrites_leftover_temp_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("name.toml");
         replace_file(&path, b"first").unwrap();

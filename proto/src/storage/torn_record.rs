@@ -2,7 +2,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use super::manifest_mark::{ManifestError, ManifestMark, in_folder};
+use super::manifest_mark::{ManifestError, ManifestMark, file_error};
 
 /// Durably truncates a torn, unsynced record that a power failure left at the end of the manifest.
 ///
@@ -14,8 +14,8 @@ pub fn drop_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<()
     if is_readable() {
         return Ok(());
     }
-    let synced = ManifestMark::recorded(dir)?;
-    let Some(found) = ManifestMark::found(dir).map_err(in_folder(dir))? else { return Ok(()) };
+    let synced = ManifestMark::load(dir)?;
+    let Some(found) = ManifestMark::current(dir).map_err(file_error(dir))? else { return Ok(()) };
     let least_bytes = synced.map_or(0, |synced| found.synced_bytes_since(synced));
     let cut = || -> io::Result<()> {
         let path = found.path(dir);
@@ -32,7 +32,7 @@ pub fn drop_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<()
         }
         manifest.sync_all()
     };
-    cut().map_err(in_folder(dir))
+    cut().map_err(file_error(dir))
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_at_the_end_go_where_the_rest_can_be_read() {
+    fn trailing_zeros_are_removed_if_rest_is_readable() {
         let dir = tempfile::tempdir().unwrap();
         manifest(dir.path(), b"whole to\0\0\0\0");
         assert_eq!(after_truncation(dir.path(), b"whole to"), b"whole to");
@@ -66,20 +66,24 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_that_is_damaged_elsewhere_stays_as_it_is() {
+    fn manifest_with_other_damage_is_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         manifest(dir.path(), b"damaged\0\0");
         assert_eq!(after_truncation(dir.path(), b"whole"), b"damaged\0\0");
     }
 
     #[test]
-    fn zeros_that_were_synced_stay() {
+    fn synced_zeros_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         manifest(dir.path(), b"whole\0\0torn\0\0\0");
         for (number, synced_bytes, kept) in [(7, 13, 13), (7, 3, 11), (6, 13, 11)] {
             manifest(dir.path(), b"whole\0\0torn\0\0\0");
             fs::write(dir.path().join("manifest.synced"), format!("MANIFEST-{number:06} {synced_bytes}\n")).unwrap();
-            assert_eq!(after_truncation(dir.path(), &b"whole\0\0torn\0\0\0"[..kept]).len(), kept, "{number} {synced_bytes}");
+            assert_eq!(
+                after_truncation(dir.path(), &b"whole\0\0torn\0\0\0"[..kept]).len(),
+                kept,
+                "{number} {synced_bytes}"
+            );
         }
     }
 }

@@ -25,25 +25,25 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::ConnectError;
 use tonic::codegen::Service;
 
-use super::caller::CALLER;
+use super::body_sender::{Batch, SendError, send};
 use super::endpoint::{CONNECT_DEADLINE, endpoint};
+use super::keepalive::{PingRequest, ping_until_timeout};
 use super::messages::Pieces;
-use super::sending::{Batch, SendError, send};
-use super::silence::{Asking, ping_until_timeout};
-use super::tcp::within;
 use super::traffic::{MeteredStream, Traffic, stalled};
+use super::user_agent::USER_AGENT_VALUE;
 use super::{
-    ByteStream, CONNECT_STAGGER, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME,
-    InvalidAddress, Liveness, STREAM_WINDOW_BYTES,
+    ByteStream, CONNECTION_WINDOW_BYTES, Connector, FRAME_BYTES, InvalidAddress, Liveness, MAX_RESET_STREAMS,
+    RESET_STREAM_DURATION, STREAM_WINDOW_BYTES,
 };
+use crate::dial::{CONNECT_STAGGER, with_step_timeout};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 type ClientConnection = Connection<MeteredStream<Box<dyn ByteStream>>, Pieces>;
 /// The result of a connection attempt; `None` while it is running.
-type Outcome = Option<Result<Live, Arc<dyn Error + Send + Sync>>>;
+type Outcome = Option<Result<ConnectionHandle, Arc<dyn Error + Send + Sync>>>;
 
 /// Capacity of a connection's queue of ping requests.
-const ASKING_LIMIT: usize = 16;
+const PING_QUEUE_CAPACITY: usize = 16;
 
 /// A low-overhead HTTP/2 channel to one peer, for calls whose request ends before the response begins.
 ///
@@ -71,14 +71,14 @@ enum ConnectionState {
         outcome: watch::Receiver<Outcome>,
         _task: AbortOnDropHandle<()>,
     },
-    Connected(Live),
+    Connected(ConnectionHandle),
 }
 
 /// A handle to an established connection.
 #[derive(Clone)]
-struct Live {
+struct ConnectionHandle {
     sender: SendRequest<Pieces>,
-    probes: mpsc::Sender<Asking>,
+    probes: mpsc::Sender<PingRequest>,
 }
 
 impl DirectChannel {
@@ -97,7 +97,8 @@ impl DirectChannel {
         let overtaken = async {
             sleep_until(self.shared.connecting_since().unwrap_or_else(Instant::now) + CONNECT_STAGGER).await;
             let alternatives = alternatives();
-            let mut attempts: FuturesUnordered<_> = alternatives.iter().map(|other| other.shared.connection()).collect();
+            let mut attempts: FuturesUnordered<_> =
+                alternatives.iter().map(|other| other.shared.connection()).collect();
             while let Some(attempt) = attempts.next().await {
                 if attempt.is_ok() {
                     return;
@@ -169,8 +170,8 @@ impl ChannelState {
         uri.scheme = Some(Scheme::HTTP);
         uri.authority = Some(self.peer.clone());
         head.uri = Uri::from_parts(uri)?;
-        head.headers.insert(USER_AGENT, CALLER.clone());
-        let Live { mut sender, probes } = self.connection().await?;
+        head.headers.insert(USER_AGENT, USER_AGENT_VALUE.clone());
+        let ConnectionHandle { mut sender, probes } = self.connection().await?;
         let sent = sender.send_request(Request::from_parts(head, ()), false);
         // A connection that rejects new requests is unusable, so drop it.
         let (response, stream) = sent.inspect_err(|_| self.discard_connection(&probes))?;
@@ -183,14 +184,14 @@ impl ChannelState {
     }
 
     /// Returns the current connection, or waits for a new one.
-    async fn connection(self: &Arc<Self>) -> Result<Live, ConnectError> {
+    async fn connection(self: &Arc<Self>) -> Result<ConnectionHandle, ConnectError> {
         let connected = match &*self.state.lock() {
             ConnectionState::Connected(live) => Some(live.clone()),
             ConnectionState::Disconnected | ConnectionState::Connecting { .. } => None,
         };
-        if let Some(Live { sender, probes }) = connected {
+        if let Some(ConnectionHandle { sender, probes }) = connected {
             match sender.ready().await {
-                Ok(sender) => return Ok(Live { sender, probes }),
+                Ok(sender) => return Ok(ConnectionHandle { sender, probes }),
                 Err(_) => self.discard_connection(&probes),
             }
         }
@@ -201,7 +202,7 @@ impl ChannelState {
     }
 
     /// Drops the connection that `probes` belongs to, unless another caller has replaced it.
-    fn discard_connection(&self, probes: &mpsc::Sender<Asking>) {
+    fn discard_connection(&self, probes: &mpsc::Sender<PingRequest>) {
         let mut state = self.state.lock();
         if matches!(&*state, ConnectionState::Connected(live) if live.probes.same_channel(probes)) {
             *state = ConnectionState::Disconnected;
@@ -226,7 +227,11 @@ impl ChannelState {
                 let (report, outcome) = watch::channel(None);
                 let (connector, peer) = (Arc::clone(&self.connector), self.peer.clone());
                 let connecting = connect(connector, peer, Arc::clone(&self.traffic));
-                let task = AbortOnDropHandle::new(tokio::spawn(Self::finish_attempt(Arc::downgrade(self), connecting, report)));
+                let task = AbortOnDropHandle::new(tokio::spawn(Self::finish_attempt(
+                    Arc::downgrade(self),
+                    connecting,
+                    report,
+                )));
                 *state = ConnectionState::Connecting { started: Instant::now(), outcome: outcome.clone(), _task: task };
                 outcome
             }
@@ -242,9 +247,9 @@ impl ChannelState {
         let connected = connecting.await;
         let Some(channel) = channel.upgrade() else { return };
         let live = connected.map_err(Arc::from).map(|(sender, connection)| {
-            let (probes, asked) = mpsc::channel(ASKING_LIMIT);
+            let (probes, asked) = mpsc::channel(PING_QUEUE_CAPACITY);
             tokio::spawn(drive_connection(connection, asked, channel.liveness, Arc::clone(&channel.traffic)));
-            Live { sender, probes }
+            ConnectionHandle { sender, probes }
         });
         *channel.state.lock() = live.clone().map_or(ConnectionState::Disconnected, ConnectionState::Connected);
         report.send_replace(Some(live));
@@ -256,14 +261,14 @@ async fn connect(
     peer: Authority,
     traffic: Arc<Traffic>,
 ) -> Result<(SendRequest<Pieces>, ClientConnection), AnyError> {
-    let stream = within(CONNECT_DEADLINE, "connecting", connector.dial(peer.as_str())).await?;
+    let stream = with_step_timeout(CONNECT_DEADLINE, "connecting", connector.dial(peer.as_str())).await?;
     let handshake = Builder::new()
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES)
         .enable_push(false)
-        .max_concurrent_reset_streams(GIVEN_UP_STREAMS)
-        .reset_stream_duration(GIVEN_UP_TIME)
+        .max_concurrent_reset_streams(MAX_RESET_STREAMS)
+        .reset_stream_duration(RESET_STREAM_DURATION)
         // Late frames of reset streams are harmless, but would count toward this limit for the connection's lifetime.
         .max_local_error_reset_streams(None)
         .handshake(MeteredStream::new(stream, traffic));
@@ -273,7 +278,7 @@ async fn connect(
 /// Drives a connection until it closes or a ping times out. Requests in flight then fail.
 async fn drive_connection(
     mut connection: ClientConnection,
-    asked: mpsc::Receiver<Asking>,
+    asked: mpsc::Receiver<PingRequest>,
     liveness: Liveness,
     traffic: Arc<Traffic>,
 ) {

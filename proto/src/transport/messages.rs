@@ -10,7 +10,7 @@ mod pieces;
 mod stream;
 mod unary;
 
-pub(super) use body::{answer_body, request_body};
+pub(super) use body::{request_body, response_body};
 pub(super) use pieces::Pieces;
 pub use stream::MessageStream;
 pub(super) use unary::UntypedCodec;
@@ -20,7 +20,7 @@ pub use unary::{AnyMessage, WireMessage, buffer_settings};
 /// Size of the gRPC message prefix: a compression flag and a 4-byte length.
 const PREFIX_BYTES: usize = 5;
 /// Minimum size of a field that is shared instead of copied. Copying smaller fields is faster and pins no large buffer.
-const SHARED_FROM_BYTES: usize = 16 << 10;
+const MIN_SHARED_BYTES: usize = 16 << 10;
 
 fn check_length(length: usize, limit_bytes: usize) -> Result<(), tonic::Status> {
     if length <= limit_bytes {

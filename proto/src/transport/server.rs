@@ -14,14 +14,14 @@ use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use super::served_connection::{GREETING_DEADLINE, serve_connection_with};
-use super::tcp::limit_unsent_bytes;
+use super::server_connection::{HANDSHAKE_TIMEOUT, serve_connection_with};
 use super::{ByteStream, Services};
+use crate::dial::limit_unsent_bytes;
 
 /// Delay after a failed `accept`. Its cause, such as a lack of file descriptors, usually persists for a while.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-type Ended = Result<Result<(), h2::Error>, JoinError>;
+type ConnectionResult = Result<Result<(), h2::Error>, JoinError>;
 
 /// Returns the stream of connections that `listener` accepts.
 pub fn tcp_incoming(listener: TcpListener) -> TcpIncoming {
@@ -98,7 +98,7 @@ async fn serve_from<I, T>(
                 }
                 Some(Err(error)) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
                 None => break,
             }
@@ -113,8 +113,8 @@ async fn serve_from<I, T>(
     if timeout(drain_limit, closed).await.is_err() {
         tracing::info!("shutdown timed out; cancelling the requests in flight");
     }
-    if let Some(door) = services.door() {
-        door.flush_log();
+    if let Some(acceptor) = services.acceptor() {
+        acceptor.flush_log();
     }
 }
 
@@ -126,11 +126,11 @@ async fn serve_stream(
     stop: CancellationToken,
 ) -> Result<(), h2::Error> {
     let liveness = services.liveness();
-    let Some(door) = services.door().cloned() else {
+    let Some(acceptor) = services.acceptor().cloned() else {
         return serve_connection_with(services, stream, streams_limit, liveness, stop).await;
     };
     let entered = tokio::select! {
-        entered = timeout(GREETING_DEADLINE, door.accept(stream)) => entered,
+        entered = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)) => entered,
         () = stop.cancelled() => return Ok(()),
     };
     match entered {
@@ -138,14 +138,14 @@ async fn serve_stream(
             serve_connection_with(services.for_caller(caller), stream, streams_limit, liveness, stop).await
         }
         Ok(Err(error)) => {
-            door.log_failed_entry(services.address(), error);
+            acceptor.log_failed_handshake(services.address(), error);
             Ok(())
         }
         Err(_) => Ok(()),
     }
 }
 
-fn log_connection_end(ended: Ended) {
+fn log_connection_end(ended: ConnectionResult) {
     match ended {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%error, "connection failed"),
@@ -164,10 +164,10 @@ mod tests {
     use super::{Services, serve, tcp_incoming};
 
     /// Test timeout: much longer than a shutdown, and much shorter than the test runner's timeout.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     #[tokio::test]
-    async fn a_silent_peer_does_not_hold_a_stop_up() {
+    async fn idle_peer_does_not_block_shutdown() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -177,6 +177,6 @@ mod tests {
         // The server's HTTP/2 preface shows that it has accepted the connection.
         silent.read_exact(&mut [0; 9]).await.unwrap();
         stop.cancel();
-        tokio::time::timeout(PATIENCE, serving).await.expect("the server must stop").unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, serving).await.expect("the server must stop").unwrap();
     }
 }

@@ -10,8 +10,8 @@ use tonic::codegen::Service;
 use tonic::server::NamedService;
 
 use super::Liveness;
-use super::serving::{self, ResponseFuture};
-use crate::security::{Caller, Door, RemoteAddress};
+use super::dispatch::{self, ResponseFuture};
+use crate::security::{Acceptor, Caller, RemoteAddress};
 
 /// A router that dispatches requests to a server's gRPC services by name.
 ///
@@ -19,7 +19,7 @@ use crate::security::{Caller, Door, RemoteAddress};
 #[derive(Clone, Default)]
 pub struct Services {
     named: Vec<(&'static str, Arc<dyn Serve>)>,
-    door: Option<Door>,
+    acceptor: Option<Acceptor>,
     liveness: Option<Liveness>,
     /// The authenticated peer. Set in the copy that serves one connection.
     caller: Option<Caller>,
@@ -59,10 +59,17 @@ impl Services {
         self
     }
 
-    /// Authenticates connections with `door` and authorizes their requests. `None` turns both off.
+    /// Authenticates connections with `acceptor` and authorizes their requests. `None` turns both off.
     #[must_use]
-    pub fn behind(self, door: Option<Door>) -> Self {
-        Self { door, ..self }
+    pub fn with_acceptor(self, acceptor: Option<Acceptor>) -> Self {
+        Self { acceptor, ..self }
+    }
+
+    /// The former name of [`Self::with_acceptor`].
+    #[deprecated(note = "renamed to `with_acceptor`")]
+    #[must_use]
+    pub fn behind(self, acceptor: Option<Acceptor>) -> Self {
+        self.with_acceptor(acceptor)
     }
 
     /// Sets when the connection of a silent peer is closed. The default is [`Liveness::USUAL`].
@@ -75,8 +82,8 @@ impl Services {
         self.liveness.unwrap_or(Liveness::USUAL)
     }
 
-    pub(super) fn door(&self) -> Option<&Door> {
-        self.door.as_ref()
+    pub(super) fn acceptor(&self) -> Option<&Acceptor> {
+        self.acceptor.as_ref()
     }
 
     /// Sets the authenticated peer of the connection.
@@ -125,7 +132,7 @@ impl Service<Request<Body>> for Services {
         if let Some(service) = self.find(request.uri().path()) {
             return service.serve(request);
         }
-        serving::unknown(&request)
+        dispatch::unknown(&request)
     }
 }
 
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_reaches_the_service_of_exactly_its_name() {
+    async fn requests_are_routed_by_exact_service_name() {
         for (path, long) in [("/cairn.Values/Get", "false"), ("/cairn.ValuesAndMore/Get", "true")] {
             let response = ask(path).await;
             assert_eq!(

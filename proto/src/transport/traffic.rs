@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 /// longer.
 const PAYLOAD_BYTES: usize = 512;
 /// A timer that fires this late shows that the process was paused.
-const PAUSED_AFTER: Duration = Duration::from_secs(1);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The time at which a connection last transferred payload.
 ///
@@ -42,7 +42,7 @@ pub async fn stalled(limit: Duration, last_progress: impl Fn() -> Option<Instant
     while let Some(end) = last_progress().map(|last| earliest_end.max(last + limit)).filter(|end| Instant::now() < *end)
     {
         sleep_until(end).await;
-        if end.elapsed() > PAUSED_AFTER {
+        if end.elapsed() > PAUSE_THRESHOLD {
             earliest_end = Instant::now() + limit;
         }
     }

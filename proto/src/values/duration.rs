@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::InvalidValue;
 
 /// Maximum accepted duration, low enough that adding it to a timestamp cannot overflow.
-const LONGEST: Duration = Duration::from_hours(100_000 * 366 * 24);
+const MAX_DURATION: Duration = Duration::from_hours(100_000 * 366 * 24);
 
 /// Parses a duration such as `90s`, `1h 30m` or `2 Days`. Fails for `M`, and for a number other than 0 without a unit.
 pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
@@ -20,7 +20,7 @@ pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
         return Err(InvalidValue::new(text, format!("is ambiguous: {} or {}?", with("m"), with("months"))));
     }
     match humantime::parse_duration(&trimmed.to_ascii_lowercase()) {
-        Ok(duration) if duration > LONGEST => Err(InvalidValue::new(text, "is too long; write at most 100000y")),
+        Ok(duration) if duration > MAX_DURATION => Err(InvalidValue::new(text, "is too long; write at most 100000y")),
         Ok(duration) if !has_adjacent_numbers(trimmed) => Ok(duration),
         _ => Err(InvalidValue::new(text, "is not a duration; write numbers with units, such as 500ms, 1h 30m or 7d")),
     }

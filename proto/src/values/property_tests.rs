@@ -83,7 +83,7 @@ proptest! {
 
     /// Format 1 and 2 releases parsed configuration files directly with these two libraries.
     #[test]
-    fn accepted_noise_means_what_it_means_to_the_libraries(text in noise()) {
+    fn accepted_input_matches_bytesize_and_humantime(text in noise()) {
         for parsed in [size(&text), capacity(&text), bandwidth(&text)] {
             if let (Ok(parsed), Ok(earlier)) = (parsed, text.parse::<ByteSize>()) {
                 prop_assert_eq!(parsed, earlier);
@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn accepted_noise_is_canonical(text in noise()) {
+    fn parsed_output_is_canonical(text in noise()) {
         for parse in [address, listen_address] {
             if let Ok(canonical) = parse(&text) {
                 prop_assert_eq!(parse(&canonical), Ok(canonical));

@@ -17,10 +17,10 @@ use crate::wire::{
 };
 
 /// A service that responds to `get` with the caller's identity.
-struct Mirror;
+struct IdentityEcho;
 
 #[tonic::async_trait]
-impl KeyValue for Mirror {
+impl KeyValue for IdentityEcho {
     async fn get(&self, request: Request<GetValueRequest>) -> Result<Response<GetValueResponse>, Status> {
         let caller = request.extensions().get::<crate::security::Caller>().map(|caller| format!("{caller:?}"));
         Ok(Response::new(GetValueResponse { value: caller.map(Into::into), applied_index: 0 }))
@@ -64,10 +64,13 @@ async fn serve(authority: &Authority, guard: Arc<OnlyA>) -> String {
 }
 
 async fn serve_with(protection: Protection, guard: Arc<OnlyA>) -> String {
-    let door = protection.door(guard);
+    let acceptor = protection.acceptor(guard);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(serve_all(Services::default().with(KeyValueServer::new(Mirror)).behind(Some(door)), listener));
+    tokio::spawn(serve_all(
+        Services::default().with(KeyValueServer::new(IdentityEcho)).with_acceptor(Some(acceptor)),
+        listener,
+    ));
     address
 }
 
@@ -86,7 +89,7 @@ fn by(pem: &str, to: Peer) -> Arc<dyn Connector> {
 }
 
 #[tokio::test]
-async fn each_end_knows_the_other_and_the_guard_decides() {
+async fn peers_are_authenticated_and_requests_authorized() {
     let (authority, guard) = (Authority::create().unwrap(), Arc::new(OnlyA::default()));
     let address = serve(&authority, Arc::clone(&guard)).await;
     let id = AccessKeyId::generate();
@@ -100,14 +103,14 @@ async fn each_end_knows_the_other_and_the_guard_decides() {
 }
 
 #[tokio::test]
-async fn plaintext_caller_is_identified_as_stranger() {
+async fn plaintext_caller_is_unauthenticated() {
     let (authority, guard) = (Authority::create().unwrap(), Arc::new(OnlyA::default()));
     let address = serve(&authority, guard).await;
     assert_eq!(ask(Arc::new(TcpConnector), &address, "a").await.unwrap(), "Caller(Stranger)");
 }
 
 #[tokio::test]
-async fn certificates_of_another_authority_or_time_are_refused() {
+async fn foreign_and_expired_certificates_are_rejected() {
     let (authority, guard) = (Authority::create().unwrap(), Arc::new(OnlyA::default()));
     let address = serve(&authority, Arc::clone(&guard)).await;
     let own = authority.issue(Peer::Administrator).unwrap();
@@ -140,10 +143,10 @@ async fn foreign_credentials_fail_the_connection_with_their_cause() {
 }
 
 #[tokio::test]
-async fn while_a_cluster_changes_over_those_without_credentials_are_reached() {
+async fn plaintext_fallback_reaches_peer_without_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(serve_all(Services::default().with(KeyValueServer::new(Mirror)), listener));
+    tokio::spawn(serve_all(Services::default().with(KeyValueServer::new(IdentityEcho)), listener));
     let pem = Authority::create().unwrap().issue(Peer::Node).unwrap();
     let changing = Protection::over(Some(&protection(&pem, true)), Arc::new(TcpConnector), Peer::Master);
     assert_eq!(ask(changing, &address, "a").await.unwrap(), "");
@@ -151,11 +154,11 @@ async fn while_a_cluster_changes_over_those_without_credentials_are_reached() {
 }
 
 #[tokio::test]
-async fn a_daemon_takes_up_new_credentials_from_its_file_and_passes_over_useless_ones() {
-    let (old, new, folder) = (Authority::create().unwrap(), Authority::create().unwrap(), tempfile::tempdir().unwrap());
-    let path = folder.path().join("master.pem");
+async fn daemon_reloads_credentials_and_ignores_invalid_ones() {
+    let (old, new, dir) = (Authority::create().unwrap(), Authority::create().unwrap(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("master.pem");
     let replace = |text: &str| {
-        let next = folder.path().join("next");
+        let next = dir.path().join("next");
         write_secret(&next, text).unwrap();
         std::fs::rename(next, &path).unwrap();
     };
@@ -172,9 +175,9 @@ async fn a_daemon_takes_up_new_credentials_from_its_file_and_passes_over_useless
 }
 
 #[test]
-fn a_daemon_takes_no_credentials_of_another_kind() {
-    let (authority, folder) = (Authority::create().unwrap(), tempfile::tempdir().unwrap());
-    let path = folder.path().join("node.pem");
+fn daemon_rejects_credentials_for_another_role() {
+    let (authority, dir) = (Authority::create().unwrap(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("node.pem");
     write_secret(&path, &authority.issue(Peer::Node).unwrap()).unwrap();
     assert_eq!(Protection::of_daemon(Some(&path), Peer::Node, false).unwrap().unwrap().peer(), Peer::Node);
     let refused = Protection::of_daemon(Some(&path), Peer::Master, false).unwrap_err().to_string();

@@ -181,7 +181,7 @@ fn get(key: &str) -> wire::GetValueRequest {
 }
 
 #[tokio::test]
-async fn requests_are_answered_over_one_connection() {
+async fn requests_share_one_connection() {
     let pipes = Pipes::served();
     let client = pipes.client();
     let long = "x".repeat(4 * PIPE_BYTES);
@@ -204,7 +204,7 @@ async fn requests_are_answered_over_one_connection() {
 
 /// Readers cancel requests whose responses are already in flight once they have enough cells from other nodes.
 #[tokio::test]
-async fn answers_that_are_given_up_do_not_break_the_connection() {
+async fn cancelled_responses_do_not_break_connection() {
     let pipes = Pipes::served();
     let mut client = pipes.client();
     client.get(get("key")).await.unwrap();
@@ -231,7 +231,7 @@ async fn answers_that_are_given_up_do_not_break_the_connection() {
 
 /// Readers cancel requests to a slow node after they have read other chunks.
 #[tokio::test]
-async fn requests_that_are_given_up_before_a_slow_server_reads_them_do_not_break_the_connection() {
+async fn requests_cancelled_before_accept_do_not_break_connection() {
     let pipes = Pipes::served();
     let mut client = pipes.client();
     client.get(get("key")).await.unwrap();
@@ -252,7 +252,7 @@ async fn requests_that_are_given_up_before_a_slow_server_reads_them_do_not_break
 }
 
 #[tokio::test]
-async fn head_and_message_leave_in_one_write() {
+async fn headers_and_message_are_sent_in_one_write() {
     let pipes = Pipes::served();
     let mut client = pipes.client();
     // Let the initial exchange of HTTP/2 settings finish.
@@ -265,7 +265,7 @@ async fn head_and_message_leave_in_one_write() {
 }
 
 #[tokio::test]
-async fn a_connection_that_broke_fails_what_is_under_way_and_is_made_again() {
+async fn broken_connection_fails_requests_and_reconnects() {
     let pipes = Pipes::default();
     let server = Runtime::new().unwrap();
     pipes.serve_on(server.handle());
@@ -283,7 +283,7 @@ async fn a_connection_that_broke_fails_what_is_under_way_and_is_made_again() {
 }
 
 #[tokio::test]
-async fn a_connection_that_cannot_be_made_is_told_from_one_that_broke() {
+async fn failed_connect_returns_connect_error() {
     let pipes = Pipes::default();
     let (closed, _) = unbounded_channel();
     *pipes.0.server.lock() = Some(closed);
@@ -293,7 +293,7 @@ async fn a_connection_that_cannot_be_made_is_told_from_one_that_broke() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_says_nothing_is_given_up_after_a_probe() {
+async fn request_fails_after_ping_timeout() {
     let pipes = Pipes::default();
     let started = Instant::now();
     pipes.client().get(get("key")).await.unwrap_err();
@@ -331,7 +331,7 @@ async fn slow_connection_is_waited_for_if_the_alternatives_are_as_slow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overtaken_connection_costs_half_a_second_once_and_is_completed() {
+async fn slow_connection_yields_to_alternative_and_completes_later() {
     let (pipes, delay, started) = (Pipes::served(), Duration::from_secs(3), Instant::now());
     let (distant, near) = (connecting_in(&pipes, delay), connecting_in(&pipes, Duration::ZERO));
     for _ in 0..3 {

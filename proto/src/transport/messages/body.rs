@@ -18,16 +18,16 @@ use super::pieces::Pieces;
 /// Encodes `messages` as a request body. A message above the limit aborts the request.
 pub(crate) fn request_body<M: Message>(messages: impl Stream<Item = M> + Send + 'static, limit_bytes: usize) -> Body {
     let messages = Some(messages.map(move |message| framed(&message, limit_bytes)).boxed());
-    Body::new(MessageBody { messages, current: Pieces::default(), is_answer: false })
+    Body::new(MessageBody { messages, current: Pieces::default(), is_response: false })
 }
 
 /// Encodes `messages` as a response body, whose trailers carry the first error or OK.
-pub(crate) fn answer_body<M: Message>(
+pub(crate) fn response_body<M: Message>(
     messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
     limit_bytes: usize,
 ) -> Body {
     let messages = Some(messages.map(move |message| framed(&message?, limit_bytes)).boxed());
-    Body::new(MessageBody { messages, current: Pieces::default(), is_answer: true })
+    Body::new(MessageBody { messages, current: Pieces::default(), is_response: true })
 }
 
 struct MessageBody {
@@ -35,13 +35,13 @@ struct MessageBody {
     messages: Option<BoxStream<'static, Result<Pieces, Status>>>,
     /// The unsent part of the current message.
     current: Pieces,
-    is_answer: bool,
+    is_response: bool,
 }
 
 impl MessageBody {
     fn end(&mut self, error: Option<Status>) -> Option<Result<Frame<Bytes>, Status>> {
         self.messages = None;
-        if !self.is_answer {
+        if !self.is_response {
             return error.map(Err);
         }
         let mut trailers = HeaderMap::new();

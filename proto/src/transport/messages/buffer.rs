@@ -11,14 +11,14 @@ use super::{PREFIX_BYTES, check_length};
 pub(super) struct MessageBuffer {
     pieces: Pieces,
     /// Length of the next message, if its prefix has already been consumed.
-    due: Option<usize>,
+    pending_length: Option<usize>,
     limit_bytes: usize,
 }
 
 impl MessageBuffer {
     /// Creates an empty buffer that rejects messages longer than `limit_bytes`.
     pub(super) fn new(limit_bytes: usize) -> Self {
-        Self { pieces: Pieces::default(), due: None, limit_bytes }
+        Self { pieces: Pieces::default(), pending_length: None, limit_bytes }
     }
 
     /// Appends received bytes.
@@ -28,7 +28,7 @@ impl MessageBuffer {
 
     /// Decodes the next message, or returns `None` if it is incomplete.
     pub(super) fn pop<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
-        let length = match self.due {
+        let length = match self.pending_length {
             Some(length) => length,
             None if self.pieces.remaining() < PREFIX_BYTES => return Ok(None),
             None => self.take_prefix()?,
@@ -36,20 +36,20 @@ impl MessageBuffer {
         if self.pieces.remaining() < length {
             return Ok(None);
         }
-        self.due = None;
-        self.pieces.largest_lent_bytes = 0;
+        self.pending_length = None;
+        self.pieces.pinned_bytes = 0;
         let message = M::decode((&mut self.pieces).take(length));
         message.map(Some).map_err(|error| Status::internal(format!("cannot decode a message: {error}")))
     }
 
     /// Returns the size of the largest receive buffer that a field of the last message keeps alive.
     pub(super) fn pinned_bytes(&self) -> usize {
-        self.pieces.largest_lent_bytes
+        self.pieces.pinned_bytes
     }
 
     /// Returns whether no partial message is buffered, so that the stream may end here.
     pub(super) fn is_empty(&self) -> bool {
-        self.due.is_none() && self.pieces.remaining() == 0
+        self.pending_length.is_none() && self.pieces.remaining() == 0
     }
 
     fn take_prefix(&mut self) -> Result<usize, Status> {
@@ -58,7 +58,7 @@ impl MessageBuffer {
         }
         let length = usize::try_from(self.pieces.get_u32()).unwrap_or(usize::MAX);
         check_length(length, self.limit_bytes)?;
-        self.due = Some(length);
+        self.pending_length = Some(length);
         Ok(length)
     }
 }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_out_as_they_went_in_however_the_bytes_were_cut() {
+    fn messages_decode_at_any_piece_size() {
         let stream: Vec<u8> = messages().iter().flat_map(framed).collect();
         for piece_bytes in [1, 2, 3, 5, 6, 64, 301, 4_096, stream.len()] {
             let mut buffer = MessageBuffer::new(1 << 20);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_within_one_piece_is_not_copied() {
+    fn field_within_one_piece_is_not_copied() {
         let stream = framed(&message(&[64 << 10, 64 << 10]));
         let within = stream.as_ptr_range();
         let mut buffer = MessageBuffer::new(1 << 20);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_cut_off_leaves_the_buffer_unfinished() {
+    fn partial_message_stays_buffered() {
         let stream = framed(&message(&[100]));
         for cut in 1..stream.len() {
             let mut buffer = MessageBuffer::new(1 << 20);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn long_compressed_and_garbled_messages_are_refused() {
+    fn oversized_compressed_and_malformed_messages_are_rejected() {
         let refused = |bytes: &[u8]| {
             let mut buffer = MessageBuffer::new(1 << 10);
             buffer.push(Bytes::copy_from_slice(bytes));

@@ -4,7 +4,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::pieces::Pieces;
-use super::{PREFIX_BYTES, SHARED_FROM_BYTES, check_length};
+use super::{MIN_SHARED_BYTES, PREFIX_BYTES, check_length};
 
 /// Initial buffer capacity for the copied parts of a large message.
 const ENVELOPE_BYTES: usize = 512;
@@ -13,8 +13,8 @@ const ENVELOPE_BYTES: usize = 512;
 pub(super) fn framed(message: &impl Message, limit_bytes: usize) -> Result<Pieces, Status> {
     let length = message.encoded_len();
     check_length(length, limit_bytes)?;
-    let room = if length < SHARED_FROM_BYTES { PREFIX_BYTES + length } else { ENVELOPE_BYTES };
-    let mut writer = PieceWriter { pieces: Pieces::default(), tail: BytesMut::with_capacity(room) };
+    let capacity = if length < MIN_SHARED_BYTES { PREFIX_BYTES + length } else { ENVELOPE_BYTES };
+    let mut writer = PieceWriter { pieces: Pieces::default(), tail: BytesMut::with_capacity(capacity) };
     writer.put_u8(0);
     writer.put_u32(u32::try_from(length).expect("the message size limit is below 4 GiB"));
     message.encode_raw(&mut writer);
@@ -47,7 +47,7 @@ unsafe impl BufMut for PieceWriter {
     /// Appends a field. prost passes `bytes` fields as `Bytes`, whose `copy_to_bytes` only increments a reference
     /// count.
     fn put<T: Buf>(&mut self, mut field: T) {
-        if field.remaining() < SHARED_FROM_BYTES {
+        if field.remaining() < MIN_SHARED_BYTES {
             return self.tail.put(field);
         }
         self.pieces.push(self.tail.split().freeze());
@@ -64,7 +64,7 @@ mod tests {
     use crate::wire::GetChunkResponse;
 
     #[test]
-    fn a_framed_message_is_its_length_and_its_protobuf() {
+    fn framed_message_is_length_prefixed_protobuf() {
         for sizes in [vec![], vec![0], vec![127, 128], vec![65_568; 8], vec![5_000, 70_000, 9, 70_000, 5_000]] {
             let cells = sizes.iter().zip(1..).map(|(size, byte)| Bytes::from(vec![byte; *size])).collect();
             let message = GetChunkResponse { cells };

@@ -31,7 +31,7 @@ fn decode(stream: &[u8], piece_bytes: usize) -> (Vec<PutChunkRequest>, Result<bo
 }
 
 #[test]
-fn the_fuzz_target_decodes_a_valid_stream() {
+fn fuzz_target_decodes_valid_stream() {
     let input = [1, 0, 0, 0, 0, 3, 0x12, 1, 7];
     fuzz_stream_framing(&input);
     assert_eq!(decode(&input[1..], 2).0[0].cells, [[7].as_slice()]);

@@ -3,7 +3,7 @@ use std::io::IoSlice;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::SHARED_FROM_BYTES;
+use super::MIN_SHARED_BYTES;
 
 /// A queue of byte buffers that reads as one [`Buf`].
 #[derive(Debug, Default)]
@@ -11,14 +11,14 @@ pub(crate) struct Pieces {
     queue: VecDeque<Piece>,
     length: usize,
     /// Original size of the largest buffer from which a slice was handed out.
-    pub(super) largest_lent_bytes: usize,
+    pub(super) pinned_bytes: usize,
 }
 
 /// The unread part of one buffer; never empty.
 #[derive(Debug)]
 struct Piece {
     bytes: Bytes,
-    arrived_bytes: usize,
+    original_bytes: usize,
 }
 
 impl Pieces {
@@ -31,7 +31,7 @@ impl Pieces {
     pub(crate) fn push(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
             self.length += bytes.len();
-            self.queue.push_back(Piece { arrived_bytes: bytes.len(), bytes });
+            self.queue.push_back(Piece { original_bytes: bytes.len(), bytes });
         }
     }
 }
@@ -66,10 +66,10 @@ impl Buf for Pieces {
 
     fn copy_to_bytes(&mut self, length: usize) -> Bytes {
         if let Some(first) = self.queue.front()
-            && (SHARED_FROM_BYTES..=first.bytes.len()).contains(&length)
+            && (MIN_SHARED_BYTES..=first.bytes.len()).contains(&length)
         {
             let bytes = first.bytes.slice(..length);
-            self.largest_lent_bytes = self.largest_lent_bytes.max(first.arrived_bytes);
+            self.pinned_bytes = self.pinned_bytes.max(first.original_bytes);
             self.advance(length);
             return bytes;
         }

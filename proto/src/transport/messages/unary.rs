@@ -4,15 +4,15 @@ use bytes::{Buf, Bytes};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::transport::SENT_TOGETHER_BYTES;
+use crate::transport::BATCH_BYTES;
 
 /// Initial buffer size for a message. Most messages fit; for a longer one the buffer grows once.
-const FIRST_ROOM_BYTES: usize = 512;
+const INITIAL_BUFFER_BYTES: usize = 512;
 
 /// Returns buffer settings that keep allocations small. tonic's default of 8 KiB per message and direction is slow to
 /// allocate, and a field retained from a small message would pin all of it.
 pub fn buffer_settings() -> BufferSettings {
-    BufferSettings::new(FIRST_ROOM_BYTES, SENT_TOGETHER_BYTES)
+    BufferSettings::new(INITIAL_BUFFER_BYTES, BATCH_BYTES)
 }
 
 /// A request or response of a unary call. The trait erases the message type, so that the call path is compiled only

@@ -4,11 +4,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::manifest_mark::{ManifestError, ManifestMark, in_folder};
+use super::manifest_mark::{ManifestError, ManifestMark, file_error};
 
 /// Polling interval, and thus the maximum lag of the mark. The `RocksDB` bindings offer no notification when the
 /// manifest grows. A poll reads only a name and a size, and syncs only after a change.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A background thread that keeps a database's mark file up to date with its manifest. Writes never wait for it.
 ///
@@ -25,17 +25,17 @@ impl ManifestWatch {
     /// Writes the mark for the open database in `dir` and starts the thread. Drop the result after closing the
     /// database, so that the final mark covers the whole manifest.
     pub fn start(dir: &Path) -> Result<Self, ManifestError> {
-        Self::start_with(dir, LOOK_PERIOD)
+        Self::start_with(dir, POLL_INTERVAL)
     }
 
     fn start_with(dir: &Path, period: Duration) -> Result<Self, ManifestError> {
         let mut marker = Marker { dir: dir.to_owned(), marked: None, failing: false };
-        marker.mark().map_err(in_folder(dir))?;
+        marker.mark().map_err(file_error(dir))?;
         let (stop, stopped) = channel();
         let thread = std::thread::Builder::new()
             .name("manifest-watch".to_owned())
             .spawn(move || marker.run(&stopped, period))
-            .map_err(in_folder(dir))?;
+            .map_err(file_error(dir))?;
         Ok(Self { stop: Some(stop), thread: Some(thread) })
     }
 }
@@ -82,11 +82,11 @@ impl Marker {
 
     /// Writes a new mark if the manifest changed. Syncs the manifest and its directory first.
     fn mark(&mut self) -> io::Result<()> {
-        if ManifestMark::found(&self.dir)? == self.marked {
+        if ManifestMark::current(&self.dir)? == self.marked {
             return Ok(());
         }
-        let Some(synced) = ManifestMark::synced(&self.dir)? else { return Ok(()) };
-        synced.record(&self.dir)?;
+        let Some(synced) = ManifestMark::sync_current(&self.dir)? else { return Ok(()) };
+        synced.store(&self.dir)?;
         self.marked = Some(synced);
         Ok(())
     }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn whenever_a_process_ends_the_mark_is_no_more_than_the_manifest() {
+    fn mark_never_exceeds_manifest() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
         let watch = ManifestWatch::start_with(dir.path(), PERIOD).unwrap();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_mark_covers_everything() {
+    fn final_mark_covers_whole_manifest() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
         let watch = ManifestWatch::start_with(dir.path(), Duration::from_hours(1)).unwrap();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_follows_without_being_asked() {
+    fn mark_is_updated_in_background() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
         let _watch = ManifestWatch::start_with(dir.path(), PERIOD).unwrap();

@@ -13,16 +13,16 @@ use http_body_util::BodyExt;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::SENT_TOGETHER_BYTES;
+use super::BATCH_BYTES;
 use super::messages::Pieces;
 
 /// A part of a body that is sent in one write: whole messages, plus the end of the stream if it is known.
 pub(super) struct Batch {
     data: Pieces,
-    then: Then,
+    then: BatchEnd,
 }
 
-enum Then {
+enum BatchEnd {
     More,
     End,
     Trailers(HeaderMap),
@@ -42,15 +42,15 @@ impl Batch {
     pub(super) async fn of(body: &mut Body) -> Result<Self, Status> {
         let (mut data, mut next) = (Pieces::default(), body.frame().await);
         let then = loop {
-            let Some(frame) = next else { break Then::End };
+            let Some(frame) = next else { break BatchEnd::End };
             match frame?.into_data() {
                 Ok(piece) => data.push(piece),
-                Err(frame) => break frame.into_trailers().map_or(Then::More, Then::Trailers),
+                Err(frame) => break frame.into_trailers().map_or(BatchEnd::More, BatchEnd::Trailers),
             }
-            if data.remaining() >= SENT_TOGETHER_BYTES && body.size_hint().lower() == 0 {
-                break Then::More;
+            if data.remaining() >= BATCH_BYTES && body.size_hint().lower() == 0 {
+                break BatchEnd::More;
             }
-            let Some(ready) = poll_immediate(body.frame()).await else { break Then::More };
+            let Some(ready) = poll_immediate(body.frame()).await else { break BatchEnd::More };
             next = ready;
         };
         Ok(Self { data, then })
@@ -67,23 +67,23 @@ impl Batch {
 /// Sends `batch` immediately, then the rest of the body as flow control allows.
 pub(super) async fn send(mut batch: Batch, mut rest: Body, mut stream: SendStream<Pieces>) -> Result<(), SendError> {
     loop {
-        let ends = matches!(batch.then, Then::End);
+        let ends = matches!(batch.then, BatchEnd::End);
         if ends || batch.data.has_remaining() {
             stream.send_data(batch.data, ends)?;
         }
         match batch.then {
-            Then::More => batch = Batch::for_stream(&mut rest, &mut stream).await?,
-            Then::End => return Ok(()),
-            Then::Trailers(trailers) => return Ok(stream.send_trailers(trailers)?),
+            BatchEnd::More => batch = Batch::for_stream(&mut rest, &mut stream).await?,
+            BatchEnd::End => return Ok(()),
+            BatchEnd::Trailers(trailers) => return Ok(stream.send_trailers(trailers)?),
         }
         if batch.data.has_remaining() {
-            room(&mut stream).await?;
+            wait_for_capacity(&mut stream).await?;
         }
     }
 }
 
 /// Waits until the stream has capacity for more data. Fails if the peer resets the stream.
-async fn room(stream: &mut SendStream<Pieces>) -> Result<(), h2::Error> {
+async fn wait_for_capacity(stream: &mut SendStream<Pieces>) -> Result<(), h2::Error> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         poll_fn(|context| stream.poll_capacity(context)).await.unwrap_or(Err(Reason::CANCEL.into()))?;
@@ -110,24 +110,25 @@ mod tests {
     use futures_util::{StreamExt, stream};
     use prost::Message;
 
-    use super::{Batch, Then};
-    use crate::transport::messages::{answer_body, request_body};
+    use super::{Batch, BatchEnd};
+    use crate::transport::messages::{request_body, response_body};
     use crate::wire::GetChunkResponse;
 
     #[tokio::test]
-    async fn a_long_message_is_one_batch_and_the_next_is_not_asked_for() {
+    async fn long_message_is_batched_without_polling_the_next() {
         let message = GetChunkResponse { cells: vec![Bytes::from(vec![7; 64 << 10]); 8] };
-        let messages = stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("the next message was polled too early")));
+        let messages =
+            stream::iter([message.clone()]).chain(stream::poll_fn(|_| panic!("the next message was polled too early")));
         let batch = Batch::of(&mut request_body(messages, 1 << 20)).await.unwrap();
         assert_eq!(batch.data.remaining(), 5 + message.encoded_len());
     }
 
     #[tokio::test]
-    async fn short_messages_leave_with_their_end_and_wait_for_no_further_one() {
+    async fn short_messages_are_batched_without_waiting() {
         let three = || stream::iter(vec![Ok(GetChunkResponse::default()); 3]);
-        let whole = Batch::of(&mut answer_body(three(), 100)).await.unwrap();
-        assert!(matches!((whole.data.remaining(), whole.then), (15, Then::Trailers(_))));
-        let open = Batch::of(&mut answer_body(three().chain(stream::pending()), 100)).await.unwrap();
-        assert!(matches!((open.data.remaining(), open.then), (15, Then::More)));
+        let whole = Batch::of(&mut response_body(three(), 100)).await.unwrap();
+        assert!(matches!((whole.data.remaining(), whole.then), (15, BatchEnd::Trailers(_))));
+        let open = Batch::of(&mut response_body(three().chain(stream::pending()), 100)).await.unwrap();
+        assert!(matches!((open.data.remaining(), open.then), (15, BatchEnd::More)));
     }
 }

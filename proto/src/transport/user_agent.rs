@@ -9,7 +9,7 @@ const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 const NAME_LIMIT_BYTES: usize = 64;
 
 /// The `user-agent` header of this process: `cairn/<version> (<user>@<host>)`.
-pub(super) static CALLER: LazyLock<HeaderValue> = LazyLock::new(|| {
+pub(super) static USER_AGENT_VALUE: LazyLock<HeaderValue> = LazyLock::new(|| {
     let user = std::env::var("USER").unwrap_or_default();
     let host = fs::read_to_string(HOST_NAME_FILE).unwrap_or_default();
     let text = format!("cairn/{} ({}@{})", crate::VERSION, sanitize(&user), sanitize(&host));
@@ -24,12 +24,12 @@ fn sanitize(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{CALLER, sanitize};
+    use super::{USER_AGENT_VALUE, sanitize};
 
     #[test]
-    fn names_are_cut_to_what_a_header_can_hold() {
+    fn names_are_sanitized_for_the_header() {
         assert_eq!(sanitize("web-1.example\n"), "web-1.example");
         assert_eq!(sanitize("a b)\u{7}\u{e4}"), "ab");
-        assert!(CALLER.to_str().unwrap().starts_with("cairn/"));
+        assert!(USER_AGENT_VALUE.to_str().unwrap().starts_with("cairn/"));
     }
 }

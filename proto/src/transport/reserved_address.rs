@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_address_can_be_listened_at_again_and_again_and_is_nobody_elses() {
+    fn reservation_is_exclusive_and_allows_listeners() {
         let held = HeldAddress::on_loopback().unwrap();
         for _ in 0..3 {
             assert_taken(held.address());
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn where_connections_linger_an_address_can_be_held_again_unless_somebody_listens() {
+    fn address_in_time_wait_can_be_reserved_again() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(HeldAddress::hold_again(address).unwrap_err().kind(), ErrorKind::AddrInUse);

@@ -11,8 +11,8 @@ use socket2::SockRef;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use super::CONNECT_STAGGER;
-
+/// Delay before a second connection attempt starts in parallel with the first. This is the cost of a dead host.
+pub(crate) const CONNECT_STAGGER: Duration = Duration::from_millis(500);
 /// Long enough for a resolver to try its second name server, which it does after 5 s.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,8 +22,9 @@ const UNSENT_LIMIT_BYTES: u32 = 128 << 10;
 
 /// Connects to `address` (`host:port`).
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
-    let resolved = within(RESOLVE_TIMEOUT, "name resolution", lookup_host(address)).await?;
-    let stream = within(HANDSHAKE_TIMEOUT, "TCP handshake", first_accepted(resolved.collect(), TcpStream::connect));
+    let resolved = with_step_timeout(RESOLVE_TIMEOUT, "name resolution", lookup_host(address)).await?;
+    let stream =
+        with_step_timeout(HANDSHAKE_TIMEOUT, "TCP handshake", connect_to_any(resolved.collect(), TcpStream::connect));
     let stream = stream.await?;
     stream.set_nodelay(true)?;
     limit_unsent_bytes(&SockRef::from(&stream));
@@ -31,7 +32,7 @@ pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Applies [`UNSENT_LIMIT_BYTES`]. Accepted sockets inherit it from their listener.
-pub(super) fn limit_unsent_bytes(socket: &SockRef<'_>) {
+pub(crate) fn limit_unsent_bytes(socket: &SockRef<'_>) {
     // Some sandboxes lack the option. Only very slow links need it.
     if let Err(error) = socket.set_tcp_notsent_lowat(UNSENT_LIMIT_BYTES) {
         tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
@@ -39,7 +40,11 @@ pub(super) fn limit_unsent_bytes(socket: &SockRef<'_>) {
 }
 
 /// Runs one connection step with a timeout. The timeout error names the step.
-pub(crate) async fn within<T>(limit: Duration, step: &str, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(crate) async fn with_step_timeout<T>(
+    limit: Duration,
+    step: &str,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     let timed_out =
         |_| io::Error::new(io::ErrorKind::TimedOut, format!("{step} timed out after {} s", limit.as_secs()));
     timeout(limit, work).await.map_err(timed_out)?
@@ -48,7 +53,7 @@ pub(crate) async fn within<T>(limit: Duration, step: &str, work: impl Future<Out
 /// Starts a handshake every [`CONNECT_STAGGER`], cycling through the addresses, and returns the first that completes.
 /// Earlier handshakes keep running, so a distant peer is still reached, and a dead address or lost SYN costs only one
 /// interval. Fails when every address has failed.
-async fn first_accepted<T, F>(mut addresses: VecDeque<SocketAddr>, connect: impl Fn(SocketAddr) -> F) -> io::Result<T>
+async fn connect_to_any<T, F>(mut addresses: VecDeque<SocketAddr>, connect: impl Fn(SocketAddr) -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
 {
@@ -79,7 +84,7 @@ mod tests {
 
     use tokio::time::{Instant, sleep};
 
-    use super::{CONNECT_STAGGER, first_accepted};
+    use super::{CONNECT_STAGGER, connect_to_any};
 
     const DEAD: u16 = 1;
     const REFUSING: u16 = 2;
@@ -100,11 +105,11 @@ mod tests {
             }
             Ok((address.port(), started.elapsed()))
         };
-        first_accepted(addresses, connect).await
+        connect_to_any(addresses, connect).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn dead_address_costs_one_interval_and_refusing_one_nothing() {
+    async fn dead_address_delays_connect_by_one_interval() {
         assert_eq!(dial(&[DEAD, REFUSING, NEAR]).await.unwrap(), (NEAR, CONNECT_STAGGER));
     }
 

@@ -3,24 +3,24 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::credentials::peer_of;
+use super::credentials::certificate_peer;
 use super::current_tls::CurrentTls;
-use super::rewound::Rewound;
+use super::peeked_stream::PeekedStream;
 use super::{Caller, Guard, Peer, RefusalLog, Rejection, Requester};
-use crate::transport::ByteStream;
+use crate::dial::ByteStream;
 
 /// First byte of a TLS connection. Plaintext HTTP/2 starts with `P`.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Accepts incoming connections and authenticates their peers. A [`Guard`] then authorizes each request.
 #[derive(Clone)]
-pub struct Door {
+pub struct Acceptor {
     tls: Arc<CurrentTls>,
     guard: Arc<dyn Guard>,
     refusals: Arc<RefusalLog>,
 }
 
-impl Door {
+impl Acceptor {
     pub(super) fn new(tls: Arc<CurrentTls>, guard: Arc<dyn Guard>) -> Self {
         Self { tls, guard, refusals: RefusalLog::new() }
     }
@@ -30,7 +30,7 @@ impl Door {
     }
 
     /// Logs a failed TLS handshake. A peer that just disconnects, such as a port scanner, is not audited as a refusal.
-    pub(crate) fn log_failed_entry(&self, address: Option<SocketAddr>, error: io::Error) {
+    pub(crate) fn log_failed_handshake(&self, address: Option<SocketAddr>, error: io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             let why = Rejection::explain(error).to_string();
             self.refusals.connection_refused(&Requester::at(Peer::Stranger, address), &why);
@@ -47,19 +47,19 @@ impl Door {
     /// Performs the TLS handshake, and returns the stream and the authenticated caller. A plaintext peer is accepted as
     /// unauthenticated, so that it can receive an explanation when its requests are refused.
     pub(crate) async fn accept(&self, stream: Box<dyn ByteStream>) -> io::Result<(Box<dyn ByteStream>, Caller)> {
-        let (first, stream) = Rewound::peek(stream).await?;
+        let (first, stream) = PeekedStream::peek(stream).await?;
         if first != TLS_HANDSHAKE {
             return Ok((Box::new(stream), self.caller(Peer::Stranger)));
         }
         let stream = self.tls.get().acceptor.accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let peer = certificate.ok_or_else(|| "the peer presented no certificate".to_owned()).and_then(peer_of);
+        let peer = certificate.ok_or_else(|| "the peer presented no certificate".to_owned()).and_then(certificate_peer);
         let caller = self.caller(peer.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?);
         Ok((Box::new(stream), caller))
     }
 }
 
-impl fmt::Debug for Door {
+impl fmt::Debug for Acceptor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Acceptor").finish_non_exhaustive()
     }

@@ -101,12 +101,12 @@ impl Service<http::Request<Body>> for Route {
 
 /// A gRPC client for one peer.
 #[derive(Debug, Clone)]
-pub struct Calls {
+pub struct RpcClient {
     route: Route,
     limit_bytes: usize,
 }
 
-impl Calls {
+impl RpcClient {
     /// Creates a client that accepts messages of up to [`MESSAGE_LIMIT_BYTES`].
     pub fn new(route: impl Into<Route>) -> Self {
         Self { route: route.into(), limit_bytes: MESSAGE_LIMIT_BYTES }
@@ -169,7 +169,7 @@ impl Calls {
         A: Message + Default + 'static,
     {
         let answer = self.open(method.path, request_body(requests, self.limit_bytes)).await?;
-        MessageStream::of_answer(answer, self.limit_bytes).map(Response::new)
+        MessageStream::from_response(answer, self.limit_bytes).map(Response::new)
     }
 
     /// Starts a call and waits for the response headers.

@@ -17,17 +17,17 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{DirectChannel, stalled};
 
 /// Time that a request may take before its peer is pinged.
-const TRUST: Duration = Duration::from_millis(250);
+const PING_AFTER: Duration = Duration::from_millis(250);
 /// Delay between a ping response and the next ping.
-const PAUSE: Duration = Duration::from_millis(250);
+const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of consecutive pings that other peers must answer before an unresponsive peer is declared dead.
-const BEATS: u32 = 8;
+const REFERENCE_PINGS: u32 = 8;
 /// Maximum number of other peers that are pinged for comparison.
-const COMPANY: usize = 8;
+const MAX_REFERENCE_PEERS: usize = 8;
 
-/// The reason why a [`Vigil`] stopped waiting for a peer.
+/// The reason why a [`FailureDetector`] stopped waiting for a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Gone {
+pub enum PeerFailure {
     /// The peer does not respond to pings.
     #[error("does not respond to pings, while other peers do")]
     Silent,
@@ -42,39 +42,39 @@ pub enum Gone {
 /// request or transferring payload. The peer is declared dead if it does neither while most other peers respond to
 /// several pings in a row. Load that slows all peers, or this process, therefore causes no false alarm.
 #[derive(Debug)]
-pub struct Vigil {
+pub struct FailureDetector {
     peer: PeerChannels,
     hangs_after: Duration,
-    finished: Mutex<Instant>,
-    probing: Mutex<Weak<Probing>>,
+    last_finished: Mutex<Instant>,
+    ping_task: Mutex<Weak<PingTask>>,
 }
 
 /// All connections to the watched peer.
 #[derive(Debug, Clone)]
 struct PeerChannels {
-    probed: DirectChannel,
+    control: DirectChannel,
     bulk: Vec<DirectChannel>,
 }
 
 impl PeerChannels {
     fn last_moved(&self) -> Option<Instant> {
-        self.bulk.iter().chain([&self.probed]).filter_map(DirectChannel::last_moved).max()
+        self.bulk.iter().chain([&self.control]).filter_map(DirectChannel::last_moved).max()
     }
 }
 
 /// A ping task that runs while any caller waits for the peer.
 #[derive(Debug)]
-struct Probing {
+struct PingTask {
     silent: CancellationToken,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Vigil {
+impl FailureDetector {
     /// Creates a detector that pings over `peer`, which should carry no bulk data. A peer that responds to pings counts
     /// as hung if it neither finishes a request nor transfers payload for `hangs_after`.
     pub fn over(peer: DirectChannel, hangs_after: Duration) -> Self {
-        let peer = PeerChannels { probed: peer, bulk: Vec::new() };
-        Self { peer, hangs_after, finished: Mutex::new(Instant::now()), probing: Mutex::default() }
+        let peer = PeerChannels { control: peer, bulk: Vec::new() };
+        Self { peer, hangs_after, last_finished: Mutex::new(Instant::now()), ping_task: Mutex::default() }
     }
 
     /// Also counts transfers on `bulk`, further connections to the same peer, as progress.
@@ -86,8 +86,8 @@ impl Vigil {
 
     /// Returns when the peer last finished a request or transferred payload.
     pub fn last_progress(&self) -> Instant {
-        let finished = *self.finished.lock();
-        self.peer.last_moved().map_or(finished, |moved| moved.max(finished))
+        let last_finished = *self.last_finished.lock();
+        self.peer.last_moved().map_or(last_finished, |moved| moved.max(last_finished))
     }
 
     /// Awaits `work`, or fails if the peer is dead or hung. `others` returns the peers to compare with, of which the
@@ -96,66 +96,66 @@ impl Vigil {
         &self,
         others: impl FnOnce() -> Vec<DirectChannel>,
         work: impl Future<Output = T>,
-    ) -> Result<T, Gone> {
+    ) -> Result<T, PeerFailure> {
         let begun = Instant::now();
         let mut work = pin!(work);
-        let done = if let Ok(done) = timeout(TRUST, work.as_mut()).await {
+        let done = if let Ok(done) = timeout(PING_AFTER, work.as_mut()).await {
             done
         } else {
-            let probing = self.probing(others);
+            let ping_task = self.ping_task(others);
             tokio::select! {
                 biased;
                 done = work => done,
-                () = probing.silent.cancelled() => return Err(Gone::Silent),
+                () = ping_task.silent.cancelled() => return Err(PeerFailure::Silent),
                 () = stalled(self.hangs_after, || Some(begun.max(self.last_progress()))) => {
-                    return Err(Gone::Hangs(self.hangs_after));
+                    return Err(PeerFailure::Hangs(self.hangs_after));
                 }
             }
         };
-        *self.finished.lock() = Instant::now();
+        *self.last_finished.lock() = Instant::now();
         Ok(done)
     }
 
-    fn probing(&self, others: impl FnOnce() -> Vec<DirectChannel>) -> Arc<Probing> {
-        let mut current = self.probing.lock();
-        if let Some(probing) = current.upgrade() {
-            return probing;
+    fn ping_task(&self, others: impl FnOnce() -> Vec<DirectChannel>) -> Arc<PingTask> {
+        let mut current = self.ping_task.lock();
+        if let Some(ping_task) = current.upgrade() {
+            return ping_task;
         }
         let silent = CancellationToken::new();
-        let (peer, mut others, told) = (self.peer.clone(), others(), silent.clone());
-        others.truncate(COMPANY);
+        let (peer, mut others, notify) = (self.peer.clone(), others(), silent.clone());
+        others.truncate(MAX_REFERENCE_PEERS);
         let task = tokio::spawn(async move {
-            silence_among(&peer.probed, &others, || peer.last_moved()).await;
-            told.cancel();
+            wait_until_unresponsive(&peer.control, &others, || peer.last_moved()).await;
+            notify.cancel();
         });
-        let probing = Arc::new(Probing { silent, _task: AbortOnDropHandle::new(task) });
-        *current = Arc::downgrade(&probing);
-        probing
+        let ping_task = Arc::new(PingTask { silent, _task: AbortOnDropHandle::new(task) });
+        *current = Arc::downgrade(&ping_task);
+        ping_task
     }
 }
 
 /// A peer that can be pinged.
-trait Probed: Sync {
+trait PingTarget: Sync {
     /// Pings the peer and waits for the response. Returns false if the connection fails.
-    fn answers(&self) -> impl Future<Output = bool> + Send;
+    fn ping(&self) -> impl Future<Output = bool> + Send;
 }
 
-impl Probed for DirectChannel {
-    fn answers(&self) -> impl Future<Output = bool> + Send {
+impl PingTarget for DirectChannel {
+    fn ping(&self) -> impl Future<Output = bool> + Send {
         self.answers_probe()
     }
 }
 
-/// Returns once `peer` has left a ping unanswered while more than half of `others` responded to [`BEATS`] in a row, and
-/// has transferred no payload for as long as that took. Never returns without `others`; the connection's own timeout
-/// then applies.
-async fn silence_among<P: Probed>(peer: &P, others: &[P], last_moved: impl Fn() -> Option<Instant>) {
+/// Returns once `peer` has left a ping unanswered while more than half of `others` responded to [`REFERENCE_PINGS`] in
+/// a row, and has transferred no payload for as long as that took. Never returns without `others`; the connection's own
+/// timeout then applies.
+async fn wait_until_unresponsive<P: PingTarget>(peer: &P, others: &[P], last_moved: impl Fn() -> Option<Instant>) {
     loop {
         let overdue = async {
-            let probed = Instant::now();
-            most_beat(others).await;
+            let pinged = Instant::now();
+            wait_for_majority_pings(others).await;
             // On a slow link the ping queues behind payload.
-            stalled(probed.elapsed(), &last_moved).await;
+            stalled(pinged.elapsed(), &last_moved).await;
         };
         tokio::select! {
             // Prefer the peer's response if it arrives at the same time as the others'.
@@ -163,29 +163,29 @@ async fn silence_among<P: Probed>(peer: &P, others: &[P], last_moved: impl Fn() 
             () = ping_until_response(peer) => {}
             () = overdue => return,
         }
-        sleep(PAUSE).await;
+        sleep(PING_INTERVAL).await;
     }
 }
 
-async fn most_beat<P: Probed>(others: &[P]) {
-    let mut beating: FuturesUnordered<_> = others.iter().map(beat).collect();
+async fn wait_for_majority_pings<P: PingTarget>(others: &[P]) {
+    let mut pings: FuturesUnordered<_> = others.iter().map(ping_repeatedly).collect();
     for _ in 0..=others.len() / 2 {
-        if beating.next().await.is_none() {
+        if pings.next().await.is_none() {
             std::future::pending::<()>().await;
         }
     }
 }
 
-async fn beat<P: Probed>(other: &P) {
-    for _ in 0..BEATS {
+async fn ping_repeatedly<P: PingTarget>(other: &P) {
+    for _ in 0..REFERENCE_PINGS {
         ping_until_response(other).await;
-        sleep(PAUSE).await;
+        sleep(PING_INTERVAL).await;
     }
 }
 
 /// Pings `peer` until it responds, reconnecting if necessary.
-async fn ping_until_response<P: Probed>(peer: &P) {
-    while !peer.answers().await {
-        sleep(PAUSE).await;
+async fn ping_until_response<P: PingTarget>(peer: &P) {
+    while !peer.ping().await {
+        sleep(PING_INTERVAL).await;
     }
 }

@@ -11,13 +11,13 @@ use super::{ByteStream, Connector};
 
 /// Returns a tonic channel that connects through `connector` on its first request.
 pub fn connect_by<C: Connector + Clone + 'static>(connector: C, endpoint: &Endpoint) -> Channel {
-    endpoint.connect_with_connector_lazy(Dialler(connector))
+    endpoint.connect_with_connector_lazy(DialService(connector))
 }
 
 #[derive(Debug, Clone)]
-struct Dialler<C>(C);
+struct DialService<C>(C);
 
-impl<C: Connector> Service<Uri> for Dialler<C> {
+impl<C: Connector> Service<Uri> for DialService<C> {
     type Response = TokioIo<Box<dyn ByteStream>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -45,12 +45,12 @@ mod tests {
     use tonic::codegen::Service;
     use tonic::transport::Uri;
 
-    use super::Dialler;
-    use crate::transport::TcpConnector;
+    use super::DialService;
+    use crate::dial::TcpConnector;
 
     #[tokio::test]
-    async fn uri_without_an_address_is_not_dialled() {
-        let Err(error) = Dialler(TcpConnector).call(Uri::from_static("/service")).await else { panic!("dialled") };
+    async fn uri_without_host_is_rejected() {
+        let Err(error) = DialService(TcpConnector).call(Uri::from_static("/service")).await else { panic!("dialled") };
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert_eq!(error.to_string(), "URI /service has no host");
     }

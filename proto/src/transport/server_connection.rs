@@ -23,18 +23,19 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
+use super::body_sender::{Batch, SendError, send, unless_reset};
+use super::keepalive::ping_until_timeout;
 use super::messages::Pieces;
-use super::sending::{Batch, SendError, send, unless_reset};
-use super::silence::ping_until_timeout;
 use super::traffic::{MeteredStream, Traffic};
 use super::{
-    CONNECTION_WINDOW_BYTES, FRAME_BYTES, GIVEN_UP_STREAMS, GIVEN_UP_TIME, Liveness, ReceivedBody, STREAM_WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES, Liveness, MAX_RESET_STREAMS, RESET_STREAM_DURATION, ReceivedBody,
+    STREAM_WINDOW_BYTES,
 };
 
 /// Maximum size of a request's headers.
 const HEADERS_LIMIT_BYTES: u32 = 16 << 10;
 /// Timeout for a new connection's handshake.
-pub(super) const GREETING_DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves one connection until the peer closes it or stops responding. After `stop` is cancelled, it finishes the
 /// requests in flight and returns. A cancelled request is dropped, and a panic affects only its own request.
@@ -69,7 +70,7 @@ where
     let stream = MeteredStream::new(stream, Arc::clone(&traffic));
     let stream = InspectReader::new(stream, move |_: &[u8]| noting.store(true, Ordering::Relaxed));
     let mut connection = tokio::select! {
-        greeted = timeout(GREETING_DEADLINE, handshake(stream, streams_limit)) => match greeted {
+        greeted = timeout(HANDSHAKE_TIMEOUT, handshake(stream, streams_limit)) => match greeted {
             Ok(greeted) => greeted?,
             Err(_) => return Ok(()),
         },
@@ -78,12 +79,12 @@ where
     let probes = connection.ping_pong().expect("the ping handle is taken only once");
     let events = FuturesUnordered::new();
     let (_, nobody_asks) = mpsc::channel(1);
-    let has_spoken = move || heard.swap(false, Ordering::Relaxed);
-    let silent = async move { ping_until_timeout(probes, nobody_asks, liveness, &traffic, has_spoken).await };
+    let take_activity = move || heard.swap(false, Ordering::Relaxed);
+    let silent = async move { ping_until_timeout(probes, nobody_asks, liveness, &traffic, take_activity).await };
     events.push(silent.map(|()| Event::Silence).boxed());
     events.push(stop.cancelled_owned().map(|()| Event::Stop).boxed());
-    let has_threads = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
-    let mut serving = Serving { service, connection, events, has_threads };
+    let is_multi_threaded = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
+    let mut serving = ServerConnection { service, connection, events, is_multi_threaded };
     poll_fn(|context| serving.poll(context)).await
 }
 
@@ -98,11 +99,11 @@ async fn handshake<T: AsyncRead + AsyncWrite + Unpin>(
         .max_header_list_size(HEADERS_LIMIT_BYTES)
         .max_concurrent_streams(streams_limit)
         // The server resets a stream if it responds before the request has ended.
-        .max_concurrent_reset_streams(GIVEN_UP_STREAMS)
-        .reset_stream_duration(GIVEN_UP_TIME)
+        .max_concurrent_reset_streams(MAX_RESET_STREAMS)
+        .reset_stream_duration(RESET_STREAM_DURATION)
         .max_local_error_reset_streams(None)
         // Allow for requests that were sent and cancelled while this process was slow.
-        .max_pending_accept_reset_streams(GIVEN_UP_STREAMS)
+        .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
         .handshake(stream)
         .await
 }
@@ -117,16 +118,16 @@ enum Event {
     Silence,
 }
 
-struct Serving<S, T> {
+struct ServerConnection<S, T> {
     service: S,
     connection: Connection<T, Pieces>,
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
     /// Whether the runtime is multi-threaded. If not, requests run inline, because spawning tasks would only add
     /// overhead.
-    has_threads: bool,
+    is_multi_threaded: bool,
 }
 
-impl<S, T> Serving<S, T>
+impl<S, T> ServerConnection<S, T>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
     T: AsyncRead + AsyncWrite + Unpin,
@@ -163,7 +164,7 @@ where
         let answering = self.service.call(request.map(|body| Body::new(ReceivedBody::new(body))));
         let answering =
             send_response(answering, respond).unwrap_or_else(|error| tracing::debug!(%error, "cannot send a response"));
-        if self.has_threads {
+        if self.is_multi_threaded {
             tokio::spawn(answering);
         } else {
             self.events.push(AssertUnwindSafe(answering).catch_unwind().map(|_| Event::Answered).boxed());

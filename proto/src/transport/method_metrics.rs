@@ -8,29 +8,30 @@ use tonic::{Code, Status};
 
 /// Latency histogram buckets in seconds, ranging from in-memory lookups to queued disk syncs.
 const BUCKETS_S: [f64; 13] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 20.0];
-const NEW_NAME: &str = "the metric is registered only once";
+const REGISTERED_ONCE: &str = "the metric is registered only once";
 
 /// The latency histogram, in the process-wide registry because each process runs one daemon.
 static DURATIONS: LazyLock<HistogramVec> = LazyLock::new(|| {
     let help = "Time from receiving a request to starting its response, by method and gRPC status";
     let labels = &["service", "method", "code"];
-    register_histogram_vec!("cairn_request_duration_seconds", help, labels, BUCKETS_S.to_vec()).expect(NEW_NAME)
+    register_histogram_vec!("cairn_request_duration_seconds", help, labels, BUCKETS_S.to_vec()).expect(REGISTERED_ONCE)
 });
 
-static UNDER_WAY: LazyLock<IntGauge> = LazyLock::new(|| {
-    register_int_gauge!("cairn_requests_in_flight", "Requests received whose response has not started yet").expect(NEW_NAME)
+static IN_FLIGHT: LazyLock<IntGauge> = LazyLock::new(|| {
+    register_int_gauge!("cairn_requests_in_flight", "Requests received whose response has not started yet")
+        .expect(REGISTERED_ONCE)
 });
 
 /// The request metrics of one RPC method. Instances exist only for known methods, so requests for unknown methods
 /// cannot create new label values.
-pub(crate) struct MeasuredMethod {
+pub(crate) struct MethodMetrics {
     service: &'static str,
     method: &'static str,
     /// The cached histogram for status OK, which avoids a label lookup for most requests.
     successes: OnceLock<Histogram>,
 }
 
-impl MeasuredMethod {
+impl MethodMetrics {
     pub(crate) const fn new(service: &'static str, method: &'static str) -> Self {
         Self { service, method, successes: OnceLock::new() }
     }
@@ -40,9 +41,9 @@ impl MeasuredMethod {
     }
 
     /// Starts timing a request.
-    pub(super) fn begin(&'static self) -> MeasuredRequest {
-        UNDER_WAY.inc();
-        MeasuredRequest { method: self, begun: Instant::now(), code: Code::Cancelled }
+    pub(super) fn begin(&'static self) -> RequestTimer {
+        IN_FLIGHT.inc();
+        RequestTimer { method: self, begun: Instant::now(), code: Code::Cancelled }
     }
 
     fn durations(&self, code: Code) -> Histogram {
@@ -52,13 +53,13 @@ impl MeasuredMethod {
 }
 
 /// A timer for a request in flight. If dropped without a response, the request is recorded as cancelled.
-pub(super) struct MeasuredRequest {
-    method: &'static MeasuredMethod,
+pub(super) struct RequestTimer {
+    method: &'static MethodMetrics,
     begun: Instant,
     code: Code,
 }
 
-impl MeasuredRequest {
+impl RequestTimer {
     /// Records the status at the start of the response. A stream's final status is not recorded.
     #[must_use]
     pub(super) fn finish(mut self, answer: Response<Body>) -> Response<Body> {
@@ -67,9 +68,9 @@ impl MeasuredRequest {
     }
 }
 
-impl Drop for MeasuredRequest {
+impl Drop for RequestTimer {
     fn drop(&mut self) {
-        UNDER_WAY.dec();
+        IN_FLIGHT.dec();
         self.method.durations(self.code).observe(self.begun.elapsed().as_secs_f64());
     }
 }
@@ -79,11 +80,11 @@ mod tests {
     use tonic::body::Body;
     use tonic::{Code, Status};
 
-    use super::MeasuredMethod;
+    use super::MethodMetrics;
 
     #[test]
-    fn requests_are_counted_by_how_they_end() {
-        static METHOD: MeasuredMethod = MeasuredMethod::new("Tests", "Measure");
+    fn requests_are_counted_by_status() {
+        static METHOD: MethodMetrics = MethodMetrics::new("Tests", "Measure");
         let _ = METHOD.begin().finish(http::Response::new(Body::empty()));
         let _ = METHOD.begin().finish(http::Response::new(Body::empty()));
         let _ = METHOD.begin().finish(Status::not_found("nothing").into_http());

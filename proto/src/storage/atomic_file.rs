@@ -16,13 +16,13 @@ const HIDDEN_PREFIX: &str = ".cairn-";
 /// A file that appears at its path atomically when it is published. Until then it is unnamed (`O_TMPFILE`), so a killed
 /// process leaves nothing behind. File systems without `O_TMPFILE` get a hidden temporary file instead.
 #[derive(Debug)]
-pub struct DraftFile {
+pub struct AtomicFile {
     file: File,
     hidden: Option<TempPath>,
     path: PathBuf,
 }
 
-impl DraftFile {
+impl AtomicFile {
     /// Creates a temporary file, readable only by its owner, that will be published at `path`.
     pub fn create(path: &Path) -> io::Result<Self> {
         // Any error other than missing `O_TMPFILE` support also occurs in the fallback, which reports it.
@@ -62,7 +62,7 @@ impl DraftFile {
     }
 }
 
-impl Write for DraftFile {
+impl Write for AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes)
     }
@@ -81,29 +81,29 @@ mod tests {
     use std::fs;
     use std::io::Write;
 
-    use super::DraftFile;
+    use super::AtomicFile;
 
     #[test]
-    fn a_draft_has_no_name_that_a_killed_process_would_leave() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut draft = DraftFile::create(&folder.path().join("f")).unwrap();
-        draft.write_all(b"half").unwrap();
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    fn unpublished_file_has_no_directory_entry() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut temp = AtomicFile::create(&dir.path().join("f")).unwrap();
+        temp.write_all(b"half").unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn drafts_of_both_kinds_replace_a_file_only_when_published() {
-        for begin in [DraftFile::unnamed, DraftFile::hidden] {
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join("f");
+    fn target_is_replaced_only_on_publish() {
+        for begin in [AtomicFile::unnamed, AtomicFile::hidden] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("f");
             fs::write(&path, "old").unwrap();
             begin(&path).unwrap().write_all(b"dropped").unwrap();
-            let mut draft = begin(&path).unwrap();
-            draft.write_all(b"new").unwrap();
+            let mut temp = begin(&path).unwrap();
+            temp.write_all(b"new").unwrap();
             assert_eq!(fs::read(&path).unwrap(), b"old");
-            draft.publish().unwrap();
+            temp.publish().unwrap();
             assert_eq!(fs::read(&path).unwrap(), b"new");
-            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         }
     }
 }

@@ -11,25 +11,25 @@ use super::traffic::{Traffic, stalled};
 const DRAIN_LIMIT: Duration = Duration::from_secs(20);
 
 /// A request to ping the peer. The sender is notified when the peer responds.
-pub(super) type Asking = oneshot::Sender<()>;
+pub(super) type PingRequest = oneshot::Sender<()>;
 
 /// Pings the peer, and returns when a ping times out while no payload is transferred. A ping is sent on request and
-/// after each idle interval. `has_spoken` returns whether the peer has sent anything since its last call.
+/// after each idle interval. `take_activity` returns whether the peer has sent anything since its last call.
 pub(super) async fn ping_until_timeout(
     mut probes: PingPong,
-    mut asked: mpsc::Receiver<Asking>,
+    mut asked: mpsc::Receiver<PingRequest>,
     liveness: Liveness,
     traffic: &Traffic,
-    has_spoken: impl Fn() -> bool,
+    take_activity: impl Fn() -> bool,
 ) {
     loop {
         // Reset the flag, so that earlier traffic and ping responses do not count as activity.
-        has_spoken();
+        take_activity();
         let asking = tokio::select! {
             Some(asking) = asked.recv() => Some(asking),
             () = sleep(liveness.interval()) => None,
         };
-        if asking.is_none() && has_spoken() {
+        if asking.is_none() && take_activity() {
             continue;
         }
         let overdue = async {

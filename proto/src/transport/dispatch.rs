@@ -16,20 +16,20 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tower::service_fn;
 
-use super::messages::{UntypedCodec, answer_body};
-use super::{AnyMessage, MeasuredMethod, MessageStream, WireMessage};
+use super::messages::{UntypedCodec, response_body};
+use super::{AnyMessage, MessageStream, MethodMetrics, WireMessage};
 use crate::Refusal;
-use crate::security::{AUDIT_TARGET, Caller, Guarded, Requester, clipped};
+use crate::security::{AUDIT_TARGET, AuthorizedRequest, Caller, Requester, truncate_for_log};
 
 /// A future that resolves to the response of a request.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse<Body>, Infallible>> + Send>>;
 
 /// A type-erased method handler.
-type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyAnswering + Send>;
-type AnyAnswering = Pin<Box<dyn Future<Output = Result<Response<AnyMessage>, Status>> + Send>>;
+type AnyMethod = Box<dyn FnMut(Request<Bytes>) -> AnyResponseFuture + Send>;
+type AnyResponseFuture = Pin<Box<dyn Future<Output = Result<Response<AnyMessage>, Status>> + Send>>;
 
 /// Authorizes a request. A server without credentials allows every request.
-fn admit<T>(method: &MeasuredMethod, request: &Request<T>, message: &impl Guarded) -> Result<(), Status> {
+fn admit<T>(method: &MethodMetrics, request: &Request<T>, message: &impl AuthorizedRequest) -> Result<(), Status> {
     request.extensions().get::<Caller>().map_or(Ok(()), |caller| Ok(caller.admit(request, method.name(), message)?))
 }
 
@@ -37,24 +37,24 @@ fn admit<T>(method: &MeasuredMethod, request: &Request<T>, message: &impl Guarde
 fn log_failed_command(by: &Requester, call: &str, status: &Status) {
     let refusal = Refusal::from_status(status);
     if !matches!(refusal, Some(Refusal::NotElected { .. } | Refusal::NotLeading { .. } | Refusal::NotReady { .. })) {
-        let (identity, address, why) = (by.identity(), by.address(), clipped(status.message()));
+        let (identity, address, why) = (by.identity(), by.address(), truncate_for_log(status.message()));
         tracing::info!(target: AUDIT_TARGET, identity, address, call, why, "an administrator's call failed");
     }
 }
 
 /// Serves a unary request with the handler `method`.
 pub(crate) fn unary<Q, A, F>(
-    measured: &'static MeasuredMethod,
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
 ) -> ResponseFuture
 where
-    Q: WireMessage + Guarded,
+    Q: WireMessage + AuthorizedRequest,
     A: WireMessage,
     F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
-    let method = move |request: Request<Bytes>| -> AnyAnswering {
+    let method = move |request: Request<Bytes>| -> AnyResponseFuture {
         let (metadata, extensions, message) = request.into_parts();
         let answering = Q::read_from(message).and_then(|message| {
             let request = Request::from_parts(metadata, extensions, message);
@@ -71,11 +71,11 @@ where
             Ok(answer?.map(|answer| Arc::new(answer) as AnyMessage))
         })
     };
-    Box::pin(answer_unary(measured, limit_bytes, request, Box::new(method)))
+    Box::pin(serve_unary(measured, limit_bytes, request, Box::new(method)))
 }
 
-async fn answer_unary(
-    measured: &'static MeasuredMethod,
+async fn serve_unary(
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     method: AnyMethod,
@@ -88,20 +88,20 @@ async fn answer_unary(
 }
 
 pub(crate) fn server_streaming<Q, A, S, F>(
-    measured: &'static MeasuredMethod,
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<Q>) -> F + Send + 'static,
 ) -> ResponseFuture
 where
-    Q: Message + Guarded + Default + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
     A: Message + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
 {
-    answer_stream(measured, limit_bytes, async move {
+    serve_response_stream(measured, limit_bytes, async move {
         let (metadata, extensions, body) = Request::from_http(request).into_parts();
-        let message: Q = MessageStream::of_request(body, limit_bytes).only().await?;
+        let message: Q = MessageStream::from_request(body, limit_bytes).only().await?;
         let request = Request::from_parts(metadata, extensions, message);
         admit(measured, &request, request.get_ref())?;
         method(request).await
@@ -109,13 +109,13 @@ where
 }
 
 pub(crate) fn client_streaming<Q, A, F>(
-    measured: &'static MeasuredMethod,
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
 ) -> ResponseFuture
 where
-    Q: Message + Guarded + Default + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
     A: Message + 'static,
     F: Future<Output = Result<Response<A>, Status>> + Send + 'static,
 {
@@ -125,27 +125,27 @@ where
 }
 
 pub(crate) fn streaming<Q, A, S, F>(
-    measured: &'static MeasuredMethod,
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     request: http::Request<Body>,
     mut method: impl FnMut(Request<MessageStream<Q>>) -> F + Send + 'static,
 ) -> ResponseFuture
 where
-    Q: Message + Guarded + Default + 'static,
+    Q: Message + AuthorizedRequest + Default + 'static,
     A: Message + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
 {
-    answer_stream(measured, limit_bytes, async move {
+    serve_response_stream(measured, limit_bytes, async move {
         let request = Request::from_http(request);
         // Streamed messages name no keys, so a default message has the same requirements as any other.
         admit(measured, &request, &Q::default())?;
-        method(request.map(|body| MessageStream::of_request(body, limit_bytes))).await
+        method(request.map(|body| MessageStream::from_request(body, limit_bytes))).await
     })
 }
 
-fn answer_stream<A, S>(
-    measured: &'static MeasuredMethod,
+fn serve_response_stream<A, S>(
+    measured: &'static MethodMetrics,
     limit_bytes: usize,
     answering: impl Future<Output = Result<Response<S>, Status>> + Send + 'static,
 ) -> ResponseFuture
@@ -156,7 +156,7 @@ where
     Box::pin(async move {
         let measured = measured.begin();
         let answer = answering.await.map_or_else(Status::into_http, |messages| {
-            let mut answer = HttpResponse::new(answer_body(messages.into_inner(), limit_bytes));
+            let mut answer = HttpResponse::new(response_body(messages.into_inner(), limit_bytes));
             answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
             answer
         });

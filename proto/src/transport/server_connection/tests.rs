@@ -19,16 +19,16 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::service_fn;
 
-use super::{GREETING_DEADLINE, serve_connection};
+use super::{HANDSHAKE_TIMEOUT, serve_connection};
 use crate::transport::Liveness;
 
 const STREAMS: u32 = 100;
 const PIPE_BYTES: usize = 1 << 16;
 
-type Ended = JoinHandle<Result<(), h2::Error>>;
+type ConnectionResult = JoinHandle<Result<(), h2::Error>>;
 
 /// Serves an in-memory connection with the handler `answer`, and returns the client's end.
-fn serve<F, A>(answer: F, stop: &CancellationToken) -> (DuplexStream, Ended)
+fn serve<F, A>(answer: F, stop: &CancellationToken) -> (DuplexStream, ConnectionResult)
 where
     F: FnMut(Request<Body>) -> A + Send + 'static,
     A: Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
@@ -54,7 +54,7 @@ async fn empty(_: Request<Body>) -> Result<Response<Body>, Infallible> {
 }
 
 /// A handler that signals `begun`, then waits for permission to respond.
-async fn answer_when_told(
+async fn respond_on_signal(
     begun: mpsc::Sender<oneshot::Sender<()>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
@@ -64,9 +64,9 @@ async fn answer_when_told(
     empty(request).await
 }
 
-async fn a_request_that_its_peer_gives_up_is_dropped() {
+async fn assert_cancelled_request_is_dropped() {
     let (begun, mut has_begun) = mpsc::channel(1);
-    let answer = move |request| answer_when_told(begun.clone(), request);
+    let answer = move |request| respond_on_signal(begun.clone(), request);
     let (stream, _ended) = serve(answer, &CancellationToken::new());
     let mut client = connect(stream).await;
     let (response, mut request) = client.send_request(Request::new(()), false).unwrap();
@@ -77,17 +77,17 @@ async fn a_request_that_its_peer_gives_up_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_request_that_its_peer_gives_up_is_dropped_by_the_only_thread() {
-    a_request_that_its_peer_gives_up_is_dropped().await;
+async fn cancelled_request_is_dropped_on_single_thread() {
+    assert_cancelled_request_is_dropped().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_its_peer_gives_up_is_dropped_by_one_of_many_threads() {
-    a_request_that_its_peer_gives_up_is_dropped().await;
+async fn cancelled_request_is_dropped_on_multi_thread() {
+    assert_cancelled_request_is_dropped().await;
 }
 
 #[tokio::test]
-async fn a_request_that_panics_breaks_nothing_else() {
+async fn panic_in_handler_does_not_break_connection() {
     let answer = |request: Request<Body>| async move {
         assert_ne!(request.uri().path(), "deliberate panic", "on purpose");
         empty(request).await
@@ -99,7 +99,7 @@ async fn a_request_that_panics_breaks_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_is_not_made_faster_than_it_is_read() {
+async fn response_stream_respects_backpressure() {
     const PIECES: usize = 64;
     static PIECE: [u8; PIPE_BYTES] = [7; PIPE_BYTES];
     let made = Arc::new(AtomicUsize::new(0));
@@ -127,9 +127,9 @@ async fn an_answer_is_not_made_faster_than_it_is_read() {
 }
 
 #[tokio::test]
-async fn a_stop_waits_for_requests_under_way() {
+async fn shutdown_waits_for_requests_in_flight() {
     let (begun, mut has_begun) = mpsc::channel(1);
-    let answer = move |request| answer_when_told(begun.clone(), request);
+    let answer = move |request| respond_on_signal(begun.clone(), request);
     let stop = CancellationToken::new();
     let (stream, ended) = serve(answer, &stop);
     let client = connect(stream).await;
@@ -148,15 +148,15 @@ async fn a_stop_waits_for_requests_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_says_nothing_is_given_up() {
+async fn handshake_times_out() {
     let (_stream, ended) = serve(empty, &CancellationToken::new());
     let started = Instant::now();
     ended.await.unwrap().unwrap();
-    assert_eq!(started.elapsed().as_secs(), GREETING_DEADLINE.as_secs());
+    assert_eq!(started.elapsed().as_secs(), HANDSHAKE_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_answers_no_probe_is_given_up() {
+async fn connection_closes_after_ping_timeout() {
     let (stream, ended) = serve(empty, &CancellationToken::new());
     // The client connection is never polled, so it does not respond to pings.
     let _unmoved = client::handshake::<_>(stream).await.unwrap();
@@ -167,7 +167,7 @@ async fn a_peer_that_answers_no_probe_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_answers_probes_is_kept() {
+async fn connection_stays_open_while_pings_succeed() {
     let (stream, _ended) = serve(empty, &CancellationToken::new());
     let client = connect(stream).await;
     sleep(10 * Liveness::USUAL.interval()).await;

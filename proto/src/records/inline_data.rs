@@ -3,22 +3,22 @@ use bytes::Bytes;
 use crate::Refusal;
 
 /// Maximum size of the inline data in a segment record.
-pub const KEPT_CONTENTS_LIMIT_BYTES: usize = 4096;
+pub const INLINE_DATA_LIMIT_BYTES: usize = 4096;
 
 /// The contents of a small segment, stored in its metadata record instead of on nodes. Holds 1 to
-/// [`KEPT_CONTENTS_LIMIT_BYTES`] bytes and an end-to-end checksum.
+/// [`INLINE_DATA_LIMIT_BYTES`] bytes and an end-to-end checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptContents {
+pub struct InlineData {
     bytes: Bytes,
     crc32c: u32,
 }
 
-impl KeptContents {
+impl InlineData {
     /// Computes the checksum of `bytes`. Returns `None` if `bytes` is empty or too long.
     #[must_use]
     pub fn new(bytes: Bytes) -> Option<Self> {
         let crc32c = crc32c::crc32c(&bytes);
-        (1..=KEPT_CONTENTS_LIMIT_BYTES).contains(&bytes.len()).then_some(Self { bytes, crc32c })
+        (1..=INLINE_DATA_LIMIT_BYTES).contains(&bytes.len()).then_some(Self { bytes, crc32c })
     }
 
     /// Returns the inline bytes.
@@ -34,7 +34,7 @@ impl KeptContents {
         }
         let length = bytes.len();
         let contents = Self::new(bytes).ok_or_else(|| {
-            invalid(format!("inline data of {length} bytes exceeds the limit of {KEPT_CONTENTS_LIMIT_BYTES}"))
+            invalid(format!("inline data of {length} bytes exceeds the limit of {INLINE_DATA_LIMIT_BYTES}"))
         })?;
         if contents.crc32c != crc32c {
             return Err(invalid(format!(

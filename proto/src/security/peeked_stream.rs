@@ -5,12 +5,12 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// A stream whose first byte has been peeked and is returned again by the next read.
-pub(super) struct Rewound<T> {
+pub(super) struct PeekedStream<T> {
     first: Option<u8>,
     stream: T,
 }
 
-impl<T: AsyncRead + Unpin> Rewound<T> {
+impl<T: AsyncRead + Unpin> PeekedStream<T> {
     /// Reads the first byte, and returns it with a stream that still yields it.
     pub(super) async fn peek(mut stream: T) -> io::Result<(u8, Self)> {
         let first = stream.read_u8().await?;
@@ -18,7 +18,7 @@ impl<T: AsyncRead + Unpin> Rewound<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Rewound<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for PeekedStream<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -34,7 +34,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Rewound<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Rewound<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for PeekedStream<T> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
