@@ -1,4 +1,4 @@
-//! The command line. One file for each command; see `DESIGN.md`.
+//! The `cairn` command line. Each command has its own module; see `DESIGN.md`.
 
 mod admin;
 mod backup;
@@ -8,6 +8,8 @@ mod config_file;
 mod data;
 mod debug;
 mod dev;
+#[cfg(test)]
+mod help_examples;
 mod leading_options;
 mod maintenance;
 mod master;
@@ -20,7 +22,7 @@ mod security;
 mod service;
 
 #[cfg(any(test, fuzzing))]
-pub use backup::fuzzing::fuzz_backup_list;
+pub use backup::fuzz_target::fuzz_backup_list;
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -32,12 +34,13 @@ use tokio::runtime::{Builder, Runtime};
 
 use output::{ExitStatus, Failure};
 
-/// Stores immutable blobs on many machines; any few of them may fail.
+/// A distributed store for immutable blobs, erasure-coded to survive machine failures.
 ///
-/// Data goes to standard output, messages to standard error. Exit codes: 0 done, 1 failed, 2 usage, 3 not
-/// found, 4 exists, 5 degraded or not ready, 6 cannot reach the cluster.
+/// Data goes to standard output, messages to standard error. Exit codes: 0 success, 1 failure, 2 usage error, 3 not
+/// found, 4 already exists, 5 degraded or not ready, 6 cluster unreachable.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, propagate_version = true)]
+#[command(after_help = "Examples:\n  cairn dev --daemon\n  cairn put photo.jpg\n  cairn status")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -45,74 +48,75 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a whole cluster on this machine, to try it out
+    /// Run a local development cluster
     Dev(dev::DevArguments),
-    /// Run a master, or ask about masters
+    /// Run a master, or manage the cluster's masters
     Master(master::MasterArguments),
-    /// Run a storage node, or say what is to become of nodes
+    /// Run a storage node, or manage the cluster's nodes
     Node(node::NodeArguments),
-    /// Show the keys as files of one folder
+    /// Mount the cluster as a directory, with one file per key
     Mount(mount::MountArguments),
-    /// End a mount once everything written to it is stored
+    /// Unmount a directory and wait until pending writes are stored
     Umount(mount::UmountArguments),
-    /// Store a file, all or nothing
+    /// Upload a file atomically
     Put(data::PutArguments),
-    /// Copy a blob into a file, checking its digest
+    /// Download a blob to a file and verify its digest
     Get(data::GetArguments),
-    /// Write blobs, or a part of each, to standard output
+    /// Write blobs, or a byte range of each, to standard output
     Cat(data::CatArguments),
-    /// List keys in key order
+    /// List keys in sorted order
     Ls(data::LsArguments),
-    /// Show what a key points at and where its chunks lie
+    /// Show a blob's metadata and chunk locations
     Stat(data::StatArguments),
     /// Delete keys
     Rm(data::RmArguments),
     /// Rename a key
     Mv(data::MvArguments),
-    /// Print each change of a key, until interrupted
+    /// Print changes to keys until interrupted
     Watch(data::WatchArguments),
-    /// Back up files and key-value entries to a directory, and restore them
+    /// Back up files and key-value entries to a directory, or restore a backup
     Backup(backup::BackupArguments),
-    /// Show what is missing of blobs, and its rebuilding
+    /// Show degraded blobs and the progress of repair
     Heal(maintenance::HealArguments),
-    /// Compare the masters' records with what nodes keep
+    /// Check the masters' metadata against the chunks on the nodes
     Fsck(maintenance::FsckArguments),
     /// List, recover or delete files that are missing from restored metadata
     Orphans(maintenance::OrphansArguments),
-    /// Verify what nodes keep, and show what was found
+    /// Verify the checksums of stored chunks, or show scrub results
     Scrub(maintenance::ScrubArguments),
-    /// Show what belongs to the cluster and not to each master, or change it
+    /// Show or change cluster-wide settings
     Settings(admin::SettingsArguments),
-    /// Make the credentials that secure a cluster
+    /// Create and manage the certificates that secure a cluster
     Security(security::SecurityArguments),
-    /// Say who may do what with which keys
+    /// Manage access keys and their permissions
     Key(security::KeyArguments),
-    /// Show the cluster as the elected master sees it
+    /// Show the status of the cluster
+    #[command(after_help = "Examples:\n  cairn status\n  cairn status --json --masters 10.0.0.1:7001")]
     Status(cluster::QueryArguments),
-    /// Say whether the cluster takes writes
+    /// Check whether the cluster accepts writes
     Ready(admin::ReadyArguments),
-    /// Check configuration files
+    /// Check a configuration file, or print the configuration reference
     Config(config::ConfigArguments),
-    /// Read and change small values that all masters agree on
+    /// Read and write entries in the masters' key-value store
     ///
-    /// They are apart from blobs: neither `cairn ls` nor a mount shows them. A value has at most 1 MiB.
+    /// Entries are separate from blobs: neither `cairn ls` nor a mount shows them. A value is limited to 1 MiB.
     Kv(data::KvArguments),
-    /// End the kernel's connection when the process of a mount has died
+    /// Abort the FUSE connection and close the session if a mount process dies
     #[command(hide = true)]
     MountGuard(mount::MountGuardArguments),
-    /// Collect what tells of a fault
+    /// Collect diagnostics for a bug report
     Debug(debug::DebugArguments),
-    /// Write the completions of a shell
+    /// Generate a shell completion script
     Completions(packaging::CompletionsArguments),
-    /// Write the manual pages of all commands
+    /// Generate manual pages for all commands
     #[command(hide = true)]
     ManPages(packaging::ManPagesArguments),
 }
 
-/// Runs the command line of this process.
+/// Parses the process's arguments, runs the command, and returns its exit code.
 pub fn main() -> ExitCode {
-    let line = mount::command_line(std::env::args_os());
-    let line = leading_options::behind_command(line, &Arguments::command());
+    let line = mount::translate_mount_arguments(std::env::args_os());
+    let line = leading_options::move_after_subcommand(line, &Arguments::command());
     let arguments = match Arguments::try_parse_from(line) {
         Ok(arguments) => arguments,
         Err(error) => return report_usage(&error).into(),
@@ -120,16 +124,16 @@ pub fn main() -> ExitCode {
     run(arguments.command).into()
 }
 
-/// Prints a usage error, which quotes the argument at fault, without any private key in that argument.
+/// Prints a usage error. Redacts private keys, because clap quotes the invalid argument.
 fn report_usage(error: &clap::Error) -> ExitStatus {
     let text = error.to_string();
     let redacted = redact(&text);
-    // Help and version are no errors: they go to standard output and end with 0.
+    // clap reports `--help` and `--version` as errors; `exit` prints them to standard output and exits with 0.
     if !error.use_stderr() || redacted == text {
         error.exit();
     }
     output::console::message(format_args!(
-        "{redacted}An argument looks like the contents of a key and is not shown. Options expect the name of its file."
+        "{redacted}An argument looks like a private key and was redacted. Pass the path of the key file instead."
     ));
     ExitStatus::Usage
 }
@@ -142,7 +146,7 @@ fn run(command: Command) -> ExitStatus {
     };
     match result {
         Ok(status) => status,
-        // Who closed the pipe has read all it wanted.
+        // A closed pipe, as in `cairn ls | head`, is not a failure.
         Err(failure) if failure.is_closed_pipe() => ExitStatus::Done,
         Err(failure) => {
             output::console::message(failure.report(&subject));
@@ -151,7 +155,7 @@ fn run(command: Command) -> ExitStatus {
     }
 }
 
-/// With one thread, tasks hand over to one another without waking a thread.
+/// Builds the Tokio runtime. A single thread uses the current-thread scheduler, which avoids cross-thread wakeups.
 fn runtime(threads: Option<NonZeroUsize>) -> io::Result<Runtime> {
     match threads {
         None => Builder::new_multi_thread().enable_all().build(),
@@ -161,7 +165,7 @@ fn runtime(threads: Option<NonZeroUsize>) -> io::Result<Runtime> {
 }
 
 impl Command {
-    /// Threads to run on, where told; otherwise one for each processor.
+    /// Returns the number of runtime threads, or `None` for one per CPU.
     fn threads(&self) -> Option<NonZeroUsize> {
         match self {
             Self::Master(arguments) => arguments.threads(),
@@ -170,7 +174,7 @@ impl Command {
         }
     }
 
-    /// What the message of a failure begins with.
+    /// Returns the prefix for the command's error messages, such as `get photo.jpg`.
     fn subject(&self) -> String {
         match self {
             Self::Dev(arguments) => arguments.subject(),
@@ -205,7 +209,7 @@ impl Command {
         }
     }
 
-    /// Whether it sets up its log by itself.
+    /// Returns true if the command runs a daemon, which sets up its own logging.
     fn is_daemon(&self) -> bool {
         match self {
             Self::Mount(_) => true,

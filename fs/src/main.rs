@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Threads free one another's objects all the time. In the system's allocator they wait for each other then.
+/// Threads often free objects that other threads allocated, which causes lock contention in the system allocator.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -1,13 +1,13 @@
-//! `cairn backup`: copies files and key-value entries to a directory and back. `fs/BACKUP.md` describes the directory.
+//! `cairn backup`: backs up and restores files and key-value entries. See `fs/BACKUP.md` for the directory format.
 //!
-//! The directory holds each blob once, as a plain file named by its id, and one checksummed list for each backup.
+//! The backup directory stores each blob once, as a plain file named by its id, and one checksummed list per backup.
 
 mod copier;
 mod create;
 mod directory;
 mod fingerprint;
 #[cfg(any(test, fuzzing))]
-pub(super) mod fuzzing;
+pub(super) mod fuzz_target;
 mod key_snapshot;
 mod list_format;
 mod list_reader;
@@ -33,8 +33,11 @@ use prune::PruneArguments;
 use restore::RestoreArguments;
 use verify::VerifyArguments;
 
-/// `cairn backup`: copies files and key-value entries to a directory and back.
+/// Arguments of `cairn backup`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn backup create /srv/backup/files --keep 7\n  \
+    cairn backup restore /srv/backup/files")]
 pub(crate) struct BackupArguments {
     #[command(subcommand)]
     command: BackupCommand,
@@ -44,12 +47,12 @@ pub(crate) struct BackupArguments {
 enum BackupCommand {
     /// Back up files and key-value entries to a directory
     ///
-    /// Copies new blobs, and checks the copies that it reuses. If a file cannot be read, it saves all others, names the
-    /// key and exits with 5.
+    /// Copies new blobs and verifies the copies that are already in the directory. If a file cannot be read, the
+    /// command saves all other files, reports the key and exits with code 5.
     Create(CreateArguments),
-    /// Check every list and blob in a backup directory against its checksum
+    /// Verify the checksums of all lists and blobs in a backup directory
     Verify(VerifyArguments),
-    /// Store the files and key-value entries of a backup in the cluster
+    /// Restore files and key-value entries from a backup
     Restore(RestoreArguments),
     /// Permanently delete old backups and unused blobs, without making a new backup
     Prune(PruneArguments),

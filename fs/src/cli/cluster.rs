@@ -17,47 +17,47 @@ use crate::cli::config_file::{self, ClientConfigFile, ConfigFileError, NoMasters
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError, ClientOptions};
 
-/// Has the text of an access key's file.
+/// Environment variable that holds the contents of an access key file.
 const ACCESS_KEY_VARIABLE: &str = "CAIRN_ACCESS_KEY";
-/// How long a command waits for a master before it says so.
-const QUIET_WAIT: Duration = Duration::from_secs(3);
-/// How long a command goes on while no master answers at all: enough for masters that are just being started. A mount,
-/// whose callers expect nothing sooner, takes its whole deadline.
-const UNANSWERED_LIMIT: Duration = Duration::from_secs(10);
+/// Delay before a command reports that it is still waiting for a master.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(3);
+/// Timeout for a command when no master responds at all. It is long enough for masters that are just starting. A mount
+/// waits for its full deadline instead.
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The value of one `--masters`. Without an alias, clap would read the inner `Vec` as a group of values.
 type Addresses = Vec<String>;
 /// The value of one `--locality`.
 type Labels = Vec<Label>;
 
-/// Options of every command that talks to a cluster.
+/// Options shared by all commands that connect to a cluster.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ClusterArguments {
-    /// Masters, host:port, separated by commas; a DNS name stands for all its addresses
+    /// Comma-separated master addresses (host:port); a DNS name expands to all its addresses
     #[arg(long, env = "CAIRN_MASTERS", value_name = "LIST", value_parser = values::addresses)]
     masters: Vec<Addresses>,
 
-    /// Configuration file that names the masters
+    /// Configuration file that lists the masters
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
 
-    /// File with the access key, where the masters ask for one; `CAIRN_ACCESS_KEY` may have its text instead
+    /// Access key file for a secured cluster; alternatively, put the file's contents in `CAIRN_ACCESS_KEY`
     #[arg(long, env = "CAIRN_ACCESS_KEY_FILE", hide_env_values = true, value_name = "FILE")]
     pub(super) access_key: Option<PathBuf>,
 
-    /// Where this machine is, key=value, widest first: nodes that share more labels are read from first
+    /// Locality labels of this machine (key=value, widest first); reads prefer nodes that share more labels
     #[arg(long, env = "CAIRN_LOCALITY", value_name = "LABELS", value_parser = values::labels)]
     locality: Vec<Labels>,
 
-    /// What commands that copy may read and write in a second.
+    /// Bandwidth limit in bytes per second, set by commands that copy data.
     #[arg(skip)]
     bandwidth: Option<ByteSize>,
 }
 
-/// Options of a command that copies files into a cluster or out of it.
+/// Options shared by commands that upload or download files.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CopyArguments {
-    /// Copy at most so many bytes in a second; 0 for no limit
+    /// Limit the transfer rate to SIZE per second; 0 for no limit
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     bandwidth: Option<ByteSize>,
 
@@ -66,16 +66,17 @@ pub(crate) struct CopyArguments {
 }
 
 impl CopyArguments {
-    /// The cluster, for a client that reads and writes no more than it may.
+    /// Returns the cluster arguments with the bandwidth limit applied.
     pub(crate) fn cluster(self) -> ClusterArguments {
         ClusterArguments { bandwidth: self.bandwidth, ..self.cluster }
     }
 }
 
 impl ClusterArguments {
-    /// How a daemon connects that is to outlast its masters.
+    /// Returns the client options: masters, credentials, locality and bandwidth limit. Timeouts keep their defaults,
+    /// which suit a daemon.
     pub(crate) fn client_options(&self, purpose: &str) -> Result<ClientOptions, Failure> {
-        let found = self.whereabouts()?;
+        let found = self.resolve_config()?;
         let named = self.locality.concat();
         let locality = if named.is_empty() { found.locality.iter().map(Label::from).collect() } else { named };
         let bandwidth = self.bandwidth.and_then(|limit| RateLimit::unless_zero(limit.as_u64()));
@@ -83,9 +84,10 @@ impl ClusterArguments {
         Ok(ClientOptions { protection, locality, bandwidth, ..ClientOptions::new(found.masters, purpose) })
     }
 
-    /// Returns arguments by which a child process with the same environment reaches the cluster from any directory.
+    /// Returns command-line arguments that let a child process with the same environment connect to the same cluster
+    /// from any working directory.
     pub(crate) fn resolved_arguments(&self) -> Result<Vec<OsString>, Failure> {
-        let found = self.whereabouts()?;
+        let found = self.resolve_config()?;
         let mut arguments = vec!["--masters".into(), found.masters.join(",").into()];
         // The child must not find another access key in a default file.
         arguments.extend(["--config".into(), "/dev/null".into()]);
@@ -97,7 +99,7 @@ impl ClusterArguments {
         Ok(arguments)
     }
 
-    /// The access key: what the command line says, else the environment, else the configuration file.
+    /// Loads the access key from the command line, else the environment, else the configuration file.
     fn protection(&self, configured: Option<&Path>) -> Result<Option<Protection>, CredentialsError> {
         let credentials = match (&self.access_key, access_key_text()) {
             (Some(file), _) => Credentials::read(file)?,
@@ -113,8 +115,9 @@ impl ClusterArguments {
         Protection::new(&credentials, false).map(Some)
     }
 
-    /// Where the masters are: what the command line says, else the environment, else the first file that names any.
-    fn whereabouts(&self) -> Result<ClientConfigFile, Failure> {
+    /// Resolves the client configuration. The masters come from the command line, else the environment, else the first
+    /// configuration file that lists any.
+    fn resolve_config(&self) -> Result<ClientConfigFile, Failure> {
         let files = match &self.config {
             Some(path) => vec![path.clone()],
             None => default_files(|name| std::env::var_os(name).map(PathBuf::from)),
@@ -124,7 +127,7 @@ impl ClusterArguments {
         if masters.is_empty() {
             return find_masters(&files, |path| read(path, required));
         }
-        // These commands can work without any file, so a broken one must not stop them.
+        // The masters are known without a file, so an invalid file is only a warning.
         let mut parsed = files.iter().filter_map(|path| {
             let file =
                 read(path, required).and_then(|text| text.map(|text| ClientConfigFile::parse(path, &text)).transpose());
@@ -134,7 +137,7 @@ impl ClusterArguments {
                 None
             })
         });
-        let file = if required { parsed.next() } else { file_for(&masters, parsed) };
+        let file = if required { parsed.next() } else { select_config_file(&masters, parsed) };
         Ok(ClientConfigFile { masters, ..file.unwrap_or_default() })
     }
 
@@ -143,32 +146,33 @@ impl ClusterArguments {
         self.masters.concat()
     }
 
-    /// Connects to the elected master, for one command.
+    /// Connects to the elected master, with the shorter timeout of a one-off command.
     pub(crate) async fn connect(&self, purpose: &str) -> Result<Client, Failure> {
         Self::connect_with(self.client_options(purpose)?, purpose).await
     }
 
-    /// Connects as [`Self::connect`] does, for a caller that needs the options too.
+    /// Connects like [`Self::connect`], but with the given options.
     pub(crate) async fn connect_with(mut options: ClientOptions, purpose: &str) -> Result<Client, Failure> {
-        options.unanswered_limit = UNANSWERED_LIMIT;
+        options.unanswered_limit = NO_RESPONSE_TIMEOUT;
         let masters = options.masters.join(", ");
-        let [deadline, limit] = [options.deadline, UNANSWERED_LIMIT].map(humantime::Duration::from);
+        let [deadline, limit] = [options.deadline, NO_RESPONSE_TIMEOUT].map(humantime::Duration::from);
         let mut connecting = pin!(Client::connect(options));
-        if let Ok(connected) = timeout(QUIET_WAIT, &mut connecting).await {
+        if let Ok(connected) = timeout(WAIT_NOTICE_DELAY, &mut connecting).await {
             return Ok(connected?);
         }
         console::message(format_args!(
-            "cairn: {purpose}: no elected master yet at {masters}; trying for {deadline}, or {limit} if none answers"
+            "cairn: {purpose}: no elected master yet at {masters}; retrying for {deadline}, or for {limit} if \
+             no master responds"
         ));
         Ok(connecting.await?)
     }
 
-    /// A client for what any master answers, elected or not.
+    /// Creates a client without waiting for an elected master, for requests that any master can serve.
     pub(crate) async fn open(&self, purpose: &str) -> Result<Client, Failure> {
         Ok(Client::open(self.client_options(purpose)?).await?)
     }
 
-    /// Connects, does one thing, and closes the session whatever came of it.
+    /// Connects, runs `act`, and closes the session even if `act` fails.
     pub(crate) async fn with_client<T, E>(
         &self,
         purpose: &str,
@@ -183,7 +187,7 @@ impl ClusterArguments {
         Ok(outcome?)
     }
 
-    /// Connects to the elected master, and lets no call take longer than `deadline`.
+    /// Connects to the elected master, with `deadline` as the timeout of each request.
     pub(crate) async fn connect_within(&self, purpose: &str, deadline: Duration) -> Result<Client, Failure> {
         let mut options = self.client_options(purpose)?;
         options.deadline = deadline;
@@ -191,16 +195,16 @@ impl ClusterArguments {
     }
 }
 
-/// Nodes that take writes, and those that a segment of the default layout needs: each chunk has one of its own.
+/// Returns the number of active nodes, and the number that the default layout needs (one node per chunk).
 pub(crate) fn active_and_needed_nodes(status: &GetStatusResponse) -> (usize, usize) {
     let needed = status.default_layout.map_or(1, |layout| layout.data + layout.code) as usize;
     (status.nodes.iter().filter(|node| node.state() == NodeState::Active).count(), needed)
 }
 
-/// Options of a command that asks the cluster for one thing.
+/// Options of a command that sends one request and prints the response.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct QueryArguments {
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -209,28 +213,28 @@ pub(crate) struct QueryArguments {
 }
 
 impl QueryArguments {
-    /// Asks, and prints the answer as one line of JSON or in words.
+    /// Sends the request and prints the response as one line of JSON or as text.
     pub(crate) async fn answer<A, S: From<A> + Serialize>(
         self,
         purpose: &str,
-        ask: impl AsyncFnOnce(&Client) -> Result<A, ClientError>,
-        words: impl FnOnce(&S) -> String,
+        request: impl AsyncFnOnce(&Client) -> Result<A, ClientError>,
+        to_text: impl FnOnce(&S) -> String,
     ) -> Result<ExitStatus, Failure> {
-        let shown = S::from(self.cluster.with_client(purpose, ask).await?);
-        console::answer(self.json, &shown, || words(&shown))
+        let output = S::from(self.cluster.with_client(purpose, request).await?);
+        console::answer(self.json, &output, || to_text(&output))
     }
 }
 
-/// The files looked at where none is named, in order.
+/// Returns the default configuration file paths, in search order.
 fn default_files(variable: impl Fn(&str) -> Option<PathBuf>) -> Vec<PathBuf> {
     let user = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
-    user.map(|folder| folder.join("cairn/cairn.toml"))
+    user.map(|directory| directory.join("cairn/cairn.toml"))
         .into_iter()
         .chain(["/etc/cairn/cairn.toml", "cairn-dev/cairn.toml", "cairn.toml"].map(PathBuf::from))
         .collect()
 }
 
-/// Reads a configuration file; `None` if it is missing and not required.
+/// Reads a configuration file. Returns `None` if the file is missing and not `required`.
 fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> {
     match config_file::read(path) {
         Ok(text) => Ok(Some(text)),
@@ -243,7 +247,7 @@ fn read(path: &Path, required: bool) -> Result<Option<String>, ConfigFileError> 
 
 /// Returns the first file that lists one of `masters`, else the first that lists none. A file with only other masters
 /// describes another cluster, whose access key would be refused.
-fn file_for(masters: &[String], files: impl Iterator<Item = ClientConfigFile>) -> Option<ClientConfigFile> {
+fn select_config_file(masters: &[String], files: impl Iterator<Item = ClientConfigFile>) -> Option<ClientConfigFile> {
     let mut general = None;
     for file in files {
         if file.masters.iter().any(|master| masters.contains(master)) {
@@ -254,7 +258,7 @@ fn file_for(masters: &[String], files: impl Iterator<Item = ClientConfigFile>) -
     general
 }
 
-/// Returns the first file that names any masters.
+/// Returns the first configuration file that lists any masters.
 fn find_masters(
     files: &[PathBuf],
     read: impl Fn(&Path) -> Result<Option<String>, ConfigFileError>,
@@ -266,7 +270,7 @@ fn find_masters(
             return Ok(file);
         }
     }
-    Err(NoMasters { looked_at: files.to_vec() }.into())
+    Err(NoMasters { searched_files: files.to_vec() }.into())
 }
 
 /// Returns the access key in the environment. An empty variable counts as unset, like the other variables.
@@ -276,7 +280,7 @@ fn access_key_text() -> Option<std::ffi::OsString> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ClientConfigFile, default_files, file_for, find_masters};
+    use super::{ClientConfigFile, default_files, find_masters, select_config_file};
     use crate::cli::output::{ExitStatus, Failure};
     use std::path::{Path, PathBuf};
 
@@ -285,10 +289,10 @@ mod tests {
     }
 
     #[test]
-    fn named_masters_use_the_access_key_of_their_own_cluster() {
+    fn explicit_masters_use_access_key_of_matching_config() {
         let key_of = |texts: &[&str]| {
             let files = texts.iter().map(|text| ClientConfigFile::parse(Path::new("/etc/cairn.toml"), text).unwrap());
-            file_for(&["a:1".to_owned()], files).and_then(|file| file.access_key)
+            select_config_file(&["a:1".to_owned()], files).and_then(|file| file.access_key)
         };
         let other = "masters = 'c:3'\naccess_key = 'other.pem'";
         let general = "access_key = 'general.pem'";
@@ -300,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn first_file_that_names_masters_counts() {
+    fn first_file_with_masters_is_used() {
         let found = find_masters(&files(), |path| {
             Ok(match path.to_str().unwrap() {
                 "/h/me/.config/cairn/cairn.toml" => Some(String::new()),

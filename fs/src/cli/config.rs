@@ -1,9 +1,7 @@
-//! `cairn config`: looks at configuration files before a daemon does.
+//! `cairn config`: validates configuration files and prints the configuration reference.
 
-mod environment;
 pub(crate) mod preflight;
 mod reference;
-mod settings;
 
 use std::path::{Path, PathBuf};
 
@@ -12,12 +10,11 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::config_file::{self, ClientConfigFile};
 use crate::cli::output::{ExitStatus, Failure, console};
-pub(crate) use environment::overlay;
 use reference::reference;
-pub(crate) use settings::settings_of;
 
-/// `cairn config`: looks at configuration files.
+/// Arguments of `cairn config`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn config check /etc/cairn/cairn.toml\n  cairn config reference node")]
 pub(crate) struct ConfigArguments {
     #[command(subcommand)]
     command: ConfigCommand,
@@ -25,14 +22,16 @@ pub(crate) struct ConfigArguments {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check that a master, a node or a client can start with a file on this host
+    /// Check that a master, node or client configuration file is valid on this host
+    #[command(after_help = "Example:\n  cairn config check /etc/cairn/cairn.toml")]
     Check {
-        /// The file
+        /// Configuration file to check
         file: PathBuf,
     },
-    /// Print every setting of a master or a node, with what it does and its default
+    /// Print every master or node setting with its description and default
+    #[command(after_help = "Examples:\n  cairn config reference master\n  cairn config reference node > node.toml")]
     Reference {
-        /// Whose
+        /// Daemon whose settings to print
         #[arg(value_enum, ignore_case = true)]
         daemon: Daemon,
     },
@@ -45,9 +44,9 @@ enum Daemon {
     Node,
 }
 
-/// Who a configuration file is for.
+/// The kind of process that a configuration file is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reader {
+enum ConfigKind {
     Master,
     Node,
     Client,
@@ -73,52 +72,52 @@ impl ConfigArguments {
                 return Ok(ExitStatus::Done);
             }
         };
-        let reader = check(&file).await?;
-        let reader = match reader {
-            Reader::Master => "a master",
-            Reader::Node => "a node",
-            Reader::Client => "clients",
+        let kind = check(&file).await?;
+        let kind = match kind {
+            ConfigKind::Master => "a master",
+            ConfigKind::Node => "a node",
+            ConfigKind::Client => "clients",
         };
-        console::line(format_args!("{} is right for {reader}", file.display()))?;
+        console::line(format_args!("{} is valid for {kind}", file.display()))?;
         Ok(ExitStatus::Done)
     }
 }
 
-/// Loads a file as its reader does, with the environment of this process, and runs the checks of a start.
-async fn check(path: &Path) -> Result<Reader, Failure> {
+/// Loads a configuration file with this process's environment overrides, and runs the startup checks.
+async fn check(path: &Path) -> Result<ConfigKind, Failure> {
     let text = config_file::read(path)?;
-    let reader = reader_of(&config_file::parse(path, &text)?);
-    match reader {
-        Reader::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
-        Reader::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
-        Reader::Client => {
+    let kind = detect_kind(&config_file::parse(path, &text)?);
+    match kind {
+        ConfigKind::Master => preflight::master(&config_file::load_daemon(path, "master")?).await?,
+        ConfigKind::Node => preflight::node(&config_file::load_daemon(path, "node")?).await?,
+        ConfigKind::Client => {
             if let Some(file) = ClientConfigFile::parse(path, &text)?.access_key {
                 Protection::new(&Credentials::read(&file)?, false)?;
             }
         }
     }
-    Ok(reader)
+    Ok(kind)
 }
 
-/// Only daemons have a folder, and only masters a number.
-fn reader_of(file: &toml::Table) -> Reader {
+/// Infers the kind of configuration file from its keys: only masters have an id, and only daemons have a directory.
+fn detect_kind(file: &toml::Table) -> ConfigKind {
     let has = |names: &[&str]| names.iter().any(|name| file.contains_key(*name));
     if has(&["id", "members", "join"]) {
-        Reader::Master
+        ConfigKind::Master
     } else if has(&["name", "dir", "listen"]) {
-        Reader::Node
+        ConfigKind::Node
     } else {
-        Reader::Client
+        ConfigKind::Client
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Failure, Reader, check};
+    use super::{ConfigKind, Failure, check};
 
-    async fn checked(text: &str) -> Result<Reader, Failure> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file.toml");
+    async fn check_text(text: &str) -> Result<ConfigKind, Failure> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file.toml");
         std::fs::write(&path, text).unwrap();
         check(&path).await
     }
@@ -129,15 +128,15 @@ mod tests {
 
     #[tokio::test]
     async fn config_check_detects_master_node_and_client_files() {
-        assert_eq!(checked(MASTER).await.unwrap(), Reader::Master);
-        assert_eq!(checked(NODE).await.unwrap(), Reader::Node);
-        assert_eq!(checked("masters = ['a:1']").await.unwrap(), Reader::Client);
+        assert_eq!(check_text(MASTER).await.unwrap(), ConfigKind::Master);
+        assert_eq!(check_text(NODE).await.unwrap(), ConfigKind::Node);
+        assert_eq!(check_text("masters = ['a:1']").await.unwrap(), ConfigKind::Client);
     }
 
     #[tokio::test]
     async fn config_check_rejects_invalid_files() {
         for wrong in [MASTER.replace("id = 1, ", "id = 2, "), NODE.replace("['127.0.0.1:2']", "[]"), "a".to_owned()] {
-            checked(&wrong).await.expect_err(&wrong);
+            check_text(&wrong).await.expect_err(&wrong);
         }
     }
 }

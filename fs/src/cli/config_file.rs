@@ -1,3 +1,8 @@
+//! Loading of configuration files, with environment overrides for daemons.
+
+mod environment;
+pub(crate) mod schema;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -7,92 +12,80 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::cli::config::{overlay, settings_of};
 use crate::cli::dev::settings::DevSettings;
+use environment::apply_environment;
+use schema::settings_of;
 
-/// How alike, from 0 to 1, a name must be to what was written to be proposed; as in the help of the command line.
-const LEAST_ALIKE: f64 = 0.7;
+/// Minimum similarity (0 to 1) for a "did you mean" suggestion. clap uses the same threshold.
+const MIN_SIMILARITY: f64 = 0.7;
 
-/// A configuration file that cannot be used.
+/// An error in reading or parsing a configuration file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {}: {source}", .path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// It was saved in another encoding than TOML has.
+    Unreadable { path: PathBuf, source: io::Error },
+    /// The file is not UTF-8, which TOML requires.
     #[error("{} is saved as {encoding}; save it as UTF-8", .path.display())]
     Encoding {
-        /// The file.
         path: PathBuf,
-        /// What it seems to be.
+        /// The detected encoding.
         encoding: &'static str,
     },
-    /// It is not what it should be; the text names line and key.
+    /// The file's contents are invalid. The message includes the line and key.
     #[error("{} is not valid: {}{}", .path.display(), .source.to_string().trim_end().replace('\n', "\n  "),
         suggestion(.source.message()))]
-    Invalid {
-        /// The file.
-        path: PathBuf,
-        /// What the parser says.
-        source: Box<toml::de::Error>,
-    },
-    /// The same, where the environment says something else than the file.
+    Invalid { path: PathBuf, source: Box<toml::de::Error> },
+    /// The configuration is invalid after environment overrides are applied.
     #[error("{} with {variables} is not valid: {}{}", .path.display(), .source.to_string().trim_end(),
         suggestion(.source.message()))]
-    InvalidWith {
-        /// The file.
+    InvalidWithOverrides {
         path: PathBuf,
-        /// The variables that are set.
+        /// Names of the environment variables that override settings.
         variables: String,
-        /// What the parser says.
         source: Box<toml::de::Error>,
     },
 }
 
 /// No master addresses are configured.
 #[derive(Debug, thiserror::Error)]
-#[error("no masters are known: neither --masters nor CAIRN_MASTERS is set, and none of {} names any",
-    .looked_at.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
+#[error("no masters are configured: --masters and CAIRN_MASTERS are not set, and no masters are listed in {}",
+    .searched_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
 pub(crate) struct NoMasters {
-    /// In this order.
-    pub(crate) looked_at: Vec<PathBuf>,
+    /// The configuration files that were searched, in order.
+    pub(crate) searched_files: Vec<PathBuf>,
 }
 
-/// Reads a configuration file in full.
+/// Reads and parses a configuration file.
 pub(crate) fn load<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigFileError> {
     parse(path, &read(path)?)
 }
 
-/// Reads the configuration of a daemon, `master` or `node`: what the environment says counts in place of the file.
+/// Loads the configuration of a daemon (`master` or `node`). Environment variables override the file.
 pub(crate) fn load_daemon<T: DeserializeOwned + JsonSchema>(path: &Path, daemon: &str) -> Result<T, ConfigFileError> {
     let text = read(path)?;
     let mut file: toml::Table = parse(path, &text)?;
-    let said = overlay(&mut file, daemon, &settings_of::<T>(), |name| std::env::var(name).ok());
-    if said.is_empty() {
-        // From the text, so that an error names its line.
+    let overrides = apply_environment(&mut file, daemon, &settings_of::<T>(), |name| std::env::var(name).ok());
+    if overrides.is_empty() {
+        // Parse the original text, so that errors include line numbers.
         return parse(path, &text);
     }
-    let invalid = |source| ConfigFileError::InvalidWith {
+    let invalid = |source| ConfigFileError::InvalidWithOverrides {
         path: path.to_owned(),
-        variables: said.join(", "),
+        variables: overrides.join(", "),
         source: Box::new(source),
     };
     file.try_into().map_err(invalid)
 }
 
-/// The text of a configuration file.
+/// Reads a configuration file. Fails if it is not UTF-8.
 pub(crate) fn read(path: &Path) -> Result<String, ConfigFileError> {
     let bytes = std::fs::read(path).map_err(|source| ConfigFileError::Unreadable { path: path.to_owned(), source })?;
     let other = |encoding| ConfigFileError::Encoding { path: path.to_owned(), encoding };
     if bytes.contains(&0) {
         return Err(other("UTF-16"));
     }
-    String::from_utf8(bytes).map_err(|_| other("something else than UTF-8"))
+    String::from_utf8(bytes).map_err(|_| other("an unknown encoding"))
 }
 
 /// Parses the text of the configuration file at `path`.
@@ -100,29 +93,32 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, C
     toml::from_str(text).map_err(|source| ConfigFileError::Invalid { path: path.to_owned(), source: Box::new(source) })
 }
 
-/// What is known and looks most like an unknown name, of a message such as "unknown field `a`, expected one of `b`, `c`".
+/// Returns a "did you mean" hint for a parser error such as "unknown field `a`, expected one of `b`, `c`". Returns an
+/// empty string if no name is similar.
 fn suggestion(message: &str) -> String {
     let mut names = message.split('`').skip(1).step_by(2);
     let Some(unknown) = names.next().filter(|_| message.starts_with("unknown ")) else { return String::new() };
-    let alike = names.map(|name| (strsim::jaro_winkler(unknown, name), name)).filter(|(alike, _)| *alike > LEAST_ALIKE);
-    let nearest = alike.max_by(|(one, _), (other, _)| one.total_cmp(other));
+    let similarity = names
+        .map(|name| (strsim::jaro_winkler(unknown, name), name))
+        .filter(|(similarity, _)| *similarity > MIN_SIMILARITY);
+    let nearest = similarity.max_by(|(one, _), (other, _)| one.total_cmp(other));
     nearest.map_or_else(String::new, |(_, name)| format!("\n  did you mean `{name}`?"))
 }
 
-/// `cairn.toml`: where a client finds its cluster.
+/// The client configuration file, `cairn.toml`.
 #[derive(Debug, Default, Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClientConfigFile {
-    /// Addresses of masters, host:port.
+    /// Master addresses, as host:port.
     #[serde(default, deserialize_with = "field::addresses")]
     pub(crate) masters: Vec<String>,
-    /// Where this machine is, widest failure domain first: nodes that share more labels are read from first.
+    /// Locality labels of this machine, widest failure domain first. Reads prefer nodes that share more labels.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "locality::labels")]
     pub(crate) locality: Vec<Locality>,
-    /// File with the access key that the masters ask for; beside this file, unless its path says otherwise.
+    /// Path of the access key file. A relative path is resolved against the configuration file's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access_key: Option<PathBuf>,
-    /// Only in the file of a `cairn dev` cluster: how it was started.
+    /// Settings of a `cairn dev` cluster. `None` in all other configuration files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dev: Option<DevSettings>,
 }
@@ -152,16 +148,16 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("cairn.toml");
+    fn bom_and_crlf_are_accepted_but_other_encodings_fail() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cairn.toml");
         let text = "masters = [\"a:1\"]\r\nlocality = \"dc=ä, rack=r1\"";
         std::fs::write(&path, format!("\u{feff}{text}")).unwrap();
         let file: ClientConfigFile = load(&path).unwrap();
         assert_eq!(file.locality, ["dc=ä".parse().unwrap(), "rack=r1".parse().unwrap()]);
         std::fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
-        let said = load::<ClientConfigFile>(&path).unwrap_err().to_string();
-        assert!(said.ends_with("is saved as UTF-16; save it as UTF-8"), "{said}");
+        let message = load::<ClientConfigFile>(&path).unwrap_err().to_string();
+        assert!(message.ends_with("is saved as UTF-16; save it as UTF-8"), "{message}");
         std::fs::write(&path, b"masters = [\"\xe4:1\"]").unwrap();
         assert!(matches!(load::<ClientConfigFile>(&path).unwrap_err(), ConfigFileError::Encoding { .. }));
     }

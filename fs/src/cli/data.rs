@@ -1,4 +1,4 @@
-//! Commands on blobs, their keys, and the values of the key-value service.
+//! Commands that read and write blobs, keys and key-value entries.
 
 mod cat;
 mod get;

@@ -1,20 +1,20 @@
-//! `cairn dev`: a whole cluster on this machine, every daemon a process of its own.
+//! `cairn dev`: a local development cluster, with one process per daemon.
 
-mod board;
 mod daemon;
 mod daemon_config;
 mod directory;
 pub(crate) mod failure;
 mod kill;
-mod observation;
+mod observer;
 mod ports;
 mod process;
 mod readiness;
 pub(crate) mod settings;
 mod start;
+mod startup_display;
 mod status;
 mod stop;
-mod supervision;
+mod supervisor;
 mod up;
 
 use std::path::PathBuf;
@@ -25,10 +25,11 @@ use crate::cli::output::{ExitStatus, Failure};
 use directory::ClusterDirectory;
 use up::UpArguments;
 
-/// `cairn dev`: runs a whole cluster on this machine.
+/// Arguments of `cairn dev`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn dev --mount ./blobs\n  cairn dev --daemon --layout 6+3\n  cairn dev stop")]
 pub(crate) struct DevArguments {
-    /// Directory of the cluster
+    /// Directory for the cluster's configuration, data and logs
     #[arg(long, global = true, value_name = "DIR", default_value = "./cairn-dev")]
     dir: PathBuf,
 
@@ -41,22 +42,28 @@ pub(crate) struct DevArguments {
 
 #[derive(Debug, Subcommand)]
 enum DevCommand {
-    /// Stop every daemon in order: the mount drained first, then nodes, then masters
+    /// Stop the cluster gracefully: first the mount, then the nodes, then the masters
+    #[command(after_help = "Examples:\n  cairn dev stop\n  cairn dev stop --dir /tmp/cluster")]
     Stop,
-    /// Show each daemon: whether it runs, and whether it is ready
+    /// Show the state of each daemon
+    #[command(after_help = "Example:\n  cairn dev status")]
     Status {
-        /// Print one JSON object
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
-    /// End one daemon as a power cut would (SIGKILL)
+    /// Kill one daemon with SIGKILL to simulate a process crash
+    ///
+    /// This does not simulate a power failure: unsynced writes survive in the page cache.
+    #[command(after_help = "Example:\n  cairn dev kill node-3")]
     Kill {
-        /// `master-1`, `node-3`, `mount`, ...
+        /// Daemon name, such as `master-1`, `node-3` or `mount`
         name: String,
     },
-    /// Start one daemon that does not run
+    /// Start one stopped or killed daemon
+    #[command(after_help = "Example:\n  cairn dev start node-3")]
     Start {
-        /// `master-1`, `node-3`, `mount`, ...
+        /// Daemon name, such as `master-1`, `node-3` or `mount`
         name: String,
     },
 }

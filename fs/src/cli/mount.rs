@@ -1,14 +1,14 @@
-//! `cairn mount`: shows the keys as files of one folder.
+//! `cairn mount`: mounts the cluster as a directory, with one file per key.
 
 mod background;
 mod control;
-mod end;
 pub(crate) mod failure;
 mod guard;
 mod mount_helper;
+mod mount_point;
 mod options;
-mod point;
 mod prefix;
+mod shutdown;
 mod umount;
 
 use std::path::{Path, PathBuf};
@@ -22,45 +22,49 @@ use crate::cli::service::{LogArguments, StopSignals, prepare_process, systemd};
 use crate::client::{Client, ClientOptions};
 use crate::filesystem::ClientStore;
 use crate::fuse::{Mount, MountOptions, mounted_at};
-use background::MOUNTED_AT;
+use background::READY_PREFIX;
 use control::ControlSocket;
 use failure::MountFailure;
 use options::MountOption;
 use prefix::Prefix;
 
 pub(crate) use guard::MountGuardArguments;
-pub(crate) use mount_helper::command_line;
-pub(crate) use point::{is_dead, mount_point};
+pub(crate) use mount_helper::translate_mount_arguments;
+pub(crate) use mount_point::{is_stale_mount, mount_point};
 pub(crate) use umount::UmountArguments;
 
-/// Attempts to take over a mount point whose last mount is just ending.
+/// Number of attempts to claim a mount point while its previous mount shuts down.
 const CLAIM_ATTEMPTS: usize = 3;
 
-/// `cairn mount`: shows the keys as files of one folder.
+/// Arguments of `cairn mount`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn mount /mnt/blobs --daemon\n  \
+    cairn mount /mnt/photos --prefix photos/ -o ro,allow_other")]
 pub(crate) struct MountArguments {
-    /// Folder to mount at
+    /// Mount point
     path: PathBuf,
 
-    /// `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`, `cache_size=SIZE`,
-    /// `write_memory=SIZE`, `bandwidth=SIZE`, `on_killed_writer=commit|abort`, `xattrs`, `access_key=FILE`, `prefix=PREFIX`,
-    /// `http=HOST:PORT` for metrics and health, `public_http` to allow that outside loopback, and what fstab has for others
+    /// Comma-separated mount options: `allow_other`, `ro`, `noexec`, `uid=ID`, `gid=ID`, `umask=MODE`, `layout=N+M`,
+    /// `cache_size=SIZE`, `write_memory=SIZE`, `bandwidth=SIZE`, `on_killed_writer=commit|abort`, `xattrs`,
+    /// `access_key=FILE`, `prefix=PREFIX`, `http=HOST:PORT` (metrics and health), `public_http` (allow a non-loopback
+    /// HTTP address). Generic fstab options are accepted and ignored
     #[arg(short, value_name = "OPTIONS", value_delimiter = ',')]
     options: Vec<MountOption>,
 
-    /// Show the keys that begin so, without this beginning: with `photos/` the key `photos/a.jpg` is the file `a.jpg`
+    /// Mount only the keys with this prefix, and strip it: with `photos/`, the key `photos/a.jpg` is the file `a.jpg`
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: Prefix,
 
-    /// Return when it is mounted and leave it running
+    /// Exit once the mount is ready, and leave it running in the background
     #[arg(long)]
     daemon: bool,
 
-    /// With --daemon, where the log goes [default: the user's state folder]
+    /// Log file for --daemon [default: a file in `$XDG_STATE_HOME/cairn` or `~/.local/state/cairn`]
     #[arg(long, value_name = "FILE")]
     log_file: Option<PathBuf>,
 
-    /// What the mount table names as its source
+    /// Source name to show in the mount table
     #[arg(long, hide = true, value_name = "NAME")]
     source: Option<String>,
 
@@ -78,17 +82,17 @@ impl MountArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let path = mount_point(&self.path)?;
-        if self.daemon { self.start_in_background(&path).await } else { self.stay(&path).await }
+        if self.daemon { self.start_in_background(&path).await } else { self.run_in_foreground(&path).await }
     }
 
     async fn start_in_background(self, path: &Path) -> Result<ExitStatus, Failure> {
         let default = || background::default_log(path, |name| std::env::var_os(name).map(PathBuf::from));
         background::start(&self.log_file.unwrap_or_else(default)).await?;
-        console::line(format_args!("{MOUNTED_AT}{}", path.display()))?;
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         Ok(ExitStatus::Done)
     }
 
-    async fn stay(self, path: &Path) -> Result<ExitStatus, Failure> {
+    async fn run_in_foreground(self, path: &Path) -> Result<ExitStatus, Failure> {
         prepare_process()?;
         let control = claim(path).await?;
         self.log.install()?;
@@ -110,27 +114,27 @@ impl MountArguments {
         if let Some(http) = &http {
             http.started(MountMonitor::new(client.clone()));
         }
-        // From here: the guard lasts as long as this thread.
+        // Start the guard on this thread: it aborts the connection as soon as the thread that spawned it exits.
         let abort = mount.abort_switch().inspect_err(|error| {
-            tracing::warn!(%error, "if this process is killed, programs may wait until the mount is taken away by force");
+            tracing::warn!(%error, "cannot open the FUSE abort file; applications may hang if this process is killed");
         });
         let guard = guard::start(abort.ok(), &cluster, client.session_ids()).inspect_err(|error| {
-            tracing::warn!(%error, "cannot start the guard; if this process is killed, nothing cleans up after it");
+            tracing::warn!(%error, "cannot start the mount guard; there will be no cleanup if this process is killed");
         });
-        console::line(format_args!("{MOUNTED_AT}{}", path.display()))?;
+        console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         console::flush()?;
         systemd::tell_serving();
-        let outcome = end::serve_to_the_end(mount, control, signals, client).await?;
+        let outcome = shutdown::serve_until_shutdown(mount, control, signals, client).await?;
         if let Ok(guard) = guard {
             guard.release();
         }
         if outcome.failures.is_empty() {
             return Ok(ExitStatus::Done);
         }
-        Err(MountFailure::Unfinished(outcome.failures).into())
+        Err(MountFailure::DataNotStored(outcome.failures).into())
     }
 
-    /// Returns the cluster arguments, with the access key of the mount options if they name one.
+    /// Returns the cluster arguments. The `access_key` mount option overrides `--access-key`.
     fn cluster(&self) -> ClusterArguments {
         let mut cluster = self.cluster.clone();
         if let Some(file) = self.options.iter().rev().find_map(MountOption::access_key) {
@@ -149,19 +153,19 @@ impl MountArguments {
     }
 }
 
-/// Claims the mount point for this process. A mount that is just ending may need a moment to release it.
+/// Claims the mount point by binding its control socket. Waits for a previous mount that is shutting down.
 async fn claim(path: &Path) -> Result<ControlSocket, MountFailure> {
     for _ in 0..CLAIM_ATTEMPTS {
         let control = ControlSocket::bind(path);
-        let entry = mounted_at(path).map_err(MountFailure::Table)?;
-        // The new mount removes the remains of a dead one; a live mount of another process stays.
-        if entry.is_some_and(|entry| entry.is_cairn()) && !is_dead(path) {
+        let entry = mounted_at(path).map_err(MountFailure::MountTable)?;
+        // A stale mount is replaced; a live mount of another process is left alone.
+        if entry.is_some_and(|entry| entry.is_cairn()) && !is_stale_mount(path) {
             break;
         }
         match control {
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => control::let_go(path).await,
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => control::wait_for_release(path).await,
             other => return other.map_err(MountFailure::Start),
         }
     }
-    Err(MountFailure::Mounted(path.to_owned()))
+    Err(MountFailure::AlreadyMounted(path.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! What packages are made of: manual pages, completions, configuration.
+//! Packaging support: manual pages, shell completions and tests of the packaged configuration files.
 
 mod completions;
 mod man_pages;

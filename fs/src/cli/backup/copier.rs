@@ -1,7 +1,7 @@
-//! Copies the files of a scope into a backup directory.
+//! Copying of the selected files into a backup directory.
 //!
-//! A [`KeySnapshot`] fixes the keys of the backup. A file that is renamed afterwards is found by its blob or its number,
-//! and saved under the key that it had in the snapshot.
+//! A [`KeySnapshot`] determines the keys of the backup. A file that is renamed afterwards is found by its blob id or
+//! file number, and saved under its key in the snapshot.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -14,24 +14,24 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
 use super::directory::BackupDirectory;
-use super::fingerprint::CopyFault;
+use super::fingerprint::CopyError;
 use super::key_snapshot::{KeySnapshot, ListedEntry};
 use super::list_format::Unsaved;
 use super::report::affects_every_key;
 use super::saved_file::SavedFile;
 use super::scope::Scope;
-use super::sorter::{Sorted, Sorter};
+use super::sorter::{SortedRecords, Sorter};
 use crate::cli::output::{Failure, console};
 use crate::client::{Client, ClientError, FoundBlob};
 
-/// Files saved concurrently. Small files spend most of their time waiting for responses.
+/// Number of files saved concurrently. Copying small files is dominated by request latency.
 const CONCURRENT_FILES: usize = 16;
-/// Further snapshots read to locate files that were renamed and rewritten during the run.
-const SEARCH_ROUNDS: u32 = 5;
+/// Maximum number of extra snapshots taken to locate files that were renamed and rewritten during the backup.
+const MAX_SEARCH_ROUNDS: u32 = 5;
 
-/// The result for one key of the snapshot.
+/// The result of backing up one key.
 pub(super) enum CopyOutcome {
-    /// The directory had an intact copy.
+    /// The backup directory already had an intact copy.
     Reused(SavedFile),
     Copied(SavedFile),
     Unsaved(Unsaved),
@@ -43,47 +43,51 @@ pub(super) struct Copier<'a> {
     pub(super) scope: &'a Scope,
 }
 
-/// A key to save.
-struct Job {
+/// A pending copy of one key.
+struct CopyJob {
     key: String,
-    /// The last known key and entry of its file. `None` if the file was deleted: any file under `key` is saved instead.
+    /// The file's last known key and entry. `None` if the file was deleted, in which case any file now under `key` is
+    /// saved instead.
     source: Option<(String, ListedEntry)>,
 }
 
-enum Attempt {
+enum CopyAttempt {
     Finished(CopyOutcome),
     Deleted,
     /// The file with this number is no longer at its last known key.
     Moved(u64, String),
 }
 
-/// Sorted by file number to join moved files with a new snapshot. `Current` sorts first.
+/// One side of the join between moved files and a new snapshot, by file number. `Current` sorts first.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Place {
+enum JoinRecord {
     Current(String, ListedEntry),
     Wanted(String),
 }
 
 impl Copier<'_> {
-    /// Saves every file of the scope and passes each outcome to `record`. Fails if the masters or the directory fail.
+    /// Saves every file in the scope and passes each outcome to `record`. Fails on an error from the masters or the
+    /// backup directory.
     pub(super) async fn save_all(
         &self,
         mut record: impl FnMut(CopyOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let job = |(key, entry): (String, ListedEntry)| Job { key: key.clone(), source: Some((key, entry)) };
+        let job = |(key, entry): (String, ListedEntry)| CopyJob { key: key.clone(), source: Some((key, entry)) };
         let mut moved = self.run(self.snapshot().await?.map(|listed| listed.map(job)), &mut record).await?;
-        for _ in 0..SEARCH_ROUNDS {
+        for _ in 0..MAX_SEARCH_ROUNDS {
             if moved.is_empty() {
                 return Ok(());
             }
             for listed in self.snapshot().await? {
                 let (key, entry) = listed?;
-                moved.push((entry.file, Place::Current(key, entry)))?;
+                moved.push((entry.file, JoinRecord::Current(key, entry)))?;
             }
-            moved = self.run(relocated(moved.finish()?), &mut record).await?;
+            moved = self.run(relocate_jobs(moved.finish()?), &mut record).await?;
         }
-        for job in relocated(moved.finish()?) {
-            let why = format!("it was renamed and rewritten during each of {SEARCH_ROUNDS} searches; back up again");
+        for job in relocate_jobs(moved.finish()?) {
+            let why = format!(
+                "the file was renamed and rewritten during each of {MAX_SEARCH_ROUNDS} attempts; run the backup again"
+            );
             record(CopyOutcome::Unsaved(Unsaved { key: Some(job?.key), why }))?;
         }
         Ok(())
@@ -93,42 +97,42 @@ impl Copier<'_> {
         KeySnapshot::read(self.client, self.scope, self.directory.root()).await
     }
 
-    /// Runs the jobs, and returns those whose files have moved.
+    /// Runs the copy jobs and returns the jobs whose files were renamed.
     async fn run(
         &self,
-        jobs: impl Iterator<Item = Result<Job, Failure>>,
+        jobs: impl Iterator<Item = Result<CopyJob, Failure>>,
         record: &mut impl FnMut(CopyOutcome) -> Result<(), Failure>,
-    ) -> Result<Sorter<(u64, Place)>, Failure> {
+    ) -> Result<Sorter<(u64, JoinRecord)>, Failure> {
         let mut moved = Sorter::new(self.directory.root());
         let attempts = stream::iter(jobs).map(|job| async { self.attempt(job?).await });
         let mut attempts = pin!(attempts.buffer_unordered(CONCURRENT_FILES));
         while let Some(attempt) = attempts.try_next().await? {
             match attempt {
-                Attempt::Finished(outcome) => record(outcome)?,
-                Attempt::Deleted => {}
-                Attempt::Moved(file, key) => moved.push((file, Place::Wanted(key)))?,
+                CopyAttempt::Finished(outcome) => record(outcome)?,
+                CopyAttempt::Deleted => {}
+                CopyAttempt::Moved(file, key) => moved.push((file, JoinRecord::Wanted(key)))?,
             }
         }
         Ok(moved)
     }
 
-    async fn attempt(&self, job: Job) -> Result<Attempt, Failure> {
+    async fn attempt(&self, job: CopyJob) -> Result<CopyAttempt, Failure> {
         let attempt = async {
             Ok(match (self.find(&job).await?, &job.source) {
-                (Some(found), _) => Attempt::Finished(self.save(&job.key, found).await?),
-                (None, Some((_, entry))) => Attempt::Moved(entry.file, job.key.clone()),
-                (None, None) => Attempt::Deleted,
+                (Some(found), _) => CopyAttempt::Finished(self.save(&job.key, found).await?),
+                (None, Some((_, entry))) => CopyAttempt::Moved(entry.file, job.key.clone()),
+                (None, None) => CopyAttempt::Deleted,
             })
         };
         match attempt.await {
             Err(Failure::Client(error)) if !affects_every_key(&error) => {
-                Ok(Attempt::Finished(CopyOutcome::Unsaved(Unsaved { key: Some(job.key), why: error.to_string() })))
+                Ok(CopyAttempt::Finished(CopyOutcome::Unsaved(Unsaved { key: Some(job.key), why: error.to_string() })))
             }
             attempt => attempt,
         }
     }
 
-    async fn find(&self, job: &Job) -> Result<Option<FoundBlob>, ClientError> {
+    async fn find(&self, job: &CopyJob) -> Result<Option<FoundBlob>, ClientError> {
         let Some((key, entry)) = &job.source else {
             return self.client.look_up(&Key::try_from(job.key.as_str())?).await;
         };
@@ -137,19 +141,20 @@ impl Copier<'_> {
             return Ok(Some(found));
         }
         match self.client.look_up_live_blob((*entry).into()).await {
-            // Rights on a blob are those on the key that it was committed under. A search finds its current key.
+            // Access to a blob is checked against the key that it was committed under. If that is denied, the next
+            // snapshot finds the file's current key.
             Err(ClientError::AccessDenied { .. }) => Ok(None),
             found => found,
         }
     }
 
-    /// Ensures that the directory has an intact copy of the blob. An existing copy is read in full, never trusted.
+    /// Ensures that the backup directory has an intact copy of the blob. An existing copy is verified in full.
     async fn save(&self, key: &str, found: FoundBlob) -> Result<CopyOutcome, Failure> {
         let file = SavedFile::of(key, &found);
         let path = self.directory.blob(&file.uuid);
         match file.fingerprint().check_copy_in_background(&path).await {
             Ok(()) => return Ok(CopyOutcome::Reused(file)),
-            Err(CopyFault::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(CopyError::Unreadable(error)) if error.kind() == io::ErrorKind::NotFound => {}
             Err(fault) => {
                 console::message(format_args!(
                     "cairn: backup create {key:?}: {}: {fault}; copying again",
@@ -157,16 +162,16 @@ impl Copier<'_> {
                 ));
             }
         }
-        // A read would wait for its whole deadline, for each such file.
+        // Skip unreadable files now; otherwise each read would wait for its full timeout.
         if !found.is_readable() {
-            let why = "too many of its chunks are lost or on dead nodes; start those nodes, or see cairn fsck";
+            let why = "too many chunks are lost or on dead nodes; start those nodes, or run cairn fsck";
             return Ok(CopyOutcome::Unsaved(Unsaved { key: Some(file.key), why: why.to_owned() }));
         }
         self.download(found, &path).await?;
         Ok(CopyOutcome::Copied(file))
     }
 
-    /// Writes the blob to `path`. The copy is named only after it is verified and synced.
+    /// Downloads the blob to `path`. The file appears only after it is verified and synced.
     async fn download(&self, found: FoundBlob, path: &Path) -> Result<(), Failure> {
         let draft = create_data_dir(parent_of(path)).and_then(|()| DraftFile::create(path));
         let mut draft = draft.map_err(Failure::file("create", path))?;
@@ -180,16 +185,16 @@ impl Copier<'_> {
     }
 }
 
-/// Returns a job for each wanted file, with its current key as the source if it has one.
-fn relocated(places: Sorted<(u64, Place)>) -> impl Iterator<Item = Result<Job, Failure>> {
+/// Returns a copy job for each moved file. The job's source is the file's current key, if the file still exists.
+fn relocate_jobs(places: SortedRecords<(u64, JoinRecord)>) -> impl Iterator<Item = Result<CopyJob, Failure>> {
     let mut current = None;
     places.filter_map(move |place| match place {
-        Ok((_, Place::Current(key, entry))) => {
+        Ok((_, JoinRecord::Current(key, entry))) => {
             current = Some((key, entry));
             None
         }
-        Ok((file, Place::Wanted(key))) => {
-            Some(Ok(Job { key, source: current.clone().filter(|(_, entry)| entry.file == file) }))
+        Ok((file, JoinRecord::Wanted(key))) => {
+            Some(Ok(CopyJob { key, source: current.clone().filter(|(_, entry)| entry.file == file) }))
         }
         Err(failure) => Some(Err(failure)),
     })

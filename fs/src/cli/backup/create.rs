@@ -1,4 +1,4 @@
-//! `cairn backup create`.
+//! `cairn backup create`: adds a backup to a directory.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -13,15 +13,18 @@ use super::copier::{Copier, CopyOutcome};
 use super::directory::BackupDirectory;
 use super::list_format::{Record, SavedValue, Unsaved};
 use super::list_writer::ListWriter;
-use super::retention::{Pruned, Pruner};
+use super::retention::{PruneOutcome, Pruner};
 use super::scope::{Scope, ScopeArguments};
 use super::{locks, ownership, report};
 use crate::cli::cluster::CopyArguments;
-use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
+use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, size};
 use crate::client::{Client, ClientError};
 
-/// `cairn backup create`: adds a backup to a directory.
+/// Arguments of `cairn backup create`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn backup create /srv/backup/files --keep 7\n  \
+    cairn backup create /srv/backup/photos --prefix photos/")]
 pub(super) struct CreateArguments {
     /// Backup directory; created if it is missing
     directory: PathBuf,
@@ -37,7 +40,7 @@ pub(super) struct CreateArguments {
     #[arg(long, value_name = "CLUSTER_ID")]
     switch_to: Option<ClusterId>,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -47,29 +50,29 @@ pub(super) struct CreateArguments {
 
 /// The output of `backup create --json`.
 #[derive(Debug, Default, Serialize)]
-struct Created {
+struct CreateReport {
     files: u64,
     bytes: u64,
-    /// Files of which the directory had no intact copy.
+    /// Number of files that were copied because the directory had no intact copy.
     copied_files: u64,
     copied_bytes: u64,
     removed_blobs: u64,
     removed_backups: u64,
-    /// Why `--keep` deleted nothing, if it was prevented.
+    /// The reason that `--keep` was skipped, if any.
     not_pruned: Option<String>,
-    /// Key-value entries.
+    /// Number of key-value entries saved.
     values: u64,
-    /// Path of the new list.
+    /// Path of the new backup's list.
     backup: String,
     complete: bool,
     unsaved_files: u64,
     unsaved: Vec<String>,
 }
 
-/// The list of the new backup, and its totals.
+/// A backup in progress: its list writer and running totals.
 struct NewBackup {
     list: ListWriter,
-    created: Created,
+    created: CreateReport,
     progress: Progress,
 }
 
@@ -106,7 +109,7 @@ async fn back_up(
     directory: &BackupDirectory,
     scope: &Scope,
     switch_to: Option<ClusterId>,
-) -> Result<Option<Created>, Failure> {
+) -> Result<Option<CreateReport>, Failure> {
     let status = client.status().await?;
     let cluster = ClusterId::from_wire(&status.cluster).map_err(|error| ClientError::protocol("master", error))?;
     ownership::claim(directory, client, cluster, scope, switch_to).await?;
@@ -116,11 +119,11 @@ async fn back_up(
     let path = directory.next_list(SystemTime::now())?;
     let mut backup = NewBackup {
         list: ListWriter::create(&path, cluster.to_string(), scope.clone())?,
-        created: Created { backup: path.display().to_string(), complete: true, ..Created::default() },
+        created: CreateReport { backup: path.display().to_string(), complete: true, ..CreateReport::default() },
         progress: Progress::new("backup", None),
     };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
-        let why = "a recovery of the masters was unfinished, so recent files may be missing; see cairn status";
+        let why = "recovery of the masters was still in progress, so recent files may be missing; see cairn status";
         backup.add_unsaved(Unsaved { key: None, why: why.to_owned() })?;
     }
     backup.add_values(client, scope).await?;
@@ -195,21 +198,21 @@ impl NewBackup {
         self.created.complete = false;
         if let Some(key) = &unsaved.key {
             self.created.unsaved_files += 1;
-            report::list_key(&mut self.created.unsaved, key);
+            report::push_key_bounded(&mut self.created.unsaved, key);
         }
         self.list.add(&Record::Unsaved(unsaved))
     }
 }
 
-impl Created {
-    /// Applies `--keep`. A deletion that is unsafe now is reported and left to the next run.
+impl CreateReport {
+    /// Applies `--keep`. If pruning is unsafe now, reports the reason and leaves it to the next run.
     fn prune(&mut self, directory: &BackupDirectory, keep: u32) -> Result<(), Failure> {
         let pruner = Pruner { directory, scratch: directory.root(), keep, only_newest_series: true, deletes: true };
-        match if self.complete { pruner.run()? } else { Pruned::Blocked("this backup is partial".to_owned()) } {
-            Pruned::Done(removal) => {
+        match if self.complete { pruner.run()? } else { PruneOutcome::Blocked("this backup is partial".to_owned()) } {
+            PruneOutcome::Done(removal) => {
                 (self.removed_backups, self.removed_blobs) = (removal.backups.len() as u64, removal.blobs);
             }
-            Pruned::Blocked(why) => {
+            PruneOutcome::Blocked(why) => {
                 console::message(format_args!("cairn: backup create: --keep deleted nothing: {why}"));
                 self.not_pruned = Some(why);
             }
@@ -221,13 +224,14 @@ impl Created {
         let (bytes, copied_bytes) = (size(self.bytes), size(self.copied_bytes));
         let parts = [
             Some(format!(
-                "{} files with {bytes}, of which {} with {copied_bytes} were copied",
-                self.files, self.copied_files
+                "{} ({bytes}) saved, {} ({copied_bytes}) copied",
+                plural(self.files, "file"),
+                self.copied_files
             )),
-            (self.values > 0).then(|| format!("{} key-value entries", self.values)),
-            (self.removed_backups > 0).then(|| format!("{} old backups removed", self.removed_backups)),
-            (self.removed_blobs > 0).then(|| format!("{} old blobs removed", self.removed_blobs)),
-            (self.unsaved_files > 0).then(|| format!("{} files not saved", self.unsaved_files)),
+            (self.values > 0).then(|| plural(self.values, "key-value entry")),
+            (self.removed_backups > 0).then(|| format!("{} removed", plural(self.removed_backups, "old backup"))),
+            (self.removed_blobs > 0).then(|| format!("{} removed", plural(self.removed_blobs, "old blob"))),
+            (self.unsaved_files > 0).then(|| format!("{} not saved", plural(self.unsaved_files, "file"))),
             (!self.complete).then(|| "the backup is partial".to_owned()),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")

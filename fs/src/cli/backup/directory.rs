@@ -1,4 +1,4 @@
-//! Names and permissions in a backup directory.
+//! File layout and permissions of a backup directory.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -10,16 +10,17 @@ use cairn_proto::storage::create_data_dir;
 
 use crate::cli::output::{Failure, console};
 
-/// The subdirectory of the copies.
-const BLOBS: &str = "blobs";
-/// A list is named `keys-<time>.jsonl`.
-const LIST_BEGINNING: &str = "keys-";
-const LIST_ENDING: &str = ".jsonl";
-/// Ends the names of temporary files of format 1.
-const OLD_TEMPORARY_ENDING: &str = ".part";
-/// Begins the name of a `DraftFile` that has one.
-const TEMPORARY_BEGINNING: &str = ".cairn-";
-/// Trailing characters of a blob id that name its subdirectory. The leading ones encode the time.
+/// Name of the subdirectory that holds the blob copies.
+const BLOBS_DIRECTORY: &str = "blobs";
+/// Prefix of a list's file name, `keys-<time>.jsonl`.
+const LIST_PREFIX: &str = "keys-";
+const LIST_SUFFIX: &str = ".jsonl";
+/// Suffix of temporary files in backup format 1.
+const FORMAT_1_TEMPORARY_SUFFIX: &str = ".part";
+/// Prefix of a named `DraftFile`.
+const TEMPORARY_PREFIX: &str = ".cairn-";
+/// Number of trailing characters of a blob id that name its subdirectory. The leading characters encode the time, so
+/// they would not spread evenly.
 const SHARD_CHARACTERS: usize = 2;
 const OWNER_BITS: u32 = 0o700;
 const OTHERS_BITS: u32 = 0o007;
@@ -41,11 +42,11 @@ impl BackupDirectory {
 
     /// Creates the directory if it is missing, accessible only to its owner.
     pub(super) fn create(&self) -> Result<(), Failure> {
-        let blobs = self.root.join(BLOBS);
+        let blobs = self.root.join(BLOBS_DIRECTORY);
         create_data_dir(&blobs).map_err(Failure::file("create", blobs))
     }
 
-    /// Returns a failure that names this directory.
+    /// Returns a backup error for this directory.
     pub(super) fn failure(&self, why: impl Into<String>) -> Failure {
         Failure::Backup { path: self.root.clone(), why: why.into() }
     }
@@ -53,12 +54,12 @@ impl BackupDirectory {
     /// Returns the path of a blob's copy.
     pub(super) fn blob(&self, uuid: &str) -> PathBuf {
         let shard = uuid.get(uuid.len().saturating_sub(SHARD_CHARACTERS)..).unwrap_or_default();
-        self.root.join(BLOBS).join(shard).join(uuid)
+        self.root.join(BLOBS_DIRECTORY).join(shard).join(uuid)
     }
 
-    /// Returns the subdirectories that hold copies.
+    /// Returns the subdirectories that hold blob copies.
     pub(super) fn shards(&self) -> Result<Vec<PathBuf>, Failure> {
-        let blobs = self.root.join(BLOBS);
+        let blobs = self.root.join(BLOBS_DIRECTORY);
         Ok(paths_in(&blobs, |name| name.len() == SHARD_CHARACTERS)?.into_iter().filter(|path| path.is_dir()).collect())
     }
 
@@ -71,49 +72,50 @@ impl BackupDirectory {
         Ok(false)
     }
 
-    /// Returns the lists, newest first. Lists without a time in their name come last.
+    /// Returns the paths of all backup lists, newest first. Lists without a timestamp in their name come last.
     pub(super) fn lists(&self) -> Result<Vec<PathBuf>, Failure> {
-        let mut lists = paths_in(&self.root, |name| name.starts_with(LIST_BEGINNING) && name.ends_with(LIST_ENDING))?;
+        let mut lists = paths_in(&self.root, |name| name.starts_with(LIST_PREFIX) && name.ends_with(LIST_SUFFIX))?;
         lists.sort_by_cached_key(|path| (list_time(path), path.clone()));
         lists.reverse();
         Ok(lists)
     }
 
-    /// Returns [`Self::lists`], or fails if there is none.
+    /// Returns the same as [`Self::lists`], but fails if the directory has no list.
     pub(super) fn required_lists(&self) -> Result<Vec<PathBuf>, Failure> {
-        let none = || self.failure("it contains no finished backup; check the path, or run cairn backup create");
+        let none =
+            || self.failure("the directory contains no finished backup; check the path, or run cairn backup create");
         Some(self.lists()?).filter(|lists| !lists.is_empty()).ok_or_else(none)
     }
 
-    /// Returns the path for a new list. It sorts after all others even if the clock went back.
+    /// Returns the path for a new list. Its timestamp is later than all existing ones, even if the clock went back.
     pub(super) fn next_list(&self, now: SystemTime) -> Result<PathBuf, Failure> {
         let newest = self.lists()?.first().and_then(|path| list_time(path));
         let time = newest.map_or(now, |newest| now.max(newest + Duration::from_millis(1)));
         let time = humantime::format_rfc3339_millis(time).to_string().replace(':', "-");
-        Ok(self.root.join(format!("{LIST_BEGINNING}{time}{LIST_ENDING}")))
+        Ok(self.root.join(format!("{LIST_PREFIX}{time}{LIST_SUFFIX}")))
     }
 
-    /// Removes the unfinished lists of interrupted runs. The caller holds the writer's lock.
+    /// Removes the unfinished lists of interrupted backups. The caller must hold the writer lock.
     pub(super) fn remove_unfinished_lists(&self) -> Result<(), Failure> {
-        let is_list = |name: &str| name.starts_with(LIST_BEGINNING) || name.starts_with(TEMPORARY_BEGINNING);
+        let is_list = |name: &str| name.starts_with(LIST_PREFIX) || name.starts_with(TEMPORARY_PREFIX);
         for path in paths_in(&self.root, |name| is_list(name) && is_temporary(name))? {
             fs::remove_file(&path).map_err(Failure::file("remove", &path))?;
         }
         Ok(())
     }
 
-    /// Restricts to their owner the lists and blobs that an earlier version left readable by everyone.
+    /// Makes world-accessible lists and blobs owner-only. Release 7cf1506 left them world-readable.
     ///
-    /// Only warns if that fails: some file systems have fixed permissions.
+    /// A failed `chmod` is only a warning, because some file systems have fixed permissions.
     pub(super) fn restrict_permissions(&self) -> Result<(), Failure> {
-        for path in self.lists()?.into_iter().chain([self.root.join(BLOBS)]) {
+        for path in self.lists()?.into_iter().chain([self.root.join(BLOBS_DIRECTORY)]) {
             let restricted = fs::metadata(&path).and_then(|metadata| match metadata.permissions().mode() {
                 mode if mode & OTHERS_BITS == 0 => Ok(()),
                 mode => fs::set_permissions(&path, Permissions::from_mode(mode & OWNER_BITS)),
             });
             if let Err(error) = restricted {
                 console::message(format_args!(
-                    "cairn: backup: cannot hide {} from other users: {error}",
+                    "cairn: backup: cannot restrict the permissions of {}: {error}",
                     path.display()
                 ));
             }
@@ -122,14 +124,14 @@ impl BackupDirectory {
     }
 }
 
-/// Returns true if `name` is that of a temporary file of a backup run.
+/// Returns true if `name` is a temporary file of a backup run.
 pub(super) fn is_temporary(name: &str) -> bool {
-    name.starts_with(TEMPORARY_BEGINNING) || name.ends_with(OLD_TEMPORARY_ENDING)
+    name.starts_with(TEMPORARY_PREFIX) || name.ends_with(FORMAT_1_TEMPORARY_SUFFIX)
 }
 
 /// Returns the time in the name of a list, or `None` if a user renamed the list.
 pub(super) fn list_time(path: &Path) -> Option<SystemTime> {
-    let text = path.file_name()?.to_str()?.strip_prefix(LIST_BEGINNING)?.strip_suffix(LIST_ENDING)?;
+    let text = path.file_name()?.to_str()?.strip_prefix(LIST_PREFIX)?.strip_suffix(LIST_SUFFIX)?;
     let (date, time) = text.split_once('T')?;
     humantime::parse_rfc3339(&format!("{date}T{}", time.replace('-', ":"))).ok()
 }
@@ -154,7 +156,7 @@ mod tests {
     use super::BackupDirectory;
 
     #[test]
-    fn a_new_list_is_the_newest_even_if_the_clock_went_back() {
+    fn new_list_sorts_first_after_clock_rollback() {
         let root = tempfile::tempdir().unwrap();
         let directory = BackupDirectory::new(root.path());
         let mut expected = vec![root.path().join("keys-pinned.jsonl")];

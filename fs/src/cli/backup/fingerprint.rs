@@ -9,31 +9,31 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::FoundBlob;
 
-/// Most bytes read from a copy at a time.
-const READ_BYTES: usize = 1 << 20;
-/// Fewest bytes read at a time, however short the copy should be.
-const SMALLEST_READ_BYTES: usize = 4096;
+/// Maximum read buffer size.
+const MAX_READ_BYTES: usize = 1 << 20;
+/// Minimum read buffer size, used even if the expected file is smaller.
+const MIN_READ_BYTES: usize = 4096;
 
 /// Size and digest of a blob. The digest is a sum over rows, so it depends on the row length.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     pub(super) size: u64,
     pub(super) digest: String,
-    /// 0 for an empty blob.
+    /// Row length in bytes; 0 for an empty blob.
     pub(super) row_bytes: u64,
 }
 
-/// The reason why a copy cannot be used.
+/// The reason that a blob's backup copy is unusable.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CopyFault {
+pub(super) enum CopyError {
     #[error("the copy cannot be read: {0}")]
     Unreadable(#[from] io::Error),
     #[error("the copy is damaged: its size or digest differs from the recorded one")]
     Damaged,
 }
 
-/// Digests bytes in pieces of any length, for comparison with a [`Fingerprint`].
-pub(super) struct RowCheck<'a> {
+/// A streaming verifier that compares data with a [`Fingerprint`].
+pub(super) struct CopyVerifier<'a> {
     expected: &'a Fingerprint,
     row: Vec<u8>,
     rows: u64,
@@ -52,15 +52,15 @@ impl Fingerprint {
 
     /// Returns a buffer size for reading a copy.
     pub(super) fn read_bytes(&self) -> usize {
-        usize::try_from(self.size).unwrap_or(READ_BYTES).clamp(SMALLEST_READ_BYTES, READ_BYTES)
+        usize::try_from(self.size).unwrap_or(MAX_READ_BYTES).clamp(MIN_READ_BYTES, MAX_READ_BYTES)
     }
 
-    pub(super) fn check(&self) -> RowCheck<'_> {
-        RowCheck { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
+    pub(super) fn check(&self) -> CopyVerifier<'_> {
+        CopyVerifier { expected: self, row: Vec::new(), rows: 0, size: 0, digest: Digest::ZERO }
     }
 
     /// Reads the whole file at `path`, and fails unless it matches. Calls `on_read` with the length of each read.
-    pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyFault> {
+    pub(super) fn check_copy(&self, path: &Path, mut on_read: impl FnMut(usize)) -> Result<(), CopyError> {
         let mut copy = BufReader::with_capacity(self.read_bytes(), File::open(path)?);
         let mut check = self.check();
         loop {
@@ -75,14 +75,14 @@ impl Fingerprint {
         }
     }
 
-    /// Runs [`Self::check_copy`] on a thread that may block.
-    pub(super) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyFault> {
+    /// Runs [`Self::check_copy`] on the blocking thread pool.
+    pub(super) async fn check_copy_in_background(&self, path: &Path) -> Result<(), CopyError> {
         let (expected, path) = (self.clone(), path.to_owned());
         tokio::task::spawn_blocking(move || expected.check_copy(&path, drop)).await.map_err(io::Error::from)?
     }
 }
 
-impl RowCheck<'_> {
+impl CopyVerifier<'_> {
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
         let row_bytes = usize::try_from(self.expected.row_bytes).unwrap_or(usize::MAX).max(1);
         self.size += bytes.len() as u64;
@@ -103,12 +103,12 @@ impl RowCheck<'_> {
     }
 
     /// Fails unless the added bytes have the expected size and digest.
-    pub(super) fn finish(mut self) -> Result<(), CopyFault> {
+    pub(super) fn finish(mut self) -> Result<(), CopyError> {
         if !self.row.is_empty() {
             self.end_row();
         }
         let matches = self.size == self.expected.size && hex(*self.digest.as_bytes()) == self.expected.digest;
-        if matches { Ok(()) } else { Err(CopyFault::Damaged) }
+        if matches { Ok(()) } else { Err(CopyError::Damaged) }
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_bytes_match_in_pieces_of_any_length() {
+    fn fingerprint_matches_only_identical_data() {
         let bytes: Vec<u8> = (0..100).collect();
         let expected = fingerprint(&bytes, 16);
         for piece in [1, 7, 16, 33, 100] {

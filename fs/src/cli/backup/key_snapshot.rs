@@ -1,7 +1,7 @@
-//! The keys of a scope at one log index.
+//! A consistent snapshot of the keys in a scope, at one log index.
 //!
-//! The pages of a listing are read at different times, so a renamed file can be in none of them. A watch that starts
-//! before the first page and ends after the last supplies every change in between.
+//! The pages of a listing are read at different times, so a renamed file can be missing from all pages. A watch that
+//! starts before the first page and ends after the last supplies every change in between.
 
 use std::path::Path;
 use std::pin::pin;
@@ -13,23 +13,23 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::scope::Scope;
-use super::sorter::{Sorted, Sorter};
+use super::sorter::{SortedRecords, Sorter};
 use crate::cli::output::Failure;
 use crate::client::{Client, KeyWatch, WatchEvent};
 
-/// Keys requested at a time.
-pub(super) const PAGE_KEYS: u32 = 1000;
-/// Listings tried before giving up because the watch missed changes.
+/// Number of keys per list request.
+pub(super) const LIST_PAGE_SIZE: u32 = 1000;
+/// Maximum number of listing attempts. A listing is retried if the watch missed changes.
 const LISTING_ATTEMPTS: u32 = 5;
-/// Longest wait for an event of the watch. The elected master sends one every second.
+/// Timeout for the next watch event. The elected master sends an event every second.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// Orders a listed entry before all changes of its key.
+/// Log index given to listed entries, so that they sort before all changes to the same key.
 const LISTED_INDEX: u64 = 0;
 
 /// A [`KeyEntry`] that can be sorted on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct ListedEntry {
-    /// The file's number, which survives renames and writes.
+    /// The file number, which is stable across renames and writes.
     pub(super) file: u64,
     blob: [u8; 16],
     serial: u64,
@@ -38,14 +38,14 @@ pub(super) struct ListedEntry {
     attributes: (u32, u32, u32, i64, u32),
 }
 
-/// A key, a log index, and the key's entry from that index on.
+/// A key, a log index, and the key's entry as of that index.
 type Version = (String, u64, Option<ListedEntry>);
 
-/// Iterates over keys and their entries in key order.
-pub(super) struct KeySnapshot(Sorted<Version>);
+/// An iterator over the keys and entries of a snapshot, in key order.
+pub(super) struct KeySnapshot(SortedRecords<Version>);
 
 impl KeySnapshot {
-    /// Lists the scope. Temporary files are created in `scratch`.
+    /// Takes a snapshot of the keys in `scope`. Temporary files are created in `scratch`.
     pub(super) async fn read(client: &Client, scope: &Scope, scratch: &Path) -> Result<Self, Failure> {
         for _ in 0..LISTING_ATTEMPTS {
             let mut versions = Sorter::new(scratch);
@@ -54,7 +54,7 @@ impl KeySnapshot {
             }
         }
         Err(Failure::NotReady(format!(
-            "the masters dropped changes of keys during each of {LISTING_ATTEMPTS} listings; try again under less load"
+            "keys changed too fast for a consistent listing ({LISTING_ATTEMPTS} attempts); retry under less load"
         )))
     }
 }
@@ -66,7 +66,7 @@ async fn collect(client: &Client, pattern: &str, versions: &mut Sorter<Version>)
     let mut after: Option<Key> = None;
     loop {
         let start_after = after.take();
-        let mut listing = pin!(client.list(pattern, start_after.as_ref(), PAGE_KEYS));
+        let mut listing = pin!(client.list(pattern, start_after.as_ref(), LIST_PAGE_SIZE));
         let page = loop {
             tokio::select! {
                 page = &mut listing => break page?,
@@ -93,7 +93,8 @@ async fn collect(client: &Client, pattern: &str, versions: &mut Sorter<Version>)
 }
 
 async fn next_event(watch: &mut KeyWatch) -> Result<WatchEvent, Failure> {
-    let silent = |_| Failure::NotReady(format!("no master has reported changes of keys for {WATCH_TIMEOUT:?}"));
+    let silent =
+        |_| Failure::NotReady(format!("timed out after {WATCH_TIMEOUT:?} waiting for a watch event from the masters"));
     Ok(timeout(WATCH_TIMEOUT, watch.next()).await.map_err(silent)??)
 }
 
@@ -107,7 +108,7 @@ fn apply(event: WatchEvent, versions: &mut Sorter<Version>, position: &mut u64) 
             *position = applied_index;
             Ok(true)
         }
-        // The watch resumes at its position.
+        // The watch reconnects and resumes without losing changes.
         WatchEvent::CutOff => Ok(true),
         WatchEvent::Begun { .. } | WatchEvent::HistoryLost { .. } => Ok(false),
     }
@@ -163,7 +164,7 @@ mod tests {
     use super::{KeySnapshot, LISTED_INDEX, ListedEntry, Sorter};
 
     #[test]
-    fn the_latest_change_of_a_key_replaces_its_listed_entry() {
+    fn latest_change_replaces_listed_entry() {
         let scratch = tempfile::tempdir().unwrap();
         let entry =
             |file| ListedEntry { file, blob: [0; 16], serial: 1, size: 0, grown_since: 1, attributes: (0, 0, 0, 0, 0) };

@@ -1,6 +1,7 @@
-//! The lines of a backup's list. Each is one JSON object.
+//! The file format of a backup list: one JSON object per line.
 //!
-//! Format 1 has only files. Format 2 begins with a [`Header`] and ends with the checksum of all earlier lines.
+//! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
+//! checksum of all earlier lines. These numbers are independent of the cluster's data format.
 
 use std::fmt::Write;
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::saved_file::SavedFile;
 use super::scope::Scope;
 
-/// The format that this version writes.
+/// The list format version that new backups use.
 pub(super) const FORMAT: u32 = 2;
 
 /// The first line of a list.
@@ -20,20 +21,20 @@ pub(super) struct Header {
     pub(super) scope: Scope,
 }
 
-/// A line between header and checksum.
+/// A data line of a backup list, between the header and the checksum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Record {
     /// An entry of the key-value service.
     Value(SavedValue),
-    /// Data that the backup lacks.
+    /// Data that could not be backed up.
     Unsaved(Unsaved),
-    /// Written without a tag, as in format 1.
+    /// A file. Serialized without a tag, as in format 1.
     #[serde(untagged, skip_deserializing)]
     File(SavedFile),
 }
 
-/// The first or last line of a list of format 2.
+/// The header or trailer line of a format 2 list.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Frame {
@@ -48,10 +49,10 @@ pub(super) struct SavedValue {
     hex: String,
 }
 
-/// Marks a backup as partial.
+/// A record of data that could not be saved. Its presence marks the backup as partial.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Unsaved {
-    /// `None` if any key of the backup's scope may be affected.
+    /// The affected key, or `None` if any key in the backup's scope may be affected.
     pub(super) key: Option<String>,
     pub(super) why: String,
 }

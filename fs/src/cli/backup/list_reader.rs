@@ -1,4 +1,4 @@
-//! Reads and checks the list of a backup.
+//! Parsing and validation of backup lists.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -11,12 +11,13 @@ use super::saved_file::SavedFile;
 use super::scope::Scope;
 use crate::cli::output::Failure;
 
-/// Longest line: a value in hexadecimal, and its key.
+/// Maximum line length: enough for a hex-encoded value and its key.
 const LINE_LIMIT_BYTES: u64 = 3 * VALUE_LIMIT_BYTES as u64;
 
-/// Iterates over the records of a list, and continues after a damaged line.
+/// An iterator over the records of a backup list. It continues after a damaged line.
 ///
-/// A wrong or missing checksum is the last item, so check the list with [`ListInfo::read`] before acting on a record.
+/// A wrong or missing checksum is reported as the last item, so validate the list with [`ListInfo::read`] before acting
+/// on a record.
 pub(super) struct ListReader {
     path: PathBuf,
     input: BufReader<File>,
@@ -26,15 +27,15 @@ pub(super) struct ListReader {
     is_finished: bool,
 }
 
-/// The result of reading a whole list.
+/// A summary of a backup list, produced by reading and validating the whole file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ListInfo {
     pub(super) path: PathBuf,
-    /// Absent in format 1, and if the first line is damaged.
+    /// The list's header. `None` in format 1, or if the first line is damaged.
     pub(super) header: Option<Header>,
-    /// The first fault, as a message that names the list.
+    /// The first error found, as a message that includes the list's path.
     pub(super) damage: Option<String>,
-    /// The run that wrote the list could not save everything.
+    /// Whether the backup failed to save some data.
     pub(super) is_partial: bool,
 }
 
@@ -66,7 +67,7 @@ impl ListReader {
         Ok(Self { path: path.to_owned(), input, checksum, lines: 0, header: None, is_finished: false })
     }
 
-    /// Iterates over the files alone.
+    /// Returns an iterator over only the file records.
     pub(super) fn files(self) -> impl Iterator<Item = Result<SavedFile, Failure>> {
         self.filter_map(|record| match record {
             Ok(Record::File(file)) => Some(Ok(file)),
@@ -83,8 +84,8 @@ impl ListReader {
         read.map_err(|error| Failure::file("read", &self.path)(error))?;
         if line.is_empty() {
             return match (self.lines, &self.header) {
-                (0, _) => Err(self.damaged("it is empty")),
-                (_, Some(_)) => Err(self.damaged("it ends before its checksum")),
+                (0, _) => Err(self.damaged("the file is empty")),
+                (_, Some(_)) => Err(self.damaged("the file ends before its checksum")),
                 (_, None) => Ok(None),
             };
         }
@@ -96,7 +97,7 @@ impl ListReader {
 
     fn parse(&mut self, line: &[u8]) -> Result<Option<Record>, String> {
         if !line.ends_with(b"\n") {
-            return Err("the line is cut off".to_owned());
+            return Err("the line is truncated".to_owned());
         }
         let not_a_file = match serde_json::from_slice::<SavedFile>(line) {
             Ok(file) if file.has_layout() && self.lines == 1 => return Err("the header is missing".to_owned()),
@@ -112,9 +113,9 @@ impl ListReader {
 
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
-            Frame::Backup(_) if self.lines > 1 => Err("a header follows the first line".to_owned()),
+            Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
             Frame::Backup(Header { format, .. }) if format != FORMAT => {
-                Err(format!("format {format} is unknown; a later version of cairn may read it"))
+                Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {
                 self.header = Some(header);
@@ -126,7 +127,7 @@ impl ListReader {
                     return Err("the checksum does not match the earlier lines".to_owned());
                 }
                 let is_last = self.input.fill_buf().map_err(|error| error.to_string())?.is_empty();
-                if is_last { Ok(()) } else { Err("more lines follow the checksum".to_owned()) }
+                if is_last { Ok(()) } else { Err("unexpected data after the checksum".to_owned()) }
             }
         }
     }
@@ -162,7 +163,7 @@ mod tests {
     use crate::cli::backup::scope::Scope;
 
     #[test]
-    fn a_list_reads_back_and_every_cut_flipped_bit_and_dropped_line_is_detected() {
+    fn list_round_trips_and_corruption_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("list");
         let value = SavedValue::new("v".into(), &[0, 255]);
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_format_1_is_read_unless_it_is_cut_in_a_line_or_names_no_blob() {
+    fn format_1_list_is_read_unless_truncated_or_invalid() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("list");
         let blob = BlobId::generate();

@@ -1,4 +1,4 @@
-//! Writes the list of a new backup.
+//! Writer for the list of a new backup.
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use super::list_format::{FORMAT, Frame, Header, Record};
 use super::scope::Scope;
 use crate::cli::output::Failure;
 
-/// A list that is being written. It has no name until [`Self::publish`], so an interrupted run leaves no list.
+/// A writer for a backup list. The file appears only at [`Self::publish`], so an interrupted backup leaves no list.
 pub(super) struct ListWriter {
     draft: BufWriter<DraftFile>,
     checksum: blake3::Hasher,
@@ -29,13 +29,13 @@ impl ListWriter {
         self.write_line(record)
     }
 
-    /// Makes all blobs and their names durable, then the list.
+    /// Syncs all blob copies and their directory entries, then publishes the list durably.
     pub(super) fn publish(mut self) -> Result<(), Failure> {
         self.write_line(&Frame::End { blake3: self.checksum.finalize().to_hex().to_string() })?;
         let publish = || {
             let draft = self.draft.into_inner().map_err(io::IntoInnerError::into_error)?;
             draft.as_file().sync_all()?;
-            // Also covers reused copies that an interrupted run of an earlier version never synced.
+            // `syncfs` also covers reused copies that an interrupted format 1 backup never synced.
             nix::unistd::syncfs(draft.as_file())?;
             draft.publish()?;
             sync_dir(parent_of(&self.path))

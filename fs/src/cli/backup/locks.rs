@@ -1,6 +1,7 @@
-//! Locks on a backup directory. Each is held until its file is dropped.
+//! File locks on a backup directory. A lock is held until its `File` is dropped.
 //!
-//! One writer (`create`, `prune`) runs at a time. Readers (`restore`, `verify`) run beside it, except while it deletes.
+//! One writer (`create`, `prune`) runs at a time. Readers (`restore`, `verify`) run concurrently with the writer,
+//! except while it deletes.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -9,39 +10,44 @@ use std::os::unix::fs::OpenOptionsExt;
 use super::directory::BackupDirectory;
 use crate::cli::output::{Failure, console};
 
-/// Locked exclusively by the writer, also by one of an earlier version.
-const WRITER: &str = "lock";
-/// Locked shared by readers, and exclusively by a writer that deletes.
-const READERS: &str = "readers";
+/// Lock file that the writer holds exclusively. Release 7cf1506 uses the same file.
+const WRITER_LOCK_FILE: &str = "lock";
+/// Lock file that readers hold shared, and that the writer holds exclusively while it deletes.
+const READERS_LOCK_FILE: &str = "readers";
 
-/// Locks out other writers. Fails if one is running.
+/// Acquires the writer lock. Fails if another writer holds it.
 pub(super) fn lock_for_writing(directory: &BackupDirectory) -> Result<File, Failure> {
-    let busy = || directory.failure("another backup command is using it; try again when that has finished");
-    let lock = try_lock(directory, WRITER)?.ok_or_else(busy)?;
-    open_or_create(directory, READERS)?;
+    let busy = || directory.failure("another backup command is using the directory; retry when it has finished");
+    let lock = try_lock(directory, WRITER_LOCK_FILE)?.ok_or_else(busy)?;
+    open_or_create(directory, READERS_LOCK_FILE)?;
     Ok(lock)
 }
 
-/// Locks out readers. Returns `None` if one is running.
+/// Acquires the readers' lock exclusively. Returns `None` if a reader holds it.
 pub(super) fn try_lock_for_deleting(directory: &BackupDirectory) -> Result<Option<File>, Failure> {
-    try_lock(directory, READERS)
+    try_lock(directory, READERS_LOCK_FILE)
 }
 
-/// Locks out deletions, and waits for one in progress. Needs no write access.
+/// Acquires a shared lock that blocks deletions, waiting for any deletion in progress. Needs no write access.
 ///
-/// Only warns if the lock is unavailable: a reader that loses a blob to a deletion fails, and destroys nothing.
+/// A failure to lock is only a warning: a reader whose blob is deleted fails, but destroys nothing.
 pub(super) fn lock_for_reading(directory: &BackupDirectory) -> Option<File> {
     let root = directory.root();
     let lock = || -> io::Result<Option<File>> {
-        // A directory that only earlier versions have written has no lock for readers.
-        let Some(path) = [READERS, WRITER].map(|name| root.join(name)).into_iter().find(|path| path.exists()) else {
+        // A directory with only format 1 backups has no readers' lock file, so fall back to the writer lock.
+        let Some(path) =
+            [READERS_LOCK_FILE, WRITER_LOCK_FILE].map(|name| root.join(name)).into_iter().find(|path| path.exists())
+        else {
             return Ok(None);
         };
         let file = File::open(path)?;
         match file.try_lock_shared() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                console::message(format_args!("cairn: backup: waiting for another command in {}", root.display()));
+                console::message(format_args!(
+                    "cairn: backup: waiting for another backup command to unlock {}",
+                    root.display()
+                ));
                 file.lock_shared()?;
             }
             Err(TryLockError::Error(error)) => return Err(error),
@@ -79,7 +85,7 @@ mod tests {
     use super::{BackupDirectory, lock_for_reading, lock_for_writing, try_lock_for_deleting};
 
     #[test]
-    fn a_writer_excludes_writers_and_a_reader_excludes_only_deletions() {
+    fn writer_lock_is_exclusive_and_readers_block_deletion() {
         let root = tempfile::tempdir().unwrap();
         let directory = BackupDirectory::new(root.path());
         let _writer = lock_for_writing(&directory).unwrap();

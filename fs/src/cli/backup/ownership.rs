@@ -1,4 +1,4 @@
-//! Binds a backup directory to one cluster, so that a new or foreign cluster cannot displace its backups.
+//! The check that binds a backup directory to one cluster, so that another cluster cannot displace its backups.
 
 use std::fs;
 use std::io::{self, Write};
@@ -7,13 +7,13 @@ use cairn_proto::ids::ClusterId;
 use cairn_proto::storage::{DraftFile, sync_dir};
 
 use super::directory::BackupDirectory;
-use super::key_snapshot::PAGE_KEYS;
+use super::key_snapshot::LIST_PAGE_SIZE;
 use super::list_reader::ListInfo;
 use super::scope::Scope;
 use crate::cli::output::Failure;
 use crate::client::Client;
 
-/// The file with the id of the directory's cluster.
+/// Name of the file that holds the id of the owning cluster.
 const OWNER_FILE: &str = "cluster";
 
 /// Records `cluster` as the owner of the directory. Fails if the directory holds backups of another or an unknown
@@ -27,7 +27,7 @@ pub(super) async fn claim(
 ) -> Result<(), Failure> {
     if let Some(named) = switch_to.filter(|named| *named != cluster) {
         return Err(directory.failure(format!(
-            "--switch-to names cluster {named}, but the masters are those of cluster {cluster}; check --masters"
+            "--switch-to names cluster {named}, but the masters belong to cluster {cluster}; check --masters"
         )));
     }
     let recorded = recorded_owner(directory)?;
@@ -46,10 +46,12 @@ pub(super) async fn claim(
         let has_blobs = directory.has_blobs()?;
         match recorded.or_else(from_lists) {
             Some(owner) if owner != cluster && (has_blobs || !lists.is_empty()) => {
-                return Err(refuse(format!("it holds backups of another cluster, {owner}")));
+                return Err(refuse(format!("the directory holds backups of another cluster, {owner}")));
             }
             None if has_blobs && !shares_a_blob(directory, client, scope).await? => {
-                return Err(refuse("its backups may be of another cluster: this one has none of their blobs".into()));
+                return Err(refuse(
+                    "the backups may belong to another cluster: none of their blobs is in this cluster".into(),
+                ));
             }
             _ => {}
         }
@@ -57,7 +59,8 @@ pub(super) async fn claim(
     record_owner(directory, cluster)
 }
 
-/// Returns `None` if the owner file is missing or damaged. The lists then name the owner.
+/// Reads the owning cluster's id. Returns `None` if the owner file is missing or damaged; the caller then uses the list
+/// headers.
 fn recorded_owner(directory: &BackupDirectory) -> Result<Option<ClusterId>, Failure> {
     let path = directory.root().join(OWNER_FILE);
     match fs::read(&path) {
@@ -79,12 +82,12 @@ fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), F
     write().map_err(Failure::file("write", &path))
 }
 
-/// Returns true if the directory has a copy of one of the cluster's blobs. Blob ids are unique and a restore assigns new
-/// ones, so such a copy came from this cluster.
+/// Returns true if the directory has a copy of one of the cluster's blobs. Blob ids are unique and a restore assigns
+/// new ones, so such a copy came from this cluster.
 async fn shares_a_blob(directory: &BackupDirectory, client: &Client, scope: &Scope) -> Result<bool, Failure> {
     let mut after = None;
     loop {
-        let page = client.list(&scope.pattern(), after.as_ref(), PAGE_KEYS).await?;
+        let page = client.list(&scope.pattern(), after.as_ref(), LIST_PAGE_SIZE).await?;
         if page.keys.iter().any(|(_, entry)| directory.blob(&entry.blob.to_string()).exists()) {
             return Ok(true);
         }

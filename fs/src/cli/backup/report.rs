@@ -5,11 +5,11 @@ use serde::Serialize;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::ClientError;
 
-/// Most keys in one array of the JSON output. Standard error names all of them.
+/// Maximum number of keys in one array of the JSON output. All keys are still reported on standard error.
 const LISTED_KEYS_LIMIT: usize = 10_000;
 
 /// Adds a key to an array of the JSON output, unless the array is full.
-pub(super) fn list_key(keys: &mut Vec<String>, key: &str) {
+pub(super) fn push_key_bounded(keys: &mut Vec<String>, key: &str) {
     if keys.len() < LISTED_KEYS_LIMIT {
         keys.push(key.to_owned());
     }
@@ -28,7 +28,7 @@ pub(super) fn finish(
     }
 }
 
-/// Returns true if the error ends a run, because every further key would wait for the same failure.
+/// Returns true if the error would recur for every remaining key, so the command should stop.
 pub(super) fn affects_every_key(error: &ClientError) -> bool {
     matches!(
         error,
@@ -36,8 +36,8 @@ pub(super) fn affects_every_key(error: &ClientError) -> bool {
     )
 }
 
-/// Returns the more serious of two statuses. "Exists" ranks lowest, so that it never hides a file that is missing.
-pub(super) fn more_serious(one: ExitStatus, other: ExitStatus) -> ExitStatus {
+/// Returns the more serious of two statuses. `Exists` is the least serious failure, so it never hides a missing file.
+pub(super) fn worst_status(one: ExitStatus, other: ExitStatus) -> ExitStatus {
     let rank = |status: &ExitStatus| match status {
         ExitStatus::Done => 0,
         ExitStatus::Exists => 1,

@@ -1,4 +1,4 @@
-//! `cairn backup restore`.
+//! `cairn backup restore`: stores the contents of a backup in the cluster.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -18,23 +18,26 @@ use super::restorer::{RestoreOutcome, Restorer};
 use super::scope::{Scope, ScopeArguments};
 use super::{locks, report};
 use crate::cli::cluster::CopyArguments;
-use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
+use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, size};
 use crate::client::Client;
 
-/// Files and key-value entries stored concurrently.
+/// Number of files and key-value entries restored concurrently.
 const CONCURRENT_RECORDS: usize = 16;
 
-/// `cairn backup restore`: stores the contents of a backup in the cluster.
+/// Arguments of `cairn backup restore`.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "independent command-line flags")]
+#[command(after_help = "Examples:\n  \
+    cairn backup restore /srv/backup/files\n  \
+    cairn backup restore /srv/backup/files --key photos/a.jpg --overwrite")]
 pub(super) struct RestoreArguments {
-    /// Backup directory, to restore the newest backup; or the list (keys-TIME.jsonl) of one backup
+    /// Backup directory, to restore the newest backup; or the list (keys-TIME.jsonl) of a specific backup
     backup: PathBuf,
 
     #[command(flatten)]
     scope: ScopeArguments,
 
-    /// Permanently replace existing files and values that differ; otherwise they are named and left
+    /// Permanently replace existing files and values that differ; by default they are reported and left unchanged
     #[arg(long)]
     overwrite: bool,
 
@@ -46,7 +49,7 @@ pub(super) struct RestoreArguments {
     #[arg(long, conflicts_with = "overwrite")]
     salvage: bool,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -56,31 +59,31 @@ pub(super) struct RestoreArguments {
 
 /// The output of `backup restore --json`.
 #[derive(Debug, Default, Serialize)]
-struct Restored {
+struct RestoreReport {
     files: u64,
     bytes: u64,
-    /// Files and values that the cluster already had, exactly as in the backup.
+    /// Number of files and values that already matched the backup.
     present: u64,
-    /// Files and values that exist and differ, or could not be stored.
+    /// Number of files and values not restored, because they exist and differ or could not be stored.
     left: u64,
-    /// Key-value entries stored.
+    /// Number of key-value entries restored.
     values: u64,
-    /// Files that a partial backup lacks.
+    /// Number of files missing from a partial backup.
     unsaved_files: u64,
-    /// Files stored in the default layout instead of their saved one.
+    /// Number of files restored with the default layout instead of their saved layout.
     changed_layouts: u64,
     /// Paths of the lists that were restored.
     backups: Vec<String>,
 }
 
 /// The totals and exit status of a restore in progress.
-struct Tally {
-    restored: Restored,
+struct RestoreProgress {
+    restored: RestoreReport,
     status: ExitStatus,
 }
 
-/// The result for one line of a list.
-enum Step {
+/// The result of processing one line of a backup list.
+enum RecordOutcome {
     Attempted(Result<RestoreOutcome, Failure>, String),
     Unsaved(Unsaved),
     DamagedLine(Failure),
@@ -96,7 +99,7 @@ impl RestoreArguments {
         let directory = BackupDirectory::new(if self.backup.is_dir() { &self.backup } else { parent_of(&self.backup) });
         let _lock = locks::lock_for_reading(&directory);
         let plan = self.plan(&directory, &wanted)?;
-        let mut tally = Tally { restored: Restored::default(), status: ExitStatus::Done };
+        let mut tally = RestoreProgress { restored: RestoreReport::default(), status: ExitStatus::Done };
         for damage in plan.skipped.iter().filter_map(|list| list.damage.as_ref()) {
             tally.report(format_args!("{damage}; restoring an earlier backup instead"), ExitStatus::NotReady);
         }
@@ -110,25 +113,25 @@ impl RestoreArguments {
         };
         self.copying.clone().cluster().with_client("backup restore", restore).await?;
         if wanted != Scope::All && tally.restored.is_empty() {
-            tally.report(nothing_matches(&directory, &wanted)?, ExitStatus::NotFound);
+            tally.report(no_match_message(&directory, &wanted)?, ExitStatus::NotFound);
         }
         report::finish(self.json, &tally.restored, || tally.restored.text(), tally.status)
     }
 
-    /// Checks the lists to restore in full, before anything is stored.
+    /// Selects the lists to restore and validates them in full, before anything is stored.
     fn plan(&self, directory: &BackupDirectory, wanted: &Scope) -> Result<RestorePlan, Failure> {
         let lists = if self.backup.is_dir() { directory.required_lists()? } else { vec![self.backup.clone()] };
         if self.salvage {
             return Ok(RestorePlan { sources: vec![ListInfo::read(&lists[0])], skipped: Vec::new() });
         }
-        // A wrong path is not a damaged list.
+        // Report a wrong path as a file error, not as a damaged list.
         self.backup.metadata().map_err(Failure::file("open", &self.backup))?;
         let plan = RestorePlan::new(lists.iter().map(|path| ListInfo::read(path)), wanted);
         let Some(damage) = plan.skipped.first().and_then(|list| list.damage.as_ref()) else { return Ok(plan) };
         let next_step = match plan.sources.last() {
-            None => "name another list, or restore the readable lines with --salvage".to_owned(),
+            None => "specify another list, or restore the readable lines with --salvage".to_owned(),
             Some(earlier) if self.overwrite => {
-                format!("to overwrite files from an earlier backup, name its list: {}", earlier.path.display())
+                format!("to overwrite files from an earlier backup, specify its list: {}", earlier.path.display())
             }
             Some(_) => return Ok(plan),
         };
@@ -146,8 +149,8 @@ impl RestoreArguments {
     }
 }
 
-/// Returns the message for a selection that matched nothing. It names the newest list that has a match.
-fn nothing_matches(directory: &BackupDirectory, wanted: &Scope) -> Result<String, Failure> {
+/// Returns the error message for a prefix or key that matched nothing. Suggests the newest list that has a match.
+fn no_match_message(directory: &BackupDirectory, wanted: &Scope) -> Result<String, Failure> {
     let has_match = |list: &Path| {
         let is_match = |record: Record| {
             !matches!(record, Record::Unsaved(_)) && record.key().is_some_and(|key| wanted.contains(key))
@@ -160,13 +163,13 @@ fn nothing_matches(directory: &BackupDirectory, wanted: &Scope) -> Result<String
     })
 }
 
-impl Tally {
+impl RestoreProgress {
     fn report(&mut self, message: impl Display, status: ExitStatus) {
         console::message(format_args!("cairn: backup restore: {message}"));
-        self.status = report::more_serious(self.status, status);
+        self.status = report::worst_status(self.status, status);
     }
 
-    /// Stores the wanted records of a list. Continues after a key that fails, unless the masters fail.
+    /// Restores the selected records of a list. Continues after a failed key, unless the error affects every key.
     async fn restore_list(
         &mut self,
         restorer: &Restorer<'_>,
@@ -178,23 +181,23 @@ impl Tally {
             .filter(|record| record.as_ref().ok().and_then(Record::key).is_none_or(&is_wanted));
         let steps = stream::iter(records).map(|record| async {
             match record {
-                Ok(Record::File(file)) => Step::Attempted(restorer.store_file(&file).await, file.key),
-                Ok(Record::Value(value)) => Step::Attempted(restorer.store_value(&value).await, value.key),
-                Ok(Record::Unsaved(unsaved)) => Step::Unsaved(unsaved),
-                Err(damage) => Step::DamagedLine(damage),
+                Ok(Record::File(file)) => RecordOutcome::Attempted(restorer.store_file(&file).await, file.key),
+                Ok(Record::Value(value)) => RecordOutcome::Attempted(restorer.store_value(&value).await, value.key),
+                Ok(Record::Unsaved(unsaved)) => RecordOutcome::Unsaved(unsaved),
+                Err(damage) => RecordOutcome::DamagedLine(damage),
             }
         });
         let mut steps = pin!(steps.buffer_unordered(CONCURRENT_RECORDS));
         let mut progress = Progress::new("restore", None);
         while let Some(step) = steps.next().await {
             match step {
-                Step::Attempted(outcome, key) => self.count(&key, outcome)?,
-                Step::Unsaved(unsaved) => {
+                RecordOutcome::Attempted(outcome, key) => self.count(&key, outcome)?,
+                RecordOutcome::Unsaved(unsaved) => {
                     self.restored.unsaved_files += u64::from(unsaved.key.is_some());
-                    let message = format!("the backup is partial, so also try the list of an earlier one: {unsaved}");
+                    let message = format!("the backup is partial: {unsaved}; also try restoring an earlier backup");
                     self.report(message, ExitStatus::NotReady);
                 }
-                Step::DamagedLine(damage) => self.report(damage, ExitStatus::Failed),
+                RecordOutcome::DamagedLine(damage) => self.report(damage, ExitStatus::Failed),
             }
             progress.set(self.restored.bytes);
         }
@@ -224,20 +227,21 @@ impl Tally {
     }
 }
 
-impl Restored {
+impl RestoreReport {
     /// Returns true if the backup had no data for the selected keys.
     fn is_empty(&self) -> bool {
         self.files + self.values + self.present + self.left == 0
     }
 
     fn text(&self) -> String {
-        let Self { files, present, left, .. } = self;
+        let Self { present, left, .. } = self;
+        let (files, bytes) = (plural(self.files, "file"), size(self.bytes));
         let parts = [
-            Some(format!("{files} files with {} stored; {present} were there already; left: {left}", size(self.bytes))),
-            (self.values > 0).then(|| format!("{} key-value entries stored", self.values)),
-            (self.unsaved_files > 0).then(|| format!("{} files are missing from the backup", self.unsaved_files)),
+            Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
+            (self.values > 0).then(|| format!("{} restored", plural(self.values, "key-value entry"))),
+            (self.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(self.unsaved_files, "file"))),
             (self.changed_layouts > 0)
-                .then(|| format!("{} files have the default layout instead of their saved one", self.changed_layouts)),
+                .then(|| format!("{} changed to the default layout", plural(self.changed_layouts, "file"))),
             (!self.backups.is_empty()).then(|| format!("from {}", self.backups.join(", "))),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")

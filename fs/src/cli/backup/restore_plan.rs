@@ -1,23 +1,23 @@
-//! Chooses the lists that a restore reads: each key comes from the newest intact backup whose scope contains it.
+//! Selection of the lists to restore. Each key comes from the newest intact backup whose scope contains it.
 
 use super::list_reader::ListInfo;
 use super::scope::Scope;
 
-/// The lists for one restore, newest first.
+/// The backup lists that one restore reads, newest first.
 #[derive(Debug, Default)]
 pub(super) struct RestorePlan {
     pub(super) sources: Vec<ListInfo>,
-    /// Damaged lists that may hold newer versions of wanted keys than the sources.
+    /// Damaged lists that were skipped and may hold newer versions of the selected keys.
     pub(super) skipped: Vec<ListInfo>,
 }
 
 impl RestorePlan {
-    /// Consumes `lists`, which are ordered newest first, until one covers `wanted`.
+    /// Builds a plan from `lists`, ordered newest first. Stops at the first intact list that covers `wanted`.
     pub(super) fn new(lists: impl Iterator<Item = ListInfo>, wanted: &Scope) -> Self {
         let mut plan = Self::default();
         for list in lists {
             let is_superseded = plan.sources.iter().any(|newer| newer.scope().covers(list.scope()));
-            // The scope in a damaged list may be wrong, so it never proves the list irrelevant to `wanted`.
+            // The scope in a damaged list may be wrong, so it cannot be used to rule the list out.
             if is_superseded || (list.damage.is_none() && !list.scope().overlaps(wanted)) {
                 continue;
             }
@@ -34,7 +34,7 @@ impl RestorePlan {
         plan
     }
 
-    /// Returns true if no source that is newer than the one at `index` contains `key` in its scope.
+    /// Returns true if `sources[index]` is the newest source for `key`: no newer source has `key` in its scope.
     pub(super) fn is_newest_for(&self, index: usize, key: &str) -> bool {
         !self.sources[..index].iter().any(|newer| newer.scope().contains(key))
     }
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_comes_from_the_newest_intact_backup_that_covers_it() {
+    fn restore_uses_newest_intact_backup_for_each_key() {
         let scopes = [prefix("a/"), prefix("a/b"), prefix("c/"), Scope::All, Scope::All, Scope::All];
         let lists = scopes.into_iter().enumerate().map(|(index, scope)| ListInfo {
             path: index.to_string().into(),

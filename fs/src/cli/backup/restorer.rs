@@ -1,4 +1,4 @@
-//! Stores one saved file or key-value entry in the cluster.
+//! Restore of a single file or key-value entry.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt;
 
 use super::directory::BackupDirectory;
-use super::fingerprint::{CopyFault, Fingerprint};
+use super::fingerprint::{CopyError, Fingerprint};
 use super::list_format::SavedValue;
 use super::saved_file::SavedFile;
 use crate::cli::output::Failure;
@@ -19,24 +19,24 @@ pub(super) struct Restorer<'a> {
     pub(super) directory: &'a BackupDirectory,
     pub(super) overwrite: bool,
     pub(super) is_write_once: bool,
-    /// Most chunks of a saved layout that is used. Other files get the cluster's default layout.
+    /// Maximum number of chunks in a usable saved layout. Files with wider layouts get the cluster's default layout.
     pub(super) chunks_limit: usize,
 }
 
 pub(super) enum RestoreOutcome {
     StoredFile {
         size: u64,
-        /// The file got the default layout in place of its saved one.
+        /// Whether the file got the default layout instead of its saved layout.
         lost_layout: bool,
     },
     StoredValue,
     /// The cluster already had exactly the saved data.
     Present,
-    /// The key exists and was left. The text gives the reason and the next step.
+    /// The key exists and was left unchanged. The message gives the reason and the next step.
     Conflict(&'static str),
 }
 
-/// An existing file, compared with the saved one.
+/// The result of comparing an existing file with its backup.
 #[derive(Debug, Clone, Copy)]
 struct Comparison {
     same_bytes: bool,
@@ -52,11 +52,12 @@ enum Action {
     Refuse,
 }
 
-const DIFFERS: &str = "the key exists and differs from the backup; replace it with --overwrite";
-const WRITE_ONCE: &str = "the key exists and the cluster is write-once; delete it with cairn rm, then restore again";
+const CONFLICT_MESSAGE: &str = "the key exists and differs from the backup; replace it with --overwrite";
+const WRITE_ONCE_MESSAGE: &str =
+    "the key exists and the cluster is write-once; delete it with cairn rm, then restore again";
 
 /// Decides what to do with an existing file. Only `overwrite` permits a change of bytes or attributes.
-fn decide(existing: Comparison, overwrite: bool) -> Action {
+fn choose_action(existing: Comparison, overwrite: bool) -> Action {
     match existing {
         Comparison { same_bytes: true, same_attributes: true, is_readable: true } => Action::Keep,
         Comparison { same_bytes: true, same_attributes: true, is_readable: false } => Action::Replace,
@@ -72,7 +73,7 @@ impl Restorer<'_> {
         let value = saved.bytes().map_err(|why| self.directory.failure(why))?;
         match self.client.get_value(&key).await? {
             Some(existing) if existing == value => Ok(RestoreOutcome::Present),
-            Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(DIFFERS)),
+            Some(_) if !self.overwrite => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
             _ => {
                 self.client.put_value(&key, value.into()).await?;
                 Ok(RestoreOutcome::StoredValue)
@@ -80,14 +81,14 @@ impl Restorer<'_> {
         }
     }
 
-    /// Stores a file. A precondition ensures that it replaces only the version that was compared.
+    /// Restores a file. A precondition ensures that only the version that was compared is replaced.
     pub(super) async fn store_file(&self, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
         let key = Key::try_from(file.key.as_str())?;
         let Some(found) = self.client.look_up(&key).await? else { return self.create(key, file).await };
-        match decide(self.compare(file, &found).await?, self.overwrite) {
+        match choose_action(self.compare(file, &found).await?, self.overwrite) {
             Action::Keep => Ok(RestoreOutcome::Present),
-            Action::Refuse => Ok(RestoreOutcome::Conflict(DIFFERS)),
-            Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE)),
+            Action::Refuse => Ok(RestoreOutcome::Conflict(CONFLICT_MESSAGE)),
+            Action::Replace if self.is_write_once => Ok(RestoreOutcome::Conflict(WRITE_ONCE_MESSAGE)),
             Action::Replace => self.upload(key, file, Precondition::Blob(found.entry().blob)).await,
             Action::SetAttributes => {
                 self.client.set_attributes(&key, found.entry().blob, file.attributes()).await?;
@@ -96,12 +97,12 @@ impl Restorer<'_> {
         }
     }
 
-    /// Stores a file whose key was missing. Succeeds also if another restore has stored the same file meanwhile.
+    /// Restores a file whose key is missing. Also succeeds if a concurrent restore has stored the same file.
     async fn create(&self, key: Key, file: &SavedFile) -> Result<RestoreOutcome, Failure> {
         let outcome = self.upload(key.clone(), file, Precondition::Absent).await;
         if matches!(outcome, Err(Failure::Client(ClientError::KeyExists { .. })))
             && let Some(found) = self.client.look_up(&key).await?
-            && decide(self.compare(file, &found).await?, false) == Action::Keep
+            && choose_action(self.compare(file, &found).await?, false) == Action::Keep
         {
             return Ok(RestoreOutcome::Present);
         }
@@ -117,8 +118,8 @@ impl Restorer<'_> {
         })
     }
 
-    /// Reads the chunks of an existing file. Its record proves nothing: restored masters also list files whose chunks
-    /// were deleted.
+    /// Returns true if enough chunks of an existing file are readable. Reads the chunks, because restored metadata can
+    /// list files whose chunks were deleted.
     async fn has_enough_chunks(&self, found: &FoundBlob) -> Result<bool, Failure> {
         for segment in found.segments().iter().filter(|segment| segment.contents.is_none()) {
             let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
@@ -135,23 +136,23 @@ impl Restorer<'_> {
         Ok(true)
     }
 
-    /// Also fails if the key has the saved size and the copy is damaged, so that a restore which stores nothing does not
-    /// vouch for a damaged backup.
+    /// Returns true if the existing file has the same contents as the backup. Fails if the sizes match and the backup
+    /// copy is damaged, so that a restore that stores nothing still reports a damaged backup.
     async fn has_same_bytes(&self, file: &SavedFile, found: &FoundBlob) -> Result<bool, Failure> {
         let (saved, existing) = (file.fingerprint(), Fingerprint::of(found));
         if saved.size != existing.size {
             return Ok(false);
         }
         let path = self.directory.blob(&file.uuid);
-        saved.check_copy_in_background(&path).await.map_err(unusable(&path))?;
+        saved.check_copy_in_background(&path).await.map_err(map_copy_error(&path))?;
         if saved.row_bytes == existing.row_bytes {
             return Ok(saved == existing);
         }
         // Digests over rows of different lengths cannot be compared, so the copy is digested with both lengths.
         match existing.check_copy_in_background(&path).await {
             Ok(()) => Ok(true),
-            Err(CopyFault::Damaged) => Ok(false),
-            Err(fault) => Err(unusable(&path)(fault)),
+            Err(CopyError::Damaged) => Ok(false),
+            Err(fault) => Err(map_copy_error(&path)(fault)),
         }
     }
 
@@ -159,7 +160,8 @@ impl Restorer<'_> {
         let saved = file.layout().map_err(|error| ClientError::InvalidLayout { why: error.to_string() })?;
         let layout = saved.filter(|layout: &Layout| layout.chunks() <= self.chunks_limit);
         let default = self.client.default_layout().await?;
-        // Opening with `Absent` would reserve the key, and a killed restore would block the next until its session ends.
+        // Opening with `Absent` would reserve the key, so a killed restore would block the next restore until its
+        // session expires.
         let mut writer = self.client.writer(key, Precondition::None, layout);
         if let Err(failure) = self.write_verified(file, &mut writer).await {
             writer.abort().await;
@@ -170,7 +172,7 @@ impl Restorer<'_> {
         Ok(RestoreOutcome::StoredFile { size: file.size, lost_layout })
     }
 
-    /// Writes the copy to `writer`. Fails if the copy does not match its digest.
+    /// Streams the backup copy to `writer`. Fails if the copy does not match its digest.
     async fn write_verified(&self, file: &SavedFile, writer: &mut BlobWriter) -> Result<(), Failure> {
         let (path, expected) = (self.directory.blob(&file.uuid), file.fingerprint());
         let mut copy = File::open(&path).await.map_err(Failure::file("open", &path))?;
@@ -178,7 +180,7 @@ impl Restorer<'_> {
         loop {
             let read = copy.read(&mut buffer).await.map_err(Failure::file("read", &path))?;
             if read == 0 {
-                return check.finish().map_err(unusable(&path));
+                return check.finish().map_err(map_copy_error(&path));
             }
             check.add(&buffer[..read]);
             writer.write(&buffer[..read]).await?;
@@ -186,14 +188,14 @@ impl Restorer<'_> {
     }
 }
 
-fn unusable(path: &Path) -> impl FnOnce(CopyFault) -> Failure {
+fn map_copy_error(path: &Path) -> impl FnOnce(CopyError) -> Failure {
     move |fault| Failure::Backup { path: path.to_owned(), why: format!("{fault}; try an earlier backup") }
 }
 
 #[cfg(test)]
 mod tests {
     use super::Action::{Keep, Refuse, Replace, SetAttributes};
-    use super::{Comparison, decide};
+    use super::{Comparison, choose_action};
 
     #[test]
     fn only_overwrite_changes_bytes_or_attributes() {
@@ -208,7 +210,7 @@ mod tests {
             (false, false, false, [Refuse, Replace]),
         ] {
             let existing = Comparison { same_bytes, same_attributes, is_readable };
-            assert_eq!([false, true].map(|overwrite| decide(existing, overwrite)), actions, "{existing:?}");
+            assert_eq!([false, true].map(|overwrite| choose_action(existing, overwrite)), actions, "{existing:?}");
         }
     }
 }

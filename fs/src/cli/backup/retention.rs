@@ -1,6 +1,7 @@
-//! Deletes expired backups, and the blobs that no remaining backup names.
+//! Deletion of expired backups and unreferenced blobs.
 //!
-//! A *series* is the backups of one cluster and scope. A backup expires only because of newer ones in its own series.
+//! A *series* is the set of backups with the same cluster and scope. Only newer backups in the same series can expire a
+//! backup.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -17,66 +18,70 @@ use super::scope::Scope;
 use super::sorter::Sorter;
 use crate::cli::output::{Failure, console};
 
-/// One pass over a directory. The caller holds the writer's lock.
+/// One pruning pass over a backup directory. The caller must hold the writer lock.
 pub(super) struct Pruner<'a> {
     pub(super) directory: &'a BackupDirectory,
     /// Directory for temporary files.
     pub(super) scratch: &'a Path,
-    /// Complete backups to keep in each series.
+    /// Number of complete backups to keep in each series.
     pub(super) keep: u32,
-    /// Expires backups only in the series of the newest backup, whose copies the caller has just checked.
+    /// Whether to prune only the series of the newest backup, whose copies the caller has just verified.
     pub(super) only_newest_series: bool,
-    /// False for a preview.
+    /// Whether to delete files; false for a dry run.
     pub(super) deletes: bool,
 }
 
-pub(super) enum Pruned {
-    Done(Removal),
+pub(super) enum PruneOutcome {
+    Done(PruneSummary),
     /// Nothing was deleted, for this reason.
     Blocked(String),
 }
 
-/// The data that a pass deleted or would delete.
+/// The backups and blobs that a pruning pass deleted, or would delete in a dry run.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Removal {
-    /// Paths of lists.
+pub(super) struct PruneSummary {
+    /// Paths of the expired lists.
     pub(super) backups: Vec<String>,
     pub(super) blobs: u64,
     pub(super) bytes: u64,
 }
 
-/// Tags a blob id in a merge of two sets. `First` sorts first.
+/// The set that a blob id came from, in a merge of two sets. `First` sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Side {
+enum MergeSide {
     First,
     Second,
 }
 
 impl Pruner<'_> {
-    pub(super) fn run(&self) -> Result<Pruned, Failure> {
+    pub(super) fn run(&self) -> Result<PruneOutcome, Failure> {
         let lists: Vec<ListInfo> = self.directory.required_lists()?.iter().map(|path| ListInfo::read(path)).collect();
         if let Some(damage) = lists.iter().find_map(|list| list.damage.as_ref()) {
-            return Ok(Pruned::Blocked(format!("{damage}; its blobs are unknown, so repair or remove that list")));
+            return Ok(PruneOutcome::Blocked(format!(
+                "{damage}; cannot determine which blobs it needs, so repair or remove that list"
+            )));
         }
         let series = assign_series(&lists, |one, other| self.share_a_blob(one, other))?;
         let mut is_expired =
-            expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
+            find_expired(series.iter().zip(&lists).map(|(series, list)| (*series, list.is_partial)), self.keep);
         if self.only_newest_series {
             is_expired.iter_mut().zip(&series).for_each(|(is_expired, series)| *is_expired &= *series == 0);
             report_other_clusters(&lists, &series);
-        } else if let Some(fault) = self.damaged_successor(&lists, &series, &is_expired)? {
-            return Ok(Pruned::Blocked(fault));
+        } else if let Some(fault) = self.verify_newest_backups(&lists, &series, &is_expired)? {
+            return Ok(PruneOutcome::Blocked(fault));
         }
 
         let lock = if self.deletes { locks::try_lock_for_deleting(self.directory)? } else { None };
         if self.deletes && lock.is_none() {
-            return Ok(Pruned::Blocked("a restore or verify is reading the directory; try again later".to_owned()));
+            return Ok(PruneOutcome::Blocked(
+                "a restore or verify is reading the directory; try again later".to_owned(),
+            ));
         }
-        let (mut removal, mut blobs) = (Removal::default(), Sorter::new(self.scratch));
+        let (mut removal, mut blobs) = (PruneSummary::default(), Sorter::new(self.scratch));
         let selected =
             |wanted| lists.iter().zip(&is_expired).filter(move |(_, is)| **is == wanted).map(|(list, _)| list);
         for list in selected(false) {
-            add_blobs(&mut blobs, list, Side::First)?;
+            add_blobs(&mut blobs, list, MergeSide::First)?;
         }
         // Lists are deleted first and durably, so that a crash leaves no list without its blobs.
         for list in selected(true) {
@@ -85,11 +90,12 @@ impl Pruner<'_> {
         }
         sync_dir(self.directory.root()).map_err(Failure::file("sync", self.directory.root()))?;
         self.sweep(blobs, &mut removal)?;
-        Ok(Pruned::Done(removal))
+        Ok(PruneOutcome::Done(removal))
     }
 
-    /// Reads the copies of the newest complete backup in each series that loses one. Describes the first damaged copy.
-    fn damaged_successor(
+    /// Verifies the newest complete backup of each series that has expired backups. Returns a message for the first
+    /// damaged copy, if any.
+    fn verify_newest_backups(
         &self,
         lists: &[ListInfo],
         series: &[usize],
@@ -113,8 +119,8 @@ impl Pruner<'_> {
         Ok(None)
     }
 
-    /// Deletes temporary files, and the copies that are not in `blobs`. Files with other names are left.
-    fn sweep(&self, mut blobs: Sorter<(String, Side)>, removal: &mut Removal) -> Result<(), Failure> {
+    /// Deletes temporary files and the blob copies that are not in `blobs`. Files with unrecognized names are kept.
+    fn sweep(&self, mut blobs: Sorter<(String, MergeSide)>, removal: &mut PruneSummary) -> Result<(), Failure> {
         for shard in self.directory.shards()? {
             for entry in fs::read_dir(&shard).map_err(Failure::file("read", &shard))? {
                 let entry = entry.map_err(Failure::file("read", &shard))?;
@@ -122,22 +128,22 @@ impl Pruner<'_> {
                 if is_temporary(&name) {
                     self.delete_blob(&entry.path(), removal)?;
                 } else if name.parse::<BlobId>().is_ok() && self.directory.blob(&name) == entry.path() {
-                    blobs.push((name, Side::Second))?;
+                    blobs.push((name, MergeSide::Second))?;
                 }
             }
         }
         let mut named = None;
         for blob in blobs.finish()? {
             match blob? {
-                (uuid, Side::First) => named = Some(uuid),
-                (uuid, Side::Second) if named.as_ref() == Some(&uuid) => {}
-                (uuid, Side::Second) => self.delete_blob(&self.directory.blob(&uuid), removal)?,
+                (uuid, MergeSide::First) => named = Some(uuid),
+                (uuid, MergeSide::Second) if named.as_ref() == Some(&uuid) => {}
+                (uuid, MergeSide::Second) => self.delete_blob(&self.directory.blob(&uuid), removal)?,
             }
         }
         Ok(())
     }
 
-    fn delete_blob(&self, path: &Path, removal: &mut Removal) -> Result<(), Failure> {
+    fn delete_blob(&self, path: &Path, removal: &mut PruneSummary) -> Result<(), Failure> {
         removal.blobs += 1;
         removal.bytes += fs::symlink_metadata(path).map_err(Failure::file("read", path))?.len();
         self.delete(path)
@@ -149,8 +155,8 @@ impl Pruner<'_> {
 
     fn share_a_blob(&self, one: &ListInfo, other: &ListInfo) -> Result<bool, Failure> {
         let mut blobs = Sorter::new(self.scratch);
-        add_blobs(&mut blobs, one, Side::First)?;
-        add_blobs(&mut blobs, other, Side::Second)?;
+        add_blobs(&mut blobs, one, MergeSide::First)?;
+        add_blobs(&mut blobs, other, MergeSide::Second)?;
         let mut blobs = blobs.finish()?;
         while let Some((uuid, side)) = blobs.next().transpose()? {
             if blobs.peek().is_some_and(|(next, next_side)| *next == uuid && *next_side != side) {
@@ -161,14 +167,14 @@ impl Pruner<'_> {
     }
 }
 
-fn add_blobs(blobs: &mut Sorter<(String, Side)>, list: &ListInfo, side: Side) -> Result<(), Failure> {
+fn add_blobs(blobs: &mut Sorter<(String, MergeSide)>, list: &ListInfo, side: MergeSide) -> Result<(), Failure> {
     ListReader::open(&list.path)?.files().try_for_each(|file| blobs.push((file?.uuid, side)))
 }
 
-/// Returns the series of each list, as the index of its newest list. `lists` is ordered newest first.
+/// Returns the series of each list, as the index of the newest list in that series. `lists` is ordered newest first.
 ///
-/// A list of format 1 names no cluster. It joins the next newer backup of all keys if they share a blob, which proves
-/// that both are of one cluster. A list that a user renamed is a series of its own, and so never expires.
+/// A format 1 list has no cluster id. It joins the series of the next newer full backup if the two share a blob, which
+/// proves that they come from the same cluster. A renamed list forms its own series and never expires.
 fn assign_series(
     lists: &[ListInfo],
     share_a_blob: impl Fn(&ListInfo, &ListInfo) -> Result<bool, Failure>,
@@ -191,9 +197,9 @@ fn assign_series(
     Ok(series)
 }
 
-/// Returns for each backup whether `keep` newer complete backups are in its series. The input is each backup's series and
-/// whether it is partial, newest first.
-fn expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<bool> {
+/// Returns, for each backup, whether its series has at least `keep` newer complete backups. `backups` yields `(series,
+/// is_partial)`, newest first.
+fn find_expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<bool> {
     let mut newer_complete: HashMap<usize, u32> = HashMap::new();
     let is_expired = |(series, is_partial): (usize, bool)| {
         let count = newer_complete.entry(series).or_default();
@@ -204,12 +210,14 @@ fn expired(backups: impl Iterator<Item = (usize, bool)>, keep: u32) -> Vec<bool>
     backups.map(is_expired).collect()
 }
 
-/// Names the backups of the newest scope that `--keep` leaves because they may be of another cluster.
+/// Reports the backups that have the newest backup's scope, but that `--keep` skips because they may belong to another
+/// cluster.
 fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
     for (list, series) in lists.iter().zip(series) {
         if *series != 0 && list.scope() == lists[0].scope() && list_time(&list.path).is_some() {
             console::message(format_args!(
-                "cairn: backup create: keeping {}, which may be of another cluster; remove it when it is not needed",
+                "cairn: backup create: keeping {}, which may belong to another cluster; remove it when it is \
+                 no longer needed",
                 list.path.display()
             ));
         }
@@ -218,18 +226,18 @@ fn report_other_clusters(lists: &[ListInfo], series: &[usize]) {
 
 #[cfg(test)]
 mod tests {
-    use super::{ListInfo, Scope, assign_series, expired};
+    use super::{ListInfo, Scope, assign_series, find_expired};
     use crate::cli::backup::list_format::{FORMAT, Header};
 
     #[test]
     fn only_complete_backups_of_the_same_series_expire_a_backup() {
         let backups = [(0, true), (1, false), (0, false), (0, true), (0, false), (0, true), (1, false)];
-        assert_eq!(expired(backups.into_iter(), 1), [false, false, false, true, true, true, true]);
-        assert_eq!(expired(backups.into_iter(), 2), [false, false, false, false, false, true, false]);
+        assert_eq!(find_expired(backups.into_iter(), 1), [false, false, false, true, true, true, true]);
+        assert_eq!(find_expired(backups.into_iter(), 2), [false, false, false, false, false, true, false]);
     }
 
     #[test]
-    fn a_series_has_one_cluster_and_scope() {
+    fn backups_are_grouped_by_cluster_and_scope() {
         let list = |name: &str, header: Option<(&str, Scope)>| ListInfo {
             path: format!("keys-{name}.jsonl").into(),
             header: header.map(|(cluster, scope)| Header { format: FORMAT, cluster: cluster.into(), scope }),

@@ -1,4 +1,4 @@
-//! The line of a list that describes one file.
+//! The file record of a backup list.
 
 use cairn_codec::{InvalidLayout, Layout};
 use cairn_proto::ids::BlobId;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::fingerprint::Fingerprint;
 use crate::client::FoundBlob;
 
-/// A file in a backup.
+/// The metadata of one file in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedFile {
@@ -22,7 +22,7 @@ pub(super) struct SavedFile {
     mtime_ns: u32,
     digest: String,
     row_bytes: u64,
-    /// Absent for an empty file, and in lists of format 1.
+    /// The file's layout. `None` for an empty file, and in format 1 lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<SavedLayout>,
 }
@@ -60,7 +60,7 @@ impl SavedFile {
         }
     }
 
-    /// Fails with the reason if a restore would refuse this line.
+    /// Validates the key, blob id, attributes and layout. Returns the reason if a restore would refuse the record.
     pub(super) fn validate(&self) -> Result<(), String> {
         Key::check(&self.key).map_err(|error| error.to_string())?;
         self.uuid.parse::<BlobId>().map_err(|error| format!("invalid blob id: {error}"))?;
@@ -91,7 +91,7 @@ impl SavedFile {
         Fingerprint { size: self.size, digest: self.digest.clone(), row_bytes: self.row_bytes }
     }
 
-    /// Returns a valid line whose digest matches no bytes.
+    /// Returns a valid record for tests. Its digest matches no data.
     #[cfg(test)]
     pub(super) fn example(key: &str, blob: BlobId) -> Self {
         Self {

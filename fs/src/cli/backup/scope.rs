@@ -1,4 +1,4 @@
-//! The keys that a backup covers or a restore selects.
+//! Key selection for backup and restore.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use cairn_proto::records::{InvalidKey, Key};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
-/// Characters with a meaning in a shell pattern.
+/// Characters that must be escaped in a glob pattern.
 const PATTERN_CHARACTERS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
 
-/// A set of keys. It applies to both files and key-value entries.
+/// A set of keys: all keys, a prefix or a single key. It applies to both files and key-value entries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Scope {
@@ -21,11 +21,11 @@ pub(super) enum Scope {
 /// Options that select a [`Scope`].
 #[derive(Debug, Args)]
 pub(super) struct ScopeArguments {
-    /// Only the keys that begin with this text
+    /// Select only the keys with this prefix
     #[arg(long, conflicts_with = "key")]
     prefix: Option<String>,
 
-    /// Only this key
+    /// Select only this key
     #[arg(long)]
     key: Option<String>,
 }
@@ -61,7 +61,7 @@ impl Scope {
         self.covers(other) || other.covers(self)
     }
 
-    /// Returns the text that all keys of the scope begin with.
+    /// Returns the common prefix of all keys in the scope.
     pub(super) fn start(&self) -> &str {
         match self {
             Self::All => "",
@@ -69,7 +69,7 @@ impl Scope {
         }
     }
 
-    /// Returns the shell pattern for listing and watching the scope.
+    /// Returns the glob pattern for listing and watching the scope.
     pub(super) fn pattern(&self) -> String {
         let mut pattern = String::new();
         for character in self.start().chars() {
@@ -96,7 +96,7 @@ mod tests {
     use super::Scope;
 
     #[test]
-    fn covering_and_overlapping_agree_with_the_keys_of_each_scope() {
+    fn covers_and_overlaps_agree_with_contains() {
         let keys = ["a", "ab", "abc", "ac", "b", "bc", "c"];
         let narrow = ["a", "ab", "b"].map(|text| [Scope::Prefix(text.into()), Scope::Key(text.into())]);
         let scopes: Vec<Scope> = narrow.into_iter().flatten().chain([Scope::All]).collect();

@@ -11,23 +11,23 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::output::Failure;
 
-/// Records held in memory. A record has at most about 1.2 KiB, most of it the key.
-const RUN_RECORDS: usize = if cfg!(test) { 4 } else { 8192 };
-/// Runs of one length that are merged into a longer run. This limits the number of open files.
-const MERGED_RUNS: usize = if cfg!(test) { 3 } else { 32 };
-/// Completes "cannot ... DIRECTORY" in errors.
+/// Maximum number of records held in memory. A record takes at most about 1.2 KiB, mostly for the key.
+const MAX_RECORDS_IN_MEMORY: usize = if cfg!(test) { 4 } else { 8192 };
+/// Number of runs per level that are merged into one longer run. This limits the number of open files.
+const MERGE_FAN_IN: usize = if cfg!(test) { 3 } else { 32 };
+/// The action for error messages, which read "cannot ACTION DIRECTORY".
 const ACTION: &str = "use a temporary file in";
 
-/// Collects records, and spills sorted runs of them to unnamed temporary files.
+/// An external sorter that spills sorted runs of records to unnamed temporary files.
 pub(super) struct Sorter<T> {
     scratch: PathBuf,
     pending: Vec<T>,
-    /// A run of level N + 1 is merged from [`MERGED_RUNS`] runs of level N.
+    /// A run of level N + 1 is merged from [`MERGE_FAN_IN`] runs of level N.
     levels: Vec<Vec<File>>,
 }
 
-/// Records in ascending order.
-pub(super) struct Sorted<T> {
+/// An iterator that merges sorted runs and yields the records in ascending order.
+pub(super) struct SortedRecords<T> {
     scratch: PathBuf,
     runs: Vec<Run<T>>,
     /// The first unread record of each run, with the run's index.
@@ -51,16 +51,16 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
 
     pub(super) fn push(&mut self, record: T) -> Result<(), Failure> {
         self.pending.push(record);
-        if self.pending.len() < RUN_RECORDS {
+        if self.pending.len() < MAX_RECORDS_IN_MEMORY {
             return Ok(());
         }
         self.spill().map_err(Failure::file(ACTION, &self.scratch))
     }
 
-    pub(super) fn finish(mut self) -> Result<Sorted<T>, Failure> {
+    pub(super) fn finish(mut self) -> Result<SortedRecords<T>, Failure> {
         self.pending.sort_unstable();
-        let runs = self.levels.into_iter().flatten().map(Run::of_file).chain([Run::Memory(self.pending.into_iter())]);
-        Sorted::new(&self.scratch, runs.collect()).map_err(Failure::file(ACTION, &self.scratch))
+        let runs = self.levels.into_iter().flatten().map(Run::from_file).chain([Run::Memory(self.pending.into_iter())]);
+        SortedRecords::new(&self.scratch, runs.collect()).map_err(Failure::file(ACTION, &self.scratch))
     }
 
     fn spill(&mut self) -> io::Result<()> {
@@ -68,10 +68,10 @@ impl<T: Ord + Serialize + DeserializeOwned> Sorter<T> {
         let mut run = write_run(&self.scratch, self.pending.drain(..).map(Ok))?;
         for level in &mut self.levels {
             level.push(run);
-            if level.len() < MERGED_RUNS {
+            if level.len() < MERGE_FAN_IN {
                 return Ok(());
             }
-            let mut merged = Sorted::<T>::new(&self.scratch, level.drain(..).map(Run::of_file).collect())?;
+            let mut merged = SortedRecords::<T>::new(&self.scratch, level.drain(..).map(Run::from_file).collect())?;
             run = write_run(&self.scratch, std::iter::from_fn(|| merged.pop().transpose()))?;
         }
         self.levels.push(vec![run]);
@@ -91,7 +91,7 @@ fn write_run<T: Serialize>(scratch: &Path, records: impl Iterator<Item = io::Res
 }
 
 impl<T: DeserializeOwned> Run<T> {
-    fn of_file(file: File) -> Self {
+    fn from_file(file: File) -> Self {
         Self::Disk(BufReader::new(file).lines())
     }
 
@@ -103,7 +103,7 @@ impl<T: DeserializeOwned> Run<T> {
     }
 }
 
-impl<T: Ord + DeserializeOwned> Sorted<T> {
+impl<T: Ord + DeserializeOwned> SortedRecords<T> {
     fn new(scratch: &Path, mut runs: Vec<Run<T>>) -> io::Result<Self> {
         let mut heads = BinaryHeap::new();
         for (index, run) in runs.iter_mut().enumerate() {
@@ -124,7 +124,7 @@ impl<T: Ord + DeserializeOwned> Sorted<T> {
     }
 }
 
-impl<T: Ord + DeserializeOwned> Iterator for Sorted<T> {
+impl<T: Ord + DeserializeOwned> Iterator for SortedRecords<T> {
     type Item = Result<T, Failure>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -136,17 +136,17 @@ impl<T: Ord + DeserializeOwned> Iterator for Sorted<T> {
 mod tests {
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
 
-    use super::{MERGED_RUNS, RUN_RECORDS, Sorter};
+    use super::{MAX_RECORDS_IN_MEMORY, MERGE_FAN_IN, Sorter};
 
     proptest! {
         #[test]
-        fn records_are_sorted_within_the_limits(mut records in proptest::collection::vec("[ab\n]{0,3}", 0..200)) {
+        fn sorter_sorts_within_memory_and_file_limits(mut records in proptest::collection::vec("[ab\n]{0,3}", 0..200)) {
             let scratch = tempfile::tempdir().unwrap();
             let mut sorter = Sorter::new(scratch.path());
             for record in &records {
                 sorter.push(record.clone()).unwrap();
-                prop_assert!(sorter.pending.len() < RUN_RECORDS);
-                prop_assert!(sorter.levels.iter().all(|level| level.len() < MERGED_RUNS));
+                prop_assert!(sorter.pending.len() < MAX_RECORDS_IN_MEMORY);
+                prop_assert!(sorter.levels.iter().all(|level| level.len() < MERGE_FAN_IN));
             }
             prop_assert_eq!(sorter.is_empty(), records.is_empty());
             records.sort();

@@ -1,4 +1,4 @@
-//! `cairn backup verify`.
+//! `cairn backup verify`: reads and checks every list and blob in a backup directory, without modifying it.
 
 use std::path::PathBuf;
 
@@ -13,22 +13,23 @@ use super::restore_plan::RestorePlan;
 use super::scope::Scope;
 use super::sorter::Sorter;
 use super::{locks, report};
-use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
+use crate::cli::output::{ExitStatus, Failure, Progress, console, plural, size};
 
-/// `cairn backup verify`: reads every list and blob of a backup directory. Changes nothing there.
+/// Arguments of `cairn backup verify`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn backup verify /srv/backup/files")]
 pub(super) struct VerifyArguments {
     /// Backup directory
     directory: PathBuf,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
 
 /// The output of `backup verify --json`.
 #[derive(Debug, Default, Serialize)]
-struct Verified {
+struct VerifyReport {
     backups: u64,
     blobs: u64,
     bytes: u64,
@@ -36,13 +37,13 @@ struct Verified {
     damaged: Vec<String>,
     damaged_files: u64,
     damaged_lists: Vec<String>,
-    /// Lists of runs that could not save everything.
+    /// Paths of the lists of partial backups.
     partial_lists: Vec<String>,
-    /// Lists of format 1, which have no checksum.
+    /// Paths of format 1 lists, which have no checksum.
     unchecked_lists: Vec<String>,
 }
 
-/// A blob id, its recorded fingerprint, and a key that names it.
+/// A blob id, its recorded fingerprint, and a key that refers to the blob.
 type Reference = (String, Fingerprint, String);
 
 impl VerifyArguments {
@@ -57,7 +58,7 @@ impl VerifyArguments {
         if lists.is_empty() {
             console::message(format_args!("cairn: {}: no finished backup; check the path", self.subject()));
         }
-        let mut verified = Verified { backups: lists.len() as u64, ..Verified::default() };
+        let mut verified = VerifyReport { backups: lists.len() as u64, ..VerifyReport::default() };
         let mut references = Sorter::new(&std::env::temp_dir());
         for list in &lists {
             verified.add_list(list, &mut references)?;
@@ -74,7 +75,7 @@ impl VerifyArguments {
     }
 }
 
-impl Verified {
+impl VerifyReport {
     fn add_list(&mut self, list: &ListInfo, references: &mut Sorter<Reference>) -> Result<(), Failure> {
         let path = list.path.display().to_string();
         if let Some(damage) = &list.damage {
@@ -103,7 +104,7 @@ impl Verified {
         Ok(())
     }
 
-    /// Reads each blob once, and reports every key that names a bad one.
+    /// Verifies each blob once, and reports every key that refers to a missing or damaged copy.
     fn check_blobs(&mut self, directory: &BackupDirectory, references: Sorter<Reference>) -> Result<(), Failure> {
         let mut progress = Progress::new("verify", None);
         let (mut previous, mut outcome): (Option<Reference>, _) = (None, Ok(()));
@@ -123,7 +124,7 @@ impl Verified {
                     path.display()
                 ));
                 self.damaged_files += 1;
-                report::list_key(&mut self.damaged, key);
+                report::push_key_bounded(&mut self.damaged, key);
             }
             previous = Some(reference);
         }
@@ -133,7 +134,12 @@ impl Verified {
     fn text(&self) -> String {
         let Self { backups, blobs, damaged_files, .. } = self;
         let parts = [
-            Some(format!("{backups} backups, {blobs} blobs with {}; damaged: {damaged_files}", size(self.bytes))),
+            Some(format!(
+                "{}, {} ({}); damaged: {damaged_files}",
+                plural(*backups, "backup"),
+                plural(*blobs, "blob"),
+                size(self.bytes)
+            )),
             (!self.damaged_lists.is_empty()).then(|| format!("damaged lists: {}", self.damaged_lists.len())),
             (!self.partial_lists.is_empty()).then(|| format!("partial backups: {}", self.partial_lists.len())),
         ];

@@ -1,6 +1,6 @@
-//! The checks that a daemon runs before it opens anything. `cairn config check` runs the same.
+//! Startup checks that a daemon runs before it opens its data. `cairn config check` runs the same checks.
 //!
-//! They change nothing and pass while the daemon runs, so they cannot detect a busy port or damaged data.
+//! The checks are read-only and pass while the daemon is running, so they cannot detect a busy port or damaged data.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -40,7 +40,7 @@ async fn check_http(http: Option<&str>, is_public: bool, listen: SocketAddr) -> 
     let failed = |source| HttpError::Listen { http: http.to_owned(), source };
     let addresses = http_addresses(http, is_public).await?;
     if addresses.iter().all(|address| collides(*address, listen)) {
-        return Err(failed(io::Error::other("listen has the same port; give http another one")));
+        return Err(failed(io::Error::other("http and listen use the same port; choose another port for http")));
     }
     check_local(&addresses).map_err(failed)
 }
@@ -75,12 +75,12 @@ fn check_advertised(address: &str) -> Result<(), Failure> {
 /// Fails if `dir` is empty, or if it or its nearest existing parent is not a directory.
 fn check_directory(dir: &Path) -> Result<(), Failure> {
     if dir.as_os_str().is_empty() {
-        let why = "dir is empty; name a directory, or write \".\" for the current one";
+        let why = "dir is empty; specify a directory, or \".\" for the current directory";
         return Err(Failure::System { action: "use the configuration", source: io::Error::other(why) });
     }
     match dir.ancestors().find(|path| path.exists()) {
         Some(file) if !file.is_dir() => {
-            let why = format!("{} is not a directory; correct dir", file.display());
+            let why = format!("{} is not a directory; correct the dir setting", file.display());
             Err(Failure::file("use", dir)(io::Error::new(io::ErrorKind::NotADirectory, why)))
         }
         _ => Ok(()),
@@ -88,7 +88,7 @@ fn check_directory(dir: &Path) -> Result<(), Failure> {
 }
 
 #[test]
-fn an_empty_directory_name_and_a_wildcard_to_advertise_are_refused() {
+fn empty_directory_and_wildcard_advertise_are_refused() {
     assert!(check_directory(Path::new("")).is_err() && check_directory(Path::new(".")).is_ok());
     assert!(check_advertised("0.0.0.0:1").is_err() && check_advertised("n1:1").is_ok());
 }

@@ -2,58 +2,58 @@ use std::fmt::Write;
 
 use schemars::JsonSchema;
 
-use super::settings::{Kind, Setting, settings_of};
+use crate::cli::config_file::schema::{Setting, SettingKind, settings_of};
 
-/// Columns of a line.
-const WIDTH: usize = 100;
+/// Maximum width of a comment line, in columns.
+const COMMENT_WIDTH: usize = 100;
 
-/// Every setting of a daemon as a file that could be its configuration: what has to be said stands there, the rest is
-/// commented out, with its default where there is one.
+/// Renders all settings of a daemon as a sample configuration file. Optional settings are commented out and show their
+/// default, if any.
 pub(super) fn reference<C: JsonSchema>(daemon: &str) -> String {
     let mut text = format!("# cairn {daemon} --config FILE\n");
     let mut table: &[String] = &[];
     let mut settings = settings_of::<C>();
-    // What stands behind the head of a table belongs to it.
+    // In TOML, keys after a table header belong to that table, so top-level settings must come first.
     settings.sort_by_key(|setting| setting.path.len() > 1);
     for setting in &settings {
-        let (name, tables) = setting.path.split_last().expect("a setting has a name");
+        let (name, tables) = setting.path.split_last().expect("a setting's path is not empty");
         if tables != table {
             table = tables;
-            add(&mut text, &format!("\n[{}]\n", tables.join(".")));
+            append(&mut text, &format!("\n[{}]\n", tables.join(".")));
         }
-        add(&mut text, &format!("\n{}{}", wrapped(&setting.about), line(setting, name, daemon)));
+        append(&mut text, &format!("\n{}{}", wrap_comment(&setting.description), line(setting, name, daemon)));
     }
     text
 }
 
-fn add(text: &mut String, more: &str) {
-    text.write_str(more).expect("a text takes whatever is added");
+fn append(text: &mut String, more: &str) {
+    text.write_str(more).expect("writing to a string cannot fail");
 }
 
 fn line(setting: &Setting, name: &str, daemon: &str) -> String {
     let value = match (&setting.default, &setting.kind) {
         (Some(default), _) => default.to_string(),
-        (None, Kind::Text) => "\"...\"".to_owned(),
-        (None, Kind::Choice(choices)) => format!("{:?}", choices.first().map_or("", String::as_str)),
-        (None, Kind::Number) => "1".to_owned(),
-        (None, Kind::Flag) => "false".to_owned(),
-        (None, Kind::List) => "[\"...\"]".to_owned(),
-        (None, Kind::Tables) => "[{ ... }]".to_owned(),
+        (None, SettingKind::Text) => "\"...\"".to_owned(),
+        (None, SettingKind::Choice(choices)) => format!("{:?}", choices.first().map_or("", String::as_str)),
+        (None, SettingKind::Number) => "1".to_owned(),
+        (None, SettingKind::Flag) => "false".to_owned(),
+        (None, SettingKind::List) => "[\"...\"]".to_owned(),
+        (None, SettingKind::Tables) => "[{ ... }]".to_owned(),
     };
     let choices = match &setting.kind {
-        Kind::Choice(choices) => format!("# One of {}\n", choices.join(", ")),
+        SettingKind::Choice(choices) => format!("# One of {}\n", choices.join(", ")),
         _ => String::new(),
     };
     let mark = if setting.is_required { "" } else { "#" };
     format!("{choices}# {}\n{mark}{name} = {value}\n", setting.variable(daemon))
 }
 
-/// A comment in lines that are not too long.
-fn wrapped(about: &str) -> String {
+/// Formats a description as a TOML comment wrapped at [`COMMENT_WIDTH`] columns.
+fn wrap_comment(description: &str) -> String {
     let mut lines = vec![String::from("#")];
-    for word in about.split_whitespace() {
-        let last = lines.last_mut().expect("there is one from the start");
-        if last.len() + 1 + word.len() > WIDTH {
+    for word in description.split_whitespace() {
+        let last = lines.last_mut().expect("`lines` starts with one element");
+        if last.len() + 1 + word.len() > COMMENT_WIDTH {
             lines.push(format!("# {word}"));
         } else {
             last.push(' ');
@@ -67,14 +67,14 @@ fn wrapped(about: &str) -> String {
 mod tests {
     use super::reference;
 
-    /// With every default said.
+    /// Returns the settings of `reference` with their defaults uncommented.
     fn with_defaults(reference: &str) -> String {
-        let said = |line: &&str| !line.contains("...") && !line.starts_with("# ");
-        reference.lines().filter(said).map(|line| line.trim_start_matches('#')).collect::<Vec<_>>().join("\n")
+        let is_setting = |line: &&str| !line.contains("...") && !line.starts_with("# ");
+        reference.lines().filter(is_setting).map(|line| line.trim_start_matches('#')).collect::<Vec<_>>().join("\n")
     }
 
     #[test]
-    fn defaults_are_written_as_the_file_takes_them() {
+    fn reference_defaults_are_valid_configuration() {
         let node = with_defaults(&reference::<cairn_node::Config>("node"));
         let head = "name = 'n'\ndir = '/n'\nlisten = '127.0.0.1:1'\nmasters = ['127.0.0.1:2']\n";
         let config: cairn_node::Config =

@@ -8,21 +8,24 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// Bytes asked for at a time.
+/// Number of bytes per read request.
 const READ_BYTES: u64 = 1 << 20;
 
-/// `cairn cat`: writes blobs, or a part of each, to standard output.
+/// Arguments of `cairn cat`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn cat notes.txt\n  \
+    cairn cat video.mp4 --offset 1MiB --length 64KiB > part.bin")]
 pub(crate) struct CatArguments {
     /// Keys to read, in order
     #[arg(required = true)]
     keys: Vec<String>,
 
-    /// First byte wanted of each
+    /// Byte offset at which to start reading each blob
     #[arg(long, value_name = "N", default_value = "0", value_parser = values::size)]
     offset: ByteSize,
 
-    /// Bytes wanted of each [default: up to its end]
+    /// Number of bytes to read from each blob [default: up to the end]
     #[arg(long, value_name = "N", value_parser = values::size)]
     length: Option<ByteSize>,
 
@@ -60,7 +63,7 @@ impl CatArguments {
         let length = self.length.map_or(u64::MAX, |length| length.as_u64());
         let (mut at, end) = range(reader.size_bytes(), self.offset.as_u64(), length);
         while at < end {
-            let wanted = usize::try_from((end - at).min(READ_BYTES)).expect("a megabyte fits");
+            let wanted = usize::try_from((end - at).min(READ_BYTES)).expect("1 MiB fits in usize");
             let bytes = reader.read(at, wanted).await?;
             console::bytes(&bytes)?;
             at += bytes.len() as u64;
@@ -69,7 +72,7 @@ impl CatArguments {
     }
 }
 
-/// The part of a blob that is asked for and exists.
+/// Clamps the requested range to the blob's size. Returns the start and end offsets.
 fn range(size_bytes: u64, offset: u64, length: u64) -> (u64, u64) {
     let start = offset.min(size_bytes);
     (start, start.saturating_add(length).min(size_bytes))
@@ -80,7 +83,7 @@ mod tests {
     use super::range;
 
     #[test]
-    fn range_is_cut_off_at_the_end_of_the_blob() {
+    fn range_is_clamped_to_blob_size() {
         assert_eq!(range(10, 0, u64::MAX), (0, 10));
         assert_eq!(range(10, 3, 4), (3, 7));
         assert_eq!(range(10, 8, 4), (8, 10));

@@ -9,13 +9,14 @@ use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::client::{Client, ClientError, FoundBlob};
 
-/// `cairn get`: copies a blob into a file, checking its digest.
+/// Arguments of `cairn get`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn get photo.jpg\n  cairn get photos/a.jpg /tmp/copy.jpg")]
 pub(crate) struct GetArguments {
     /// Key to read
     key: String,
 
-    /// File or folder to write to; `-` for standard output [default: the last part of the key]
+    /// Destination file or directory; `-` for standard output [default: the last component of the key]
     file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -35,21 +36,22 @@ impl GetArguments {
     }
 }
 
-/// Looks up the blob of a key. Fails if there is none.
+/// Looks up the blob of a key. Fails with `KeyNotFound` if the key does not exist.
 pub(crate) async fn find(client: &Client, key: &Key) -> Result<Arc<FoundBlob>, Failure> {
     let found = client.look_up(key).await?;
     Ok(Arc::new(found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_string() })?))
 }
 
-/// Where the bytes go: the path given, a file of the key's last part in a folder given, or here.
+/// Returns the destination path. If `given` is a directory or `None`, the file is named after the last component of the
+/// key.
 fn target_path(key: &Key, given: Option<PathBuf>) -> Result<PathBuf, Failure> {
-    let folder = match given {
+    let directory = match given {
         Some(path) if path.is_dir() => path,
         Some(path) => return Ok(path),
         None => PathBuf::new(),
     };
     let name = Path::new(key.as_str()).file_name();
-    Ok(folder.join(name.ok_or_else(|| Failure::NoFileName(PathBuf::from(key.as_str())))?))
+    Ok(directory.join(name.ok_or_else(|| Failure::NoFileName(PathBuf::from(key.as_str())))?))
 }
 
 async fn fetch(client: &Client, key: &Key, path: &Path) -> Result<(), Failure> {
@@ -78,11 +80,11 @@ mod tests {
 
     #[test]
     fn target_defaults_to_the_last_part_of_the_key() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         assert_eq!(target("a/b.txt", None).unwrap(), Path::new("b.txt"));
         assert_eq!(target("a/b.txt", Some(Path::new("c"))).unwrap(), Path::new("c"));
         assert_eq!(target("a/b.txt", Some(Path::new("-"))).unwrap(), Path::new("-"));
-        assert_eq!(target("a/b.txt", Some(folder.path())).unwrap(), folder.path().join("b.txt"));
+        assert_eq!(target("a/b.txt", Some(directory.path())).unwrap(), directory.path().join("b.txt"));
         assert!(matches!(target("..", None), Err(Failure::NoFileName(_))));
     }
 }

@@ -9,18 +9,13 @@ use cairn_proto::storage::DraftFile;
 
 use crate::cli::output::{Failure, console};
 
-/// Where `cairn get` writes. A regular file appears whole, or not at all.
+/// The destination of `cairn get`. A regular file is replaced atomically.
 #[derive(Debug)]
 pub(crate) enum GetTarget {
     /// Standard output.
-    Standard,
-    /// A pipe or device: nothing can be taken back there.
-    Special {
-        /// Open for writing.
-        file: File,
-        /// Its name.
-        path: PathBuf,
-    },
+    Stdout,
+    /// A pipe or device. Writes cannot be undone.
+    Special { file: File, path: PathBuf },
     /// A regular file.
     Regular(RegularTarget),
 }
@@ -37,29 +32,29 @@ impl GetTarget {
     /// Opens the target; `-` is standard output.
     pub(crate) fn create(path: &Path, attributes: &Attributes) -> Result<Self, Failure> {
         if path == Path::new("-") {
-            return Ok(Self::Standard);
+            return Ok(Self::Stdout);
         }
         match std::fs::metadata(path) {
             Ok(metadata) if !metadata.is_file() => {
                 let file = OpenOptions::new().write(true).open(path).map_err(Failure::file("open", path))?;
                 Ok(Self::Special { file, path: path.to_owned() })
             }
-            // Of a symbolic link, the target is replaced.
+            // Replace the target of a symbolic link, not the link itself.
             Ok(_) => {
-                let real = path.canonicalize().map_err(Failure::file("find", path))?;
+                let real = path.canonicalize().map_err(Failure::file("resolve", path))?;
                 RegularTarget::create(real, attributes).map(Self::Regular)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 RegularTarget::create(path.to_owned(), attributes).map(Self::Regular)
             }
-            Err(error) => Err(Failure::file("look at", path)(error)),
+            Err(error) => Err(Failure::file("stat", path)(error)),
         }
     }
 
     /// Appends bytes.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         match self {
-            Self::Standard => console::bytes(bytes),
+            Self::Stdout => console::bytes(bytes),
             Self::Special { file, path } => {
                 file.write_all(bytes).map_err(|source| Failure::file("write", path.as_path())(source))
             }
@@ -69,10 +64,10 @@ impl GetTarget {
         }
     }
 
-    /// All bytes are there and right.
+    /// Completes the download: flushes standard output, or publishes the file. Call only after all data is verified.
     pub(crate) fn finish(self) -> Result<(), Failure> {
         match self {
-            Self::Standard => console::flush(),
+            Self::Stdout => console::flush(),
             Self::Special { .. } => Ok(()),
             Self::Regular(target) => target.finish(),
         }
@@ -115,9 +110,9 @@ mod tests {
         Attributes { mode: 0o640, uid: 0, gid: 0, mtime_seconds: 1_700_000_000, mtime_nanoseconds: 5 };
 
     #[test]
-    fn a_file_appears_whole_with_its_mode_and_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("f");
+    fn file_is_replaced_atomically_with_mode_and_mtime() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
         std::fs::write(&path, "old").unwrap();
         let mut target = GetTarget::create(&path, &ATTRIBUTES).unwrap();
         target.write(b"new").unwrap();
@@ -126,13 +121,13 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), b"new");
         let metadata = std::fs::metadata(&path).unwrap();
         assert_eq!((metadata.mode() & 0o7777, metadata.mtime(), metadata.mtime_nsec()), (0o640, 1_700_000_000, 5));
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn two_that_write_one_file_do_not_mix_their_bytes() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("f");
+    fn concurrent_downloads_to_one_file_do_not_interleave() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
         let mut targets = [(); 2].map(|()| GetTarget::create(&path, &ATTRIBUTES).unwrap());
         for bytes in [b"first", b"whole"] {
             for target in &mut targets {
@@ -147,20 +142,20 @@ mod tests {
 
     #[test]
     fn failed_get_leaves_the_old_file_and_no_partial_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("f");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
         std::fs::write(&path, "old").unwrap();
         let mut target = GetTarget::create(&path, &ATTRIBUTES).unwrap();
         target.write(b"half").unwrap();
         drop(target);
         assert_eq!(std::fs::read(&path).unwrap(), b"old");
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn symbolic_link_is_kept_and_its_target_replaced() {
-        let folder = tempfile::tempdir().unwrap();
-        let (real, link) = (folder.path().join("real"), folder.path().join("link"));
+        let directory = tempfile::tempdir().unwrap();
+        let (real, link) = (directory.path().join("real"), directory.path().join("link"));
         std::fs::write(&real, "old").unwrap();
         std::os::unix::fs::symlink(&real, &link).unwrap();
         let mut target = GetTarget::create(&link, &ATTRIBUTES).unwrap();
@@ -171,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_written_and_not_replaced() {
+    fn device_is_written_in_place() {
         let mut target = GetTarget::create(Path::new("/dev/null"), &ATTRIBUTES).unwrap();
         target.write(b"gone").unwrap();
         target.finish().unwrap();
@@ -179,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_folder_is_reported_by_name() {
+    fn missing_directory_is_reported_by_name() {
         let failure = GetTarget::create(Path::new("/no/such/f"), &ATTRIBUTES).unwrap_err();
         assert!(failure.to_string().contains("/no/such/"), "{failure}");
     }

@@ -11,11 +11,12 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// Stands for standard input where a value is due.
+/// The value argument that selects standard input.
 const STANDARD_INPUT: &str = "-";
 
-/// `cairn kv`: small values that all masters agree on.
+/// Arguments of `cairn kv`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn kv put greeting hello\n  cairn kv get greeting")]
 pub(crate) struct KvArguments {
     #[command(subcommand)]
     command: KvCommand,
@@ -23,12 +24,15 @@ pub(crate) struct KvArguments {
 
 #[derive(Debug, Subcommand)]
 enum KvCommand {
-    /// Write the value of a key to standard output, as it is
+    /// Write the raw value of a key to standard output
+    #[command(after_help = "Example:\n  cairn kv get greeting")]
     Get(GetValueArguments),
     /// Set the value of a key
-    Put(ChangeArguments),
-    /// Add to the end of the value of a key; one without a value starts empty
-    Append(ChangeArguments),
+    #[command(after_help = "Examples:\n  cairn kv put greeting hello\n  cairn kv put settings - < settings.json")]
+    Put(WriteValueArguments),
+    /// Append to the value of a key, creating the key if it does not exist
+    #[command(after_help = "Example:\n  cairn kv append hosts ,web-2")]
+    Append(WriteValueArguments),
 }
 
 #[derive(Debug, Args)]
@@ -36,7 +40,7 @@ struct GetValueArguments {
     /// Key to read
     key: String,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -45,15 +49,15 @@ struct GetValueArguments {
 }
 
 #[derive(Debug, Args)]
-struct ChangeArguments {
+struct WriteValueArguments {
     /// Key to change
     key: String,
 
-    /// The value, or what is added to it; `-` reads it from standard input
+    /// Value to set or append; `-` reads it from standard input
     #[arg(allow_hyphen_values = true)]
     value: String,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -61,22 +65,22 @@ struct ChangeArguments {
     cluster: ClusterArguments,
 }
 
-/// What `kv get --json` prints.
+/// The output of `kv get --json`.
 #[derive(Debug, Serialize)]
-struct ValueShown {
+struct ValueOutput {
     key: String,
     size: usize,
-    /// Absent if it is no UTF-8.
+    /// The value as text. Omitted if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
     value_hex: String,
 }
 
-/// What `kv put --json` and `kv append --json` print.
+/// The output of `kv put --json` and `kv append --json`.
 #[derive(Debug, Serialize)]
-struct Changed {
+struct WriteOutput {
     key: String,
-    /// Bytes that were set or added.
+    /// Number of bytes set or appended.
     size: usize,
 }
 
@@ -104,7 +108,7 @@ impl GetValueArguments {
         let found = self.cluster.with_client("kv get", async |client| client.get_value(&key).await).await?;
         let value = found.ok_or_else(|| Failure::NoValue(self.key.clone()))?;
         if self.json {
-            console::json(&ValueShown::new(self.key, &value))?;
+            console::json(&ValueOutput::new(self.key, &value))?;
         } else {
             console::bytes(&value)?;
         }
@@ -113,7 +117,7 @@ impl GetValueArguments {
     }
 }
 
-/// What is done to a value.
+/// The kind of key-value write.
 #[derive(Debug, Clone, Copy)]
 enum WriteMode {
     Put,
@@ -129,7 +133,7 @@ impl WriteMode {
     }
 }
 
-impl ChangeArguments {
+impl WriteValueArguments {
     async fn run(self, change: WriteMode) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key.as_str())?;
         let value = if self.value == STANDARD_INPUT { read_standard_input()? } else { self.value.into() };
@@ -140,14 +144,15 @@ impl ChangeArguments {
         };
         self.cluster.with_client(change.purpose(), make).await?;
         if self.json {
-            console::json(&Changed { key: self.key, size })?;
+            console::json(&WriteOutput { key: self.key, size })?;
             console::flush()?;
         }
         Ok(ExitStatus::Done)
     }
 }
 
-/// Reads at most one byte more than a value may have: enough for it to be refused.
+/// Reads a value from standard input. Stops one byte past the size limit, which is enough for an oversized value to be
+/// refused.
 fn read_standard_input() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     let limit = VALUE_LIMIT_BYTES as u64 + 1;
@@ -155,11 +160,11 @@ fn read_standard_input() -> Result<Bytes, Failure> {
     Ok(value.into())
 }
 
-impl ValueShown {
+impl ValueOutput {
     fn new(key: String, value: &[u8]) -> Self {
         let mut value_hex = String::with_capacity(2 * value.len());
         for byte in value {
-            write!(value_hex, "{byte:02x}").expect("a string takes any text");
+            write!(value_hex, "{byte:02x}").expect("writing to a string cannot fail");
         }
         Self { key, size: value.len(), value: std::str::from_utf8(value).ok().map(str::to_owned), value_hex }
     }
@@ -167,7 +172,7 @@ impl ValueShown {
 
 #[cfg(test)]
 mod tests {
-    use super::ValueShown;
+    use super::ValueOutput;
     use crate::cli::output::{ExitStatus, Failure};
 
     #[test]
@@ -179,8 +184,8 @@ mod tests {
 
     #[test]
     fn binary_value_is_shown_only_in_hexadecimal() {
-        let shown = ValueShown::new("a".to_owned(), &[0xff, 0]);
+        let shown = ValueOutput::new("a".to_owned(), &[0xff, 0]);
         assert_eq!((shown.size, shown.value, shown.value_hex.as_str()), (2, None, "ff00"));
-        assert_eq!(ValueShown::new("a".to_owned(), b"x").value.as_deref(), Some("x"));
+        assert_eq!(ValueOutput::new("a".to_owned(), b"x").value.as_deref(), Some("x"));
     }
 }

@@ -9,25 +9,26 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError};
 
-/// Keys asked for at a time.
-const PAGE_KEYS: u32 = 1000;
+/// Number of keys per list request.
+const LIST_PAGE_SIZE: u32 = 1000;
 
-/// `cairn ls`: lists keys in key order.
+/// Arguments of `cairn ls`.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
+#[command(after_help = "Examples:\n  cairn ls\n  cairn ls -l -h 'photos/*'")]
 pub(crate) struct LsArguments {
-    /// Shell pattern over whole keys (`*`, `?`, `[..]`, `{a,b}`) [default: every key]
+    /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
     pattern: Option<String>,
 
-    /// Show mode, owner, group, size and modification time too
+    /// Also show mode, owner, group, size and modification time
     #[arg(short)]
     long: bool,
 
-    /// With -l, show sizes for people
+    /// With -l, show human-readable sizes
     #[arg(short)]
     human: bool,
 
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -39,7 +40,7 @@ pub(crate) struct LsArguments {
     cluster: ClusterArguments,
 }
 
-/// What `ls --json` prints for each key.
+/// One line of `ls --json` output.
 #[derive(Debug, Serialize)]
 struct ListedKey<'a> {
     key: &'a str,
@@ -64,7 +65,7 @@ impl LsArguments {
         let pattern = self.pattern.as_deref().unwrap_or_default();
         let (mut after, mut found) = (None, false);
         loop {
-            let page = client.list(pattern, after.as_ref(), PAGE_KEYS).await?;
+            let page = client.list(pattern, after.as_ref(), LIST_PAGE_SIZE).await?;
             found |= !page.keys.is_empty();
             for (key, entry) in &page.keys {
                 self.print(key, entry)?;
@@ -108,17 +109,18 @@ fn long_line(key: &Key, entry: &KeyEntry, human: bool) -> String {
     let size =
         if human { ByteSize::b(entry.size_bytes).display().iec().to_string() } else { entry.size_bytes.to_string() };
     let (mode, time) = (mode_text(attributes.mode), mtime(attributes));
-    // Whole seconds are enough for people.
+    // The long listing omits fractions of a second.
     let time =
         time.split_once('.').map_or(time.as_str(), |(seconds, _)| seconds).trim_end_matches('Z').replace('T', " ");
     let key = console::name(key.as_str());
     format!("{mode} {:>5} {:>5} {size:>12} {time} {key}", attributes.uid, attributes.gid)
 }
 
-/// Modification time as RFC 3339 in UTC.
+/// Formats the modification time as RFC 3339 in UTC.
 pub(crate) fn mtime(attributes: &Attributes) -> String {
     let seconds = attributes.mtime_seconds.clamp(FIRST_SECOND, LAST_SECOND);
-    // The calendar repeats itself; before 1970, the same day of a later cycle is written with the year that it was.
+    // `humantime` cannot format times before 1970. Shift them forward by whole 400-year calendar cycles, then correct
+    // the year.
     let cycles = if seconds < 0 { 5 } else { 0 };
     let since_1970 = Duration::from_secs((seconds + cycles * CYCLE_SECONDS).unsigned_abs());
     let time = SystemTime::UNIX_EPOCH + since_1970 + Duration::from_nanos(attributes.mtime_nanoseconds.into());
@@ -128,14 +130,14 @@ pub(crate) fn mtime(attributes: &Attributes) -> String {
     format!("{:04}{rest}", year - cycles * CYCLE_YEARS)
 }
 
-/// The first second of the year 0 and the last one of 9999; no others can be written.
+/// The range of Unix times that RFC 3339 can represent: the years 0 to 9999.
 const FIRST_SECOND: i64 = -62_167_219_200;
 const LAST_SECOND: i64 = 253_402_300_799;
-/// After so many years, days and leap years come again as they were.
+/// The period of the Gregorian calendar, after which dates and leap years repeat.
 const CYCLE_YEARS: i64 = 400;
 const CYCLE_SECONDS: i64 = 146_097 * 86_400;
 
-/// `rw-r--r--`, with a leading dash: there are only files.
+/// Formats a mode like `ls -l`, for example `-rw-r--r--`. The type is always `-`, because every key is a regular file.
 fn mode_text(mode: u32) -> String {
     let class = |shift: u32, special: u32, mark: char| {
         let bits = mode >> shift;
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_are_written_as_ls_does() {
+    fn modes_are_formatted_like_ls() {
         assert_eq!(mode_text(0o755), "-rwxr-xr-x");
         assert_eq!(mode_text(0o6711), "-rws--s--x");
         assert_eq!(mode_text(0o1640), "-rw-r----T");

@@ -5,13 +5,14 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn mv`: renames a key, atomically replacing the new one.
+/// Arguments of `cairn mv`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn mv draft.txt final.txt")]
 pub(crate) struct MvArguments {
     /// Key to rename
     old: String,
 
-    /// Its new name
+    /// New key; replaced atomically if it exists
     new: String,
 
     /// Fail if the new key exists

@@ -10,23 +10,24 @@ use crate::cli::cluster::CopyArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::client::{BlobWriter, Client, ClientError, Precondition};
 
-/// Bytes read from the source at a time.
+/// Size of the buffer for reading the source.
 const READ_BYTES: usize = 1 << 20;
 
-/// `cairn put`: stores a file as a blob, all or nothing.
+/// Arguments of `cairn put`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn put photo.jpg\n  cairn put - notes < notes.txt")]
 pub(crate) struct PutArguments {
-    /// File to store; `-` for standard input
+    /// File to upload; `-` for standard input
     file: PathBuf,
 
-    /// Key to store it under [default: the file's name]
+    /// Destination key [default: the file's name]
     key: Option<String>,
 
-    /// Data and code chunks of the blob [default: the cluster's layout]
+    /// Number of data and code chunks [default: the cluster's layout]
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
 
-    /// Print what was stored as a JSON object
+    /// Print the key, blob id and size as JSON
     #[arg(long)]
     json: bool,
 
@@ -34,14 +35,14 @@ pub(crate) struct PutArguments {
     copying: CopyArguments,
 }
 
-/// Where a file goes, and how it is cut and coded there.
+/// The client, key and layout of an upload.
 struct Destination<'a> {
     client: &'a Client,
     key: &'a Key,
     layout: Option<Layout>,
 }
 
-/// What `put --json` prints.
+/// The output of `put --json`.
 #[derive(Debug, Serialize)]
 struct PutReport {
     key: String,
@@ -77,7 +78,7 @@ impl PutReport {
     }
 }
 
-/// The key given, or the name of the file.
+/// Returns the destination key: `given` if set, otherwise the file's name.
 fn key(file: &Path, given: Option<&str>) -> Result<Key, Failure> {
     let text = match given {
         Some(given) => given,
@@ -91,12 +92,13 @@ fn key(file: &Path, given: Option<&str>) -> Result<Key, Failure> {
 }
 
 impl Destination<'_> {
-    /// Stores the source. A source that can be read again is, once, when the targets it was sent to are lost.
+    /// Uploads the source. If the target nodes or the session are lost, retries once, provided that the source is
+    /// seekable.
     async fn store(&self, source: &mut PutSource, progress: &mut Progress) -> Result<KeyEntry, Failure> {
         match self.store_once(source, progress).await {
-            Err(Failure::Client(error)) if is_worth_another_start(&error) && source.can_restart() => {
+            Err(Failure::Client(error)) if can_retry_upload(&error) && source.can_restart() => {
                 let key = console::name_in_message(self.key.as_str());
-                console::message(format_args!("cairn: put {key}: {error}: starting again from the beginning"));
+                console::message(format_args!("cairn: put {key}: {error}; restarting the upload"));
                 source.restart().await?;
                 progress.restart();
                 self.store_once(source, progress).await
@@ -117,8 +119,8 @@ impl Destination<'_> {
     }
 }
 
-/// Whether a second attempt may succeed: what was sent is lost, and other nodes will be chosen.
-fn is_worth_another_start(error: &ClientError) -> bool {
+/// Returns true if restarting the upload may succeed: the data sent so far is lost, but a retry selects new nodes.
+fn can_retry_upload(error: &ClientError) -> bool {
     matches!(error, ClientError::TargetsLost { .. } | ClientError::SessionLost { .. })
 }
 
@@ -136,7 +138,7 @@ async fn copy(source: &mut PutSource, writer: &mut BlobWriter, progress: &mut Pr
 
 #[cfg(test)]
 mod tests {
-    use super::{PutReport, is_worth_another_start, key};
+    use super::{PutReport, can_retry_upload, key};
     use crate::cli::output::{ExitStatus, Failure};
     use crate::client::ClientError;
     use cairn_proto::ids::{BlobId, SessionId};
@@ -155,9 +157,9 @@ mod tests {
 
     #[test]
     fn put_restarts_only_after_lost_nodes_or_session() {
-        assert!(is_worth_another_start(&ClientError::SessionLost { session: SessionId(3) }));
-        assert!(!is_worth_another_start(&ClientError::NoSpace { why: "full".to_owned() }));
-        assert!(!is_worth_another_start(&ClientError::OutcomeUnknown { what: "commit", why: "late".to_owned() }));
+        assert!(can_retry_upload(&ClientError::SessionLost { session: SessionId(3) }));
+        assert!(!can_retry_upload(&ClientError::NoSpace { why: "full".to_owned() }));
+        assert!(!can_retry_upload(&ClientError::OutcomeUnknown { what: "commit", why: "late".to_owned() }));
     }
 
     #[test]

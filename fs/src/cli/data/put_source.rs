@@ -11,10 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, Stdin, stdin};
 
 use crate::cli::output::Failure;
 
-/// Bytes that one read of a file may bring.
+/// Maximum number of bytes per file read.
 const READ_LIMIT_BYTES: usize = 1 << 20;
 
-/// What `cairn put` reads.
+/// The input of `cairn put`: a file or standard input.
 pub(crate) struct PutSource {
     input: Input,
     size_bytes: Option<u64>,
@@ -22,7 +22,7 @@ pub(crate) struct PutSource {
 }
 
 enum Input {
-    Standard(Stdin),
+    Stdin(Stdin),
     File { file: File, path: PathBuf, seekable: bool },
 }
 
@@ -30,11 +30,11 @@ impl PutSource {
     /// Opens a file, or standard input for `-`.
     pub(crate) async fn open(path: &Path) -> Result<Self, Failure> {
         if path == Path::new("-") {
-            return Ok(Self { input: Input::Standard(stdin()), size_bytes: None, attributes: of_a_new_file() });
+            return Ok(Self { input: Input::Stdin(stdin()), size_bytes: None, attributes: default_attributes() });
         }
         let mut file = File::open(path).await.map_err(Failure::file("open", path))?;
         file.set_max_buf_size(READ_LIMIT_BYTES);
-        let metadata = file.metadata().await.map_err(Failure::file("look at", path))?;
+        let metadata = file.metadata().await.map_err(Failure::file("stat", path))?;
         if metadata.is_dir() {
             return Err(Failure::file("read", path)(std::io::ErrorKind::IsADirectory.into()));
         }
@@ -42,60 +42,60 @@ impl PutSource {
         Ok(Self {
             input: Input::File { file, path: path.to_owned(), seekable },
             size_bytes: seekable.then_some(metadata.len()),
-            attributes: if seekable { of_file(&metadata) } else { of_a_new_file() },
+            attributes: if seekable { file_attributes(&metadata) } else { default_attributes() },
         })
     }
 
-    /// Its length, where that is known before the end.
+    /// Returns the size in bytes, or `None` for a pipe, a device or standard input.
     pub(crate) fn size_bytes(&self) -> Option<u64> {
         self.size_bytes
     }
 
-    /// What is kept of the file beside its bytes.
+    /// Returns the mode, owner and modification time to store with the blob.
     pub(crate) fn attributes(&self) -> Attributes {
         self.attributes
     }
 
-    /// Reads some bytes; 0 at the end.
+    /// Reads into `buffer` and returns the number of bytes read, or 0 at the end of the input.
     pub(crate) async fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Failure> {
         match &mut self.input {
-            Input::Standard(input) => input.read(buffer).await.map_err(Failure::Input),
+            Input::Stdin(input) => input.read(buffer).await.map_err(Failure::Input),
             Input::File { file, path, .. } => {
                 file.read(buffer).await.map_err(|source| Failure::file("read", path.as_path())(source))
             }
         }
     }
 
-    /// Whether it can be read a second time.
+    /// Returns true if the source is seekable, so that an upload can be restarted.
     pub(crate) fn can_restart(&self) -> bool {
         matches!(self.input, Input::File { seekable: true, .. })
     }
 
-    /// Goes back to the beginning.
+    /// Rewinds the source to its beginning.
     pub(crate) async fn restart(&mut self) -> Result<(), Failure> {
         match &mut self.input {
-            Input::Standard(_) => Ok(()),
+            Input::Stdin(_) => Ok(()),
             Input::File { file, path, .. } => {
                 let rewound = file.seek(SeekFrom::Start(0)).await;
-                rewound.map(drop).map_err(|source| Failure::file("read again", path.as_path())(source))
+                rewound.map(drop).map_err(|source| Failure::file("rewind", path.as_path())(source))
             }
         }
     }
 }
 
-fn of_file(metadata: &std::fs::Metadata) -> Attributes {
+fn file_attributes(metadata: &std::fs::Metadata) -> Attributes {
     Attributes {
         mode: metadata.mode() & 0o7777,
         uid: metadata.uid(),
         gid: metadata.gid(),
         mtime_seconds: metadata.mtime(),
-        mtime_nanoseconds: u32::try_from(metadata.mtime_nsec()).expect("nanoseconds are below a second"),
+        mtime_nanoseconds: u32::try_from(metadata.mtime_nsec()).expect("nanoseconds are less than one second"),
     }
 }
 
-fn of_a_new_file() -> Attributes {
+fn default_attributes() -> Attributes {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // The mask can only be read by setting it; nothing else of this process makes files meanwhile.
+    // The umask can only be read by setting it. No other thread creates files in the meantime.
     let mask = umask(Mode::empty());
     umask(mask);
     Attributes {
@@ -115,7 +115,7 @@ mod tests {
     use std::path::Path;
 
     #[tokio::test]
-    async fn a_file_is_read_again_from_the_beginning() {
+    async fn file_source_can_be_rewound() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), b"hello").unwrap();
         std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(0o640)).unwrap();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn folders_and_missing_files_are_refused() {
+    async fn directories_and_missing_files_are_refused() {
         for path in ["/", "/no/such/file"] {
             let failure = PutSource::open(Path::new(path)).await.map(drop).unwrap_err();
             assert!(matches!(failure, Failure::File { .. }) && failure.to_string().contains(path), "{failure}");

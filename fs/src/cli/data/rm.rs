@@ -5,14 +5,15 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{ClientError, NameChange, NameChangeKind};
 
-/// `cairn rm`: deletes keys.
+/// Arguments of `cairn rm`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn rm photo.jpg notes.txt")]
 pub(crate) struct RmArguments {
     /// Keys to delete
     #[arg(required = true)]
     keys: Vec<String>,
 
-    /// Do not mind keys that do not exist
+    /// Ignore keys that do not exist
     #[arg(short)]
     force: bool,
 
@@ -21,7 +22,7 @@ pub(crate) struct RmArguments {
 }
 
 impl RmArguments {
-    /// Goes on after a key that cannot be deleted; the last failure decides the exit code.
+    /// Deletes the keys, continuing after failures. The last failure determines the exit code.
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let client = self.cluster.connect("rm").await?;
         let keys: Vec<_> = self.keys.iter().map(|text| Key::try_from(text.as_str())).collect();

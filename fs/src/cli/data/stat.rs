@@ -8,17 +8,18 @@ use serde::Serialize;
 use super::get::find;
 use super::ls::mtime;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console, number, plain_table};
+use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural};
 use crate::client::{Client, FoundBlob};
 use chunk_status::{ChunkStatus, chunks_of, spare};
 
-/// `cairn stat`: shows what a key points at and where its chunks lie.
+/// Arguments of `cairn stat`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn stat photo.jpg")]
 pub(crate) struct StatArguments {
-    /// Key to look at
+    /// Key to inspect
     key: String,
 
-    /// Print one JSON object
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 
@@ -26,7 +27,7 @@ pub(crate) struct StatArguments {
     cluster: ClusterArguments,
 }
 
-/// What `stat --json` prints.
+/// The output of `stat --json`.
 #[derive(Debug, Serialize)]
 struct BlobStatus {
     key: String,
@@ -40,7 +41,7 @@ struct BlobStatus {
     mtime: String,
     serial: u64,
     writer_killed_by_signal: Option<u32>,
-    /// Chunks that may still be lost before it cannot be read; below 0 it is lost now.
+    /// Number of additional chunk losses that the blob can tolerate. Negative if the blob is unreadable.
     spare: Option<i64>,
     extents: Vec<ExtentStatus>,
     chunks: Vec<ChunkStatus>,
@@ -52,16 +53,16 @@ struct ExtentStatus {
     first_row: u64,
     rows: u64,
     size: u64,
-    kept_by: Keeper,
+    kept_by: ExtentLocation,
 }
 
-/// Where the bytes of an extent are stored.
+/// The storage location of an extent's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Keeper {
-    /// The storage nodes, in chunks.
+enum ExtentLocation {
+    /// In chunks on the storage nodes.
     Nodes,
-    /// The masters, with the record of the segment.
+    /// Inline in the segment's record on the masters.
     Masters,
 }
 
@@ -72,8 +73,8 @@ impl StatArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let key = Key::try_from(self.key.as_str())?;
-        let look = async |client: &Client| find(client, &key).await.map(|blob| BlobStatus::of(&key, &blob));
-        let status = self.cluster.with_client("stat", look).await?;
+        let fetch = async |client: &Client| find(client, &key).await.map(|blob| BlobStatus::of(&key, &blob));
+        let status = self.cluster.with_client("stat", fetch).await?;
         console::answer(self.json, &status, || status.text())
     }
 }
@@ -105,7 +106,7 @@ impl BlobStatus {
                     first_row: extent.first_row,
                     rows: extent.rows,
                     size: extent.length_bytes,
-                    kept_by: keeper(found, extent),
+                    kept_by: extent_location(found, extent),
                 })
                 .collect(),
             chunks: chunks.into_iter().flatten().collect(),
@@ -115,7 +116,7 @@ impl BlobStatus {
     fn text(&self) -> String {
         let layout = match (&self.layout, self.cell_size) {
             (Some(layout), Some(cell_size)) => format!("{layout}, cells of {cell_size} bytes"),
-            _ => "none, it is empty".to_owned(),
+            _ => "none (empty blob)".to_owned(),
         };
         let mut lines = vec![
             format!("Key      {}", console::name(&self.key)),
@@ -126,11 +127,11 @@ impl BlobStatus {
             format!("Layout   {layout}"),
             format!("Extents  {}", self.extents.len()),
         ];
-        let kept = self.extents.iter().filter(|extent| extent.kept_by == Keeper::Masters).count();
-        if kept > 0 {
+        let inline_extents = self.extents.iter().filter(|extent| extent.kept_by == ExtentLocation::Masters).count();
+        if inline_extents > 0 {
             lines.push(format!(
-                "Kept     {} by the masters, on no node",
-                if kept == self.extents.len() { "whole" } else { "in part" }
+                "Inline   {} stored on the masters",
+                if inline_extents == self.extents.len() { "all data" } else { "some data" }
             ));
         }
         lines.extend(self.spare.map(spare_line));
@@ -158,22 +159,22 @@ impl BlobStatus {
     }
 }
 
-fn keeper(found: &FoundBlob, extent: &Extent) -> Keeper {
+fn extent_location(found: &FoundBlob, extent: &Extent) -> ExtentLocation {
     let by_masters = |segment: &Segment| segment.id == extent.segment && segment.contents.is_some();
-    if found.segments().iter().any(by_masters) { Keeper::Masters } else { Keeper::Nodes }
+    if found.segments().iter().any(by_masters) { ExtentLocation::Masters } else { ExtentLocation::Nodes }
 }
 
 fn spare_line(spare: i64) -> String {
     match spare {
-        0.. => format!("Spare    {spare} more chunks may be lost"),
-        _ => format!("Spare    none: {} chunks too few to read it", -spare),
+        0.. => format!("Spare    {} may be lost", plural(spare.unsigned_abs(), "more chunk")),
+        _ => format!("Spare    none: {} needed to read the blob", plural(spare.unsigned_abs(), "more chunk")),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::chunk_status::ChunkStatus;
-    use super::{BlobStatus, ExtentStatus, Keeper};
+    use super::{BlobStatus, ExtentLocation, ExtentStatus};
     use crate::client::ChunkState;
 
     #[test]
@@ -196,7 +197,7 @@ mod tests {
                 first_row: 0,
                 rows: 1,
                 size: 9,
-                kept_by: Keeper::Nodes,
+                kept_by: ExtentLocation::Nodes,
             }],
             chunks: vec![ChunkStatus {
                 segment: "s".to_owned(),

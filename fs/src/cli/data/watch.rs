@@ -10,16 +10,17 @@ use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::StopSignals;
 use crate::client::{Client, WatchEvent};
 
-/// `cairn watch`: prints each change of a key, until it is interrupted.
+/// Arguments of `cairn watch`.
 ///
-/// Says `cairn: watch: ready` on standard error when every change from then on will be printed, and says there, too,
-/// when changes were missed.
+/// The command prints `cairn: watch: ready` on standard error once the watch is established. It also reports missed
+/// changes there.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn watch\n  cairn watch 'photos/*' --json")]
 pub(crate) struct WatchArguments {
-    /// Shell pattern over whole keys (`*`, `?`, `[..]`, `{a,b}`) [default: every key]
+    /// Glob pattern matched against the whole key (`*`, `?`, `[..]`, `{a,b}`) [default: all keys]
     pattern: Option<String>,
 
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -27,9 +28,9 @@ pub(crate) struct WatchArguments {
     cluster: ClusterArguments,
 }
 
-/// What `watch --json` prints for each change. The last four are null where the key was removed.
+/// One line of `watch --json` output. The last four fields are null if the key was removed.
 #[derive(Debug, Serialize)]
-struct PrintedChange<'a> {
+struct ChangeOutput<'a> {
     index: u64,
     key: &'a str,
     change: &'static str,
@@ -56,19 +57,19 @@ impl WatchArguments {
 
     async fn follow(&self, client: &Client) -> Result<Infallible, Failure> {
         let mut watch = client.watch(self.pattern.as_deref().unwrap_or_default());
-        let mut is_cut_off = false;
+        let mut is_disconnected = false;
         loop {
             let event = watch.next().await?;
-            let was_cut_off = std::mem::replace(&mut is_cut_off, event == WatchEvent::CutOff);
+            let was_disconnected = std::mem::replace(&mut is_disconnected, event == WatchEvent::CutOff);
             match event {
                 WatchEvent::Begun { .. } => console::message("cairn: watch: ready"),
                 WatchEvent::HistoryLost { .. } => {
                     console::message("cairn: watch: changes were missed; list the keys again; ready");
                 }
-                WatchEvent::CutOff => console::message("cairn: watch: no master answers; trying on"),
+                WatchEvent::CutOff => console::message("cairn: watch: no master responds; retrying"),
                 WatchEvent::Changes { changes, .. } => {
-                    if was_cut_off {
-                        console::message("cairn: watch: a master answers; nothing was missed");
+                    if was_disconnected {
+                        console::message("cairn: watch: reconnected; no changes were missed");
                     }
                     self.print(&changes)?;
                 }
@@ -79,7 +80,7 @@ impl WatchArguments {
     fn print(&self, changes: &[KeyChange]) -> Result<(), Failure> {
         for change in changes {
             if self.json {
-                console::json(&PrintedChange::new(change))?;
+                console::json(&ChangeOutput::new(change))?;
             } else {
                 console::line(format_args!("{:<10} {}", name(&change.event), console::name(change.key.as_str())))?;
             }
@@ -88,7 +89,7 @@ impl WatchArguments {
     }
 }
 
-impl<'a> PrintedChange<'a> {
+impl<'a> ChangeOutput<'a> {
     fn new(change: &'a KeyChange) -> Self {
         let entry = change.event.entry();
         Self {
@@ -114,7 +115,7 @@ const fn name(event: &KeyEvent) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::PrintedChange;
+    use super::ChangeOutput;
     use cairn_proto::ids::BlobId;
     use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent};
 
@@ -132,7 +133,7 @@ mod tests {
         };
         let json = |event| {
             let change = KeyChange { index: 9, key: Key::try_from("a b").unwrap(), event };
-            serde_json::to_string(&PrintedChange::new(&change)).unwrap()
+            serde_json::to_string(&ChangeOutput::new(&change)).unwrap()
         };
         let rest = r#""uuid":"02020202-0202-0202-0202-020202020202","serial":7,"size":12345,"mtime":"2023-11-14T22:13:20.000000042Z"}"#;
         for (event, change) in [

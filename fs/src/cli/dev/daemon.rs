@@ -10,7 +10,7 @@ use super::process::Process;
 use super::settings::DevSettings;
 use crate::cli::service::open_log;
 
-/// What a daemon of a dev cluster is.
+/// The role of a daemon in a dev cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DaemonKind {
     Master,
@@ -18,22 +18,22 @@ pub(crate) enum DaemonKind {
     Mount,
 }
 
-/// All daemons share one machine: more threads would only take turns.
+/// Options that limit each master to one thread. All daemons share one machine, so more threads would only compete.
 const MASTER_THREADS: [&str; 2] = ["--threads", "1"];
 
 /// A daemon of a dev cluster, running or not.
 #[derive(Debug, Clone)]
 pub(crate) struct Daemon {
     pub(crate) kind: DaemonKind,
-    /// `master-1`, `node-3`, `mount`.
+    /// The daemon's name, such as `master-1`, `node-3` or `mount`.
     pub(crate) name: String,
-    /// Where it listens, or where it is mounted.
+    /// The listen address, or the mount point.
     pub(crate) address: String,
-    /// Where it tells by HTTP how it is.
+    /// The address of the HTTP endpoint for metrics and health.
     pub(crate) http: String,
-    /// What its command line begins with after the program: nothing else runs with it.
+    /// The leading command-line arguments, which uniquely identify the daemon's process.
     arguments: Vec<OsString>,
-    /// What follows on the command line. May differ from version to version.
+    /// The remaining arguments. They may differ between releases, so they do not identify the process.
     options: Vec<OsString>,
 }
 
@@ -41,11 +41,11 @@ pub(crate) struct Daemon {
 #[derive(Debug)]
 pub(crate) struct StartedDaemon {
     pub(crate) child: Child,
-    /// Length of its log before.
+    /// Length of the daemon's log file before this start.
     pub(crate) log_start: u64,
 }
 
-/// All daemons of a cluster in the order they are shown: masters, nodes, mount.
+/// Returns all daemons of a cluster in display order: masters, nodes, mount.
 pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> Vec<Daemon> {
     let configured = |kind, verb: &str, number: u16, port: u16, http: String| {
         let name = format!("{verb}-{number}");
@@ -58,7 +58,7 @@ pub(crate) fn daemons(directory: &ClusterDirectory, settings: &DevSettings) -> V
         configured(DaemonKind::Master, "master", i, settings.master_port(i), http)
     });
     let nodes = (1..=settings.nodes).map(|i| {
-        // Nodes may take all ports that are left, so each has its own once more, at another address of loopback.
+        // Nodes can fill the cluster's port range, so each serves HTTP on its own port number at 127.0.0.2.
         let port = settings.node_port(i);
         configured(DaemonKind::Node, "node", i, port, format!("127.0.0.2:{port}"))
     });
@@ -84,7 +84,7 @@ fn mount_options(directory: &ClusterDirectory, settings: &DevSettings, http: &st
     options
 }
 
-/// The daemon of that name.
+/// Returns the daemon with the given name, or fails with `UnknownDaemon`.
 pub(crate) fn find<'a>(daemons: &'a [Daemon], name: &str) -> Result<&'a Daemon, DevFailure> {
     daemons.iter().find(|daemon| daemon.name == name).ok_or_else(|| DevFailure::UnknownDaemon {
         name: name.to_owned(),
@@ -93,26 +93,26 @@ pub(crate) fn find<'a>(daemons: &'a [Daemon], name: &str) -> Result<&'a Daemon, 
 }
 
 impl Daemon {
-    /// Its process, if it runs.
+    /// Returns the daemon's process, or `None` if it is not running.
     pub(crate) fn process(&self, directory: &ClusterDirectory) -> Result<Option<Process>, DevFailure> {
         match read_pid_file(&directory.pid_file(&self.name))? {
             None => Ok(None),
-            Some(pid) => Process::find(pid, &self.arguments).map_err(DevFailure::process("look at", &self.name)),
+            Some(pid) => Process::find(pid, &self.arguments).map_err(DevFailure::process("inspect", &self.name)),
         }
     }
 
-    /// Whether it was started and not stopped: its pid file is there, whatever became of the process.
+    /// Returns true if the daemon has a pid file: it was started and not stopped, although it may have died.
     pub(crate) fn was_started(&self, directory: &ClusterDirectory) -> bool {
         directory.pid_file(&self.name).exists()
     }
 
-    /// Starts it as a child process that this process may outlive or leave behind.
+    /// Spawns the daemon and writes its pid file. The daemon can outlive this process.
     pub(crate) fn spawn(&self, directory: &ClusterDirectory) -> Result<StartedDaemon, DevFailure> {
         let log_path = directory.log(&self.name);
         let (log, log_start) = open_log(&log_path).map_err(DevFailure::file("open", log_path.clone()))?;
         let errors = log.try_clone().map_err(DevFailure::file("open", log_path.clone()))?;
         let start = || {
-            // A process group of its own: Ctrl-C reaches the one who stops the daemons in order, not them.
+            // Use a separate process group, so that Ctrl-C reaches only `cairn dev`, which stops the daemons in order.
             Command::new(std::env::current_exe()?)
                 .args(&self.arguments)
                 .args(&self.options)
@@ -124,23 +124,23 @@ impl Daemon {
                 .spawn()
         };
         let child = start().map_err(DevFailure::process("start", &self.name))?;
-        let pid = child.id().expect("it was not waited for yet");
+        let pid = child.id().expect("the child has not been waited for");
         replace_file(&directory.pid_file(&self.name), &format!("{pid}\n"))?;
         Ok(StartedDaemon { child, log_start })
     }
 
-    /// Notes that it was stopped and is not missing.
-    pub(crate) fn forget(&self, directory: &ClusterDirectory) -> Result<(), DevFailure> {
-        remove_if_there(directory.pid_file(&self.name))
+    /// Removes the pid file, so that the daemon shows as stopped instead of dead.
+    pub(crate) fn remove_pid_file(&self, directory: &ClusterDirectory) -> Result<(), DevFailure> {
+        remove_if_exists(directory.pid_file(&self.name))
     }
 
-    /// Notes that the process known so far is the one that counts.
-    pub(crate) fn forget_life(&self, directory: &ClusterDirectory) -> Result<(), DevFailure> {
-        remove_if_there(directory.boot_file(&self.name))
+    /// Removes the recorded boot id, so that the readiness check accepts the process that is already running.
+    pub(crate) fn remove_boot_file(&self, directory: &ClusterDirectory) -> Result<(), DevFailure> {
+        remove_if_exists(directory.boot_file(&self.name))
     }
 }
 
-fn remove_if_there(path: PathBuf) -> Result<(), DevFailure> {
+fn remove_if_exists(path: PathBuf) -> Result<(), DevFailure> {
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(DevFailure::File { action: "remove", path, source: error })

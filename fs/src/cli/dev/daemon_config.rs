@@ -7,11 +7,11 @@ use super::directory::{ClusterDirectory, replace_file};
 use super::failure::DevFailure;
 use super::settings::{DevSettings, OverwritePolicy};
 
-/// Times that differ from those of a production cluster, so that what comes late there is soon seen here.
+/// Timeouts that are shorter than the production defaults, so that repair and garbage collection start quickly.
 const TIMING: Timing =
     Timing { session_timeout: "10s", collection_grace: "10s", repair_grace: "15s", orphan_sweep_period: "10m" };
 
-/// In which each node reads all that it keeps once.
+/// Time in which each node scrubs all its data once.
 const SCRUB_PERIOD: &str = "1d";
 
 #[derive(Serialize)]
@@ -68,13 +68,13 @@ struct Device {
     limit: String,
 }
 
-/// Bytes that each node may use: all that is free, and what the cluster has already, in equal parts with
-/// one part left over for the masters and everything else on the disk.
+/// Returns the space limit of each node. The free space plus the cluster's existing data is divided equally, with one
+/// extra share for the masters and other users of the disk.
 pub(crate) fn node_limit_bytes(free_bytes: u64, data_bytes: u64, nodes: u16) -> u64 {
     (free_bytes + data_bytes) / (u64::from(nodes) + 1)
 }
 
-/// Writes the configuration file of every daemon that has one.
+/// Writes the configuration files of all masters and nodes.
 pub(crate) fn write(
     directory: &ClusterDirectory,
     settings: &DevSettings,
@@ -127,7 +127,7 @@ fn node(directory: &ClusterDirectory, settings: &DevSettings, daemon: &Daemon, l
     })
 }
 
-/// Several devices lie below the node's folder. A single one is that folder itself.
+/// Returns a node's devices, as subdirectories of `dir`. Returns none for a single device, which is `dir` itself.
 fn devices(dir: &Path, count: u16, limit_bytes: u64) -> Vec<Device> {
     let limit = exact_bytes(limit_bytes / u64::from(count.max(1)));
     let device = |number: u16| {
@@ -138,7 +138,7 @@ fn devices(dir: &Path, count: u16, limit_bytes: u64) -> Vec<Device> {
 }
 
 fn text(config: &impl Serialize) -> String {
-    toml::to_string(config).expect("the paths come from the command line and the rest is plain")
+    toml::to_string(config).expect("the configuration has only UTF-8 paths and plain values")
 }
 
 fn exact_bytes(bytes: u64) -> String {
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn written_daemon_configurations_are_valid() {
-        let folder = tempfile::tempdir().unwrap();
-        let directory = ClusterDirectory::at(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = ClusterDirectory::at(dir.path()).unwrap();
         directory.create().unwrap();
         let settings = RequestedSettings::default().create(7000).unwrap();
         let daemons = daemons(&directory, &settings);
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn node_limit_is_divided_among_its_devices() {
-        let folder = tempfile::tempdir().unwrap();
-        let directory = ClusterDirectory::at(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let directory = ClusterDirectory::at(dir.path()).unwrap();
         directory.create().unwrap();
         let request = RequestedSettings { devices: Some(2), ..RequestedSettings::default() };
         let settings = request.create(7000).unwrap();

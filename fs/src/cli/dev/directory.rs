@@ -8,9 +8,8 @@ use crate::cli::config_file::{self, ClientConfigFile};
 use crate::cli::output::Failure;
 use crate::cli::security::CredentialsFolder;
 
-/// First line of the `cairn.toml` that is written here.
-const HEADER: &str =
-    "# Written by `cairn dev`. Any `cairn` command run beside this folder finds the cluster by it.\n\n";
+/// First line of the generated `cairn.toml`.
+const HEADER: &str = "# Written by `cairn dev`. `cairn` commands read ./cairn-dev/cairn.toml to find the cluster.\n\n";
 
 /// The directory of a dev cluster: `cairn.toml`, `config/`, `data/`, `log/`, `run/`.
 #[derive(Debug, Clone)]
@@ -18,19 +17,19 @@ pub(crate) struct ClusterDirectory {
     root: PathBuf,
 }
 
-/// Held by the one `cairn dev` process that starts, stops or watches over the cluster.
+/// An exclusive lock, held by the `cairn dev` process that starts, stops or supervises the cluster.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     _file: File,
 }
 
 impl ClusterDirectory {
-    /// The directory at `path`, which need not exist yet.
+    /// Returns the cluster directory at `path`, which need not exist yet.
     pub(crate) fn at(path: &Path) -> Result<Self, DevFailure> {
-        let root = std::path::absolute(path).map_err(DevFailure::file("find", path))?;
+        let root = std::path::absolute(path).map_err(DevFailure::file("resolve", path))?;
         match root.to_str() {
             Some(_) => Ok(Self { root }),
-            // Its path goes into configuration files, which are UTF-8.
+            // The path is written to configuration files, which must be UTF-8.
             None => Err(DevFailure::file("use", root)(io::ErrorKind::InvalidFilename.into())),
         }
     }
@@ -43,7 +42,7 @@ impl ClusterDirectory {
         self.root.join("cairn.toml")
     }
 
-    /// Credentials of a cluster that has them.
+    /// Returns the credentials directory of a secure cluster.
     pub(crate) fn credentials(&self) -> CredentialsFolder {
         CredentialsFolder::at(self.root.join("security"))
     }
@@ -68,32 +67,33 @@ impl ClusterDirectory {
         self.root.join("run").join(format!("{name}.pid"))
     }
 
-    /// Where the boot id is kept under which a node was last seen ready.
+    /// Returns the path of the file that records the boot id with which a node was last ready.
     pub(crate) fn boot_file(&self, name: &str) -> PathBuf {
         self.root.join("run").join(format!("{name}.boot"))
     }
 
-    /// The settings of the cluster that lives here, if one does.
+    /// Loads the cluster's settings. Returns `None` if there is no cluster yet, and fails if the directory has
+    /// unrelated contents.
     pub(crate) fn settings(&self) -> Result<Option<DevSettings>, Failure> {
         if self.client_config().exists() {
             let file: ClientConfigFile = config_file::load(&self.client_config())?;
             return match file.dev {
                 Some(settings) => Ok(Some(settings)),
-                None => Err(DevFailure::Foreign(self.root.clone()).into()),
+                None => Err(DevFailure::NotClusterDirectory(self.root.clone()).into()),
             };
         }
-        if self.holds_something_else()? {
-            return Err(DevFailure::Foreign(self.root.clone()).into());
+        if self.has_unrelated_files()? {
+            return Err(DevFailure::NotClusterDirectory(self.root.clone()).into());
         }
         Ok(None)
     }
 
-    /// The settings of the cluster that must live here.
+    /// Loads the cluster's settings, or fails if the directory has no cluster.
     pub(crate) fn existing_settings(&self) -> Result<DevSettings, Failure> {
         self.settings()?.ok_or_else(|| DevFailure::NoCluster(self.root.clone()).into())
     }
 
-    fn holds_something_else(&self) -> Result<bool, DevFailure> {
+    fn has_unrelated_files(&self) -> Result<bool, DevFailure> {
         match std::fs::read_dir(&self.root) {
             Ok(mut entries) => Ok(entries.any(|entry| entry.map_or(true, |entry| entry.file_name() != "run"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -101,7 +101,7 @@ impl ClusterDirectory {
         }
     }
 
-    /// Writes `cairn.toml`; it is whole on stable storage before a daemon with data starts.
+    /// Writes `cairn.toml` atomically and durably. Must be called before any daemon stores data.
     pub(crate) fn save(&self, settings: &DevSettings) -> Result<(), Failure> {
         let file = ClientConfigFile {
             masters: settings.master_addresses(),
@@ -113,16 +113,16 @@ impl ClusterDirectory {
         Ok(write_durably(&self.client_config(), &format!("{HEADER}{text}"))?)
     }
 
-    /// Creates the folders.
+    /// Creates the cluster's subdirectories.
     pub(crate) fn create(&self) -> Result<(), DevFailure> {
-        for folder in ["config", "data", "log", "run"] {
-            let path = self.root.join(folder);
+        for dir in ["config", "data", "log", "run"] {
+            let path = self.root.join(dir);
             std::fs::create_dir_all(&path).map_err(DevFailure::file("create", path))?;
         }
         Ok(())
     }
 
-    /// Takes the directory for this process; refused while another `cairn dev` has it.
+    /// Locks the directory. Fails with `Busy` if another `cairn dev` holds the lock.
     pub(crate) fn lock(&self) -> Result<DirectoryLock, DevFailure> {
         let (mut file, path) = self.open_lock_file()?;
         match file.try_lock() {
@@ -142,7 +142,7 @@ impl ClusterDirectory {
         Ok(DirectoryLock { _file: file })
     }
 
-    /// The process that has the directory now, if one has.
+    /// Returns the pid of the process that holds the directory lock, if any.
     pub(crate) fn lock_holder(&self) -> Result<Option<u32>, DevFailure> {
         let (mut file, path) = self.open_lock_file()?;
         match file.try_lock() {
@@ -154,21 +154,21 @@ impl ClusterDirectory {
 
     fn open_lock_file(&self) -> Result<(File, PathBuf), DevFailure> {
         let path = self.root.join("run").join("dev.lock");
-        let folder = self.root.join("run");
-        std::fs::create_dir_all(&folder).map_err(DevFailure::file("create", folder))?;
+        let dir = self.root.join("run");
+        std::fs::create_dir_all(&dir).map_err(DevFailure::file("create", dir))?;
         let open = File::options().read(true).write(true).create(true).truncate(false).open(&path);
         Ok((open.map_err(DevFailure::file("open", path.clone()))?, path))
     }
 
-    /// Bytes of all files under `data/`.
+    /// Returns the total size of the files under `data/`.
     pub(crate) fn data_bytes(&self) -> Result<u64, DevFailure> {
         let data = self.root.join("data");
-        tree_bytes(&data).map_err(DevFailure::file("measure", data))
+        tree_bytes(&data).map_err(DevFailure::file("get the size of", data))
     }
 }
 
-/// Replaces a file that is made anew at every start: readers see the old text or the new one. After a
-/// power cut it may be empty.
+/// Replaces a file atomically, without syncing. The file may be empty after a power failure, so use this only for files
+/// that are rewritten at every start.
 pub(crate) fn replace_file(path: &Path, text: &str) -> Result<(), DevFailure> {
     let new = path.with_added_extension("new");
     let replace = || {
@@ -178,7 +178,7 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> Result<(), DevFailure> {
     replace().map_err(DevFailure::file("write", path))
 }
 
-/// Replaces a file; when it returns, the new text is on stable storage under that name.
+/// Replaces a file atomically, and syncs the file and its directory.
 fn write_durably(path: &Path, text: &str) -> Result<(), DevFailure> {
     let new = path.with_added_extension("new");
     let replace = || {
@@ -186,13 +186,13 @@ fn write_durably(path: &Path, text: &str) -> Result<(), DevFailure> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         std::fs::rename(&new, path)?;
-        let folder = path.parent().expect("a file of the cluster is in its directory");
-        File::open(folder)?.sync_all()
+        let dir = path.parent().expect("cluster files have a parent directory");
+        File::open(dir)?.sync_all()
     };
     replace().map_err(DevFailure::file("write", path))
 }
 
-/// The number in a pid file; `None` where there is none, or the file is not whole.
+/// Reads a pid file. Returns `None` if the file is missing or does not hold a number.
 pub(crate) fn read_pid_file(path: &Path) -> Result<Option<u32>, DevFailure> {
     match File::open(path) {
         Ok(mut file) => Ok(read_number(&mut file)),
@@ -207,11 +207,11 @@ fn read_number(file: &mut File) -> Option<u32> {
     text.trim().parse().ok()
 }
 
-fn tree_bytes(folder: &Path) -> io::Result<u64> {
+fn tree_bytes(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
-        // A store that runs deletes files while they are counted.
+        // A running daemon can delete files during the scan.
         match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => bytes += tree_bytes(&entry.path())?,
             Ok(metadata) => bytes += metadata.len(),
@@ -230,14 +230,14 @@ mod tests {
     use crate::cli::output::{ExitStatus, Failure};
 
     fn directory() -> (tempfile::TempDir, ClusterDirectory) {
-        let folder = tempfile::tempdir().unwrap();
-        let directory = ClusterDirectory::at(&folder.path().join("cluster")).unwrap();
-        (folder, directory)
+        let dir = tempfile::tempdir().unwrap();
+        let directory = ClusterDirectory::at(&dir.path().join("cluster")).unwrap();
+        (dir, directory)
     }
 
     #[test]
-    fn settings_are_kept_and_name_the_masters_for_clients() {
-        let (_folder, directory) = directory();
+    fn saved_settings_round_trip_and_list_masters() {
+        let (_temp, directory) = directory();
         assert!(directory.settings().unwrap().is_none());
         directory.create().unwrap();
         let settings = RequestedSettings::default().create(7000).unwrap();
@@ -249,30 +249,30 @@ mod tests {
 
     #[test]
     fn directory_with_foreign_files_is_refused() {
-        let (_folder, directory) = directory();
+        let (_temp, directory) = directory();
         std::fs::create_dir_all(directory.root()).unwrap();
         std::fs::write(directory.root().join("thesis.tex"), "").unwrap();
         let failure = directory.settings().unwrap_err();
-        assert!(matches!(failure, Failure::Dev(DevFailure::Foreign(_))), "{failure}");
+        assert!(matches!(failure, Failure::Dev(DevFailure::NotClusterDirectory(_))), "{failure}");
     }
 
     #[test]
-    fn client_configuration_is_not_taken_for_a_dev_cluster() {
-        let (_folder, directory) = directory();
+    fn client_configuration_is_not_a_dev_cluster() {
+        let (_temp, directory) = directory();
         std::fs::create_dir_all(directory.root()).unwrap();
         std::fs::write(directory.client_config(), "masters = [\"a:1\"]").unwrap();
-        assert!(matches!(directory.settings().unwrap_err(), Failure::Dev(DevFailure::Foreign(_))));
+        assert!(matches!(directory.settings().unwrap_err(), Failure::Dev(DevFailure::NotClusterDirectory(_))));
     }
 
     #[test]
     fn missing_cluster_exits_as_not_found() {
-        let (_folder, directory) = directory();
+        let (_temp, directory) = directory();
         assert_eq!(directory.existing_settings().unwrap_err().exit_status(), ExitStatus::NotFound);
     }
 
     #[test]
     fn directory_lock_is_exclusive_and_names_its_holder() {
-        let (_folder, directory) = directory();
+        let (_temp, directory) = directory();
         assert_eq!(directory.lock_holder().unwrap(), None);
         let lock = directory.lock().unwrap();
         assert_eq!(directory.lock_holder().unwrap(), Some(std::process::id()));
@@ -284,8 +284,8 @@ mod tests {
 
     #[test]
     fn truncated_pid_file_is_ignored() {
-        let (folder, _) = directory();
-        let path = folder.path().join("node-1.pid");
+        let (dir, _) = directory();
+        let path = dir.path().join("node-1.pid");
         assert_eq!(read_pid_file(&path).unwrap(), None);
         std::fs::write(&path, "").unwrap();
         assert_eq!(read_pid_file(&path).unwrap(), None);
@@ -294,8 +294,8 @@ mod tests {
     }
 
     #[test]
-    fn data_size_includes_subfolders() {
-        let (_folder, directory) = directory();
+    fn data_size_includes_subdirectories() {
+        let (_temp, directory) = directory();
         directory.create().unwrap();
         std::fs::create_dir_all(directory.data("node-1")).unwrap();
         std::fs::write(directory.data("node-1").join("a"), [0; 1000]).unwrap();

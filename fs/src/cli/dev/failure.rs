@@ -5,128 +5,105 @@ use super::ports::PortError;
 use super::settings::SettingsError;
 use crate::cli::output::ExitStatus;
 
-/// Why a dev cluster could not be started, stopped or changed.
+/// An error in starting, stopping or changing a dev cluster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DevFailure {
-    /// It cannot be built as asked.
+    /// The requested settings are invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// Its ports are taken.
+    /// The cluster's ports are in use.
     #[error(transparent)]
     Port(#[from] PortError),
-    /// A file of the cluster could not be used.
+    /// An operation on one of the cluster's files failed.
     #[error("cannot {action} {}: {source}", .path.display())]
-    File {
-        /// What was tried.
-        action: &'static str,
-        /// On which file.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// Something else lives there.
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    /// The directory has contents that do not belong to a dev cluster.
     #[error("{} is not empty and holds no dev cluster", .0.display())]
-    Foreign(PathBuf),
-    /// Nothing lives there.
+    NotClusterDirectory(PathBuf),
+    /// The directory contains no dev cluster.
     #[error("no dev cluster in {}", .0.display())]
     NoCluster(PathBuf),
-    /// Another `cairn dev` works on it.
-    #[error("another `cairn dev` (pid {pid}) runs {}", .directory.display())]
-    Busy {
-        /// The cluster.
-        directory: PathBuf,
-        /// The other process.
-        pid: String,
-    },
-    /// Its mount is somewhere else.
-    #[error("the cluster is mounted at {} now", .0.display())]
-    MountRuns(PathBuf),
-    /// No daemon of that name.
-    #[error("the cluster has no daemon {name:?}, only {known}")]
+    /// Another `cairn dev` holds the directory lock.
+    #[error("another `cairn dev` (pid {pid}) is using {}", .directory.display())]
+    Busy { directory: PathBuf, pid: String },
+    /// The cluster is already mounted at a different path.
+    #[error("the cluster is already mounted at {}", .0.display())]
+    MountedElsewhere(PathBuf),
+    /// The cluster has no daemon with the given name.
+    #[error("unknown daemon {name:?}; the cluster has {known}")]
     UnknownDaemon {
-        /// The name given.
         name: String,
-        /// Names there are.
+        /// Comma-separated names of the cluster's daemons.
         known: String,
     },
-    /// It does not run.
-    #[error("{0} does not run")]
+    /// The daemon is not running.
+    #[error("{0} is not running")]
     NotRunning(String),
-    /// A process could not be handled.
+    /// An operation on a daemon's process failed.
     #[error("cannot {action} {name}: {source}")]
-    Process {
-        /// What was tried.
-        action: &'static str,
-        /// The daemon.
+    Process { action: &'static str, name: String, source: io::Error },
+    /// A daemon exited before it was ready.
+    #[error("{name} exited ({how}) before it was ready; last lines of {}:\n{tail}", .log.display())]
+    ExitedEarly {
         name: String,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// A daemon ended before it was ready.
-    #[error("{name} ended ({how}) before it was ready; the end of {}:\n{tail}", .log.display())]
-    EndedEarly {
-        /// The daemon.
-        name: String,
-        /// Exit code or signal.
+        /// The exit code or signal, as text.
         how: String,
-        /// Its log.
         log: PathBuf,
-        /// Last lines of it.
+        /// The last lines of the log.
         tail: String,
     },
-    /// Some daemons are still not ready.
+    /// Some daemons did not become ready before the timeout.
     #[error("not ready after {seconds} s: {waiting}; their logs are in {}", .logs.display())]
-    TooSlow {
-        /// How long was waited.
+    StartTimeout {
         seconds: u64,
-        /// Which daemons.
+        /// Comma-separated names of the daemons that are not ready.
         waiting: String,
-        /// Where to look.
+        /// The log directory.
         logs: PathBuf,
     },
-    /// A daemon had to be killed, or left something undone.
-    #[error("{0} did not stop in order and was killed")]
-    KilledAtStop(String),
+    /// Some daemons did not stop before the timeout and were killed.
+    #[error("killed {0} after the shutdown timeout")]
+    StopTimeout(String),
 }
 
 impl DevFailure {
-    /// The number that programs see.
+    /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
         match self {
             Self::Settings(_) | Self::UnknownDaemon { .. } => ExitStatus::Usage,
             Self::NoCluster(_) => ExitStatus::NotFound,
-            Self::TooSlow { .. } => ExitStatus::NotReady,
+            Self::StartTimeout { .. } => ExitStatus::NotReady,
             Self::Port(_)
             | Self::File { .. }
-            | Self::Foreign(_)
+            | Self::NotClusterDirectory(_)
             | Self::Busy { .. }
             | Self::NotRunning(_)
-            | Self::MountRuns(_)
+            | Self::MountedElsewhere(_)
             | Self::Process { .. }
-            | Self::EndedEarly { .. }
-            | Self::KilledAtStop(_) => ExitStatus::Failed,
+            | Self::ExitedEarly { .. }
+            | Self::StopTimeout(_) => ExitStatus::Failed,
         }
     }
 
-    /// What to try next, where that helps.
+    /// Returns a suggested next step for the user, if there is one.
     pub(crate) fn next_step(&self) -> Option<&'static str> {
         match self {
-            Self::Port(PortError::Taken { .. }) => Some("name other ports: --base-port P"),
-            Self::Foreign(_) => Some("name a new directory: --dir DIR"),
+            Self::Port(PortError::InUse { .. }) => Some("choose other ports with --base-port P"),
+            Self::NotClusterDirectory(_) => Some("choose a new directory with --dir DIR"),
             Self::NoCluster(_) => Some("start one with: cairn dev --dir DIR"),
-            Self::Busy { .. } | Self::MountRuns(_) => Some("stop it with: cairn dev stop --dir DIR"),
-            Self::NotRunning(_) | Self::TooSlow { .. } => Some("cairn dev status"),
+            Self::Busy { .. } | Self::MountedElsewhere(_) => Some("stop it with: cairn dev stop --dir DIR"),
+            Self::NotRunning(_) | Self::StartTimeout { .. } => Some("cairn dev status"),
             _ => None,
         }
     }
 
-    /// For `map_err` on the cluster's files.
+    /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { action, path, source }
     }
 
-    /// For `map_err` on its processes.
+    /// Returns a `map_err` closure that wraps an I/O error as [`Self::Process`].
     pub(crate) fn process(action: &'static str, name: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let name = name.into();
         move |source| Self::Process { action, name, source }

@@ -5,71 +5,67 @@ use std::os::unix::net::{self as unix, UnixDatagram};
 
 use cairn_proto::transport::HeldAddress;
 
-/// Ports that a base port stands for: P+1 to P+9 masters, P+11 to P+90 storage nodes; HTTP at P+10 for the mount, and from
-/// P+91 to P+99 for the masters.
+/// Size of a cluster's port range. With base port P, masters use P+1 to P+9 and nodes use P+11 to P+90. The mount
+/// serves HTTP on P+10, and masters on P+91 to P+99.
 pub(crate) const PORTS_PER_CLUSTER: u16 = 100;
-/// Where the search for free ports starts.
+/// The first base port to try in the search for free ports.
 pub(crate) const FIRST_BASE_PORT: u16 = 7000;
-/// And ends: above lie the ports that the system hands out to clients.
+/// The last base port to try. The kernel's ephemeral port range starts just above it.
 const LAST_BASE_PORT: u16 = 32_600;
 
-/// A port that cannot be used.
+/// An error in reserving ports.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PortError {
-    /// Somebody else has it.
+    /// The port is in use.
     #[error("port {port} is not free: {source}")]
-    Taken {
-        /// The port.
-        port: u16,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// Nothing free was found.
+    InUse { port: u16, source: io::Error },
+    /// No base port has a free range.
     #[error("no free ports from {FIRST_BASE_PORT} to {LAST_BASE_PORT}")]
     NoneFree,
 }
 
-/// Loopback ports held for daemons that are about to listen on them: two clusters starting at once never pick the same.
+/// A reservation of loopback ports for daemons that are about to start. It prevents two clusters that start
+/// concurrently from choosing the same ports.
 #[derive(Debug)]
 pub(crate) struct PortReservation {
     _held: Vec<(HeldAddress, UnixDatagram)>,
 }
 
 impl PortReservation {
-    /// Holds all `ports`, or none of them.
-    pub(crate) fn hold(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
-        Self::hold_each(ports, HeldAddress::hold)
+    /// Reserves all `ports`, or fails and reserves none.
+    pub(crate) fn reserve(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
+        Self::reserve_each(ports, HeldAddress::hold)
     }
 
-    /// Holds `ports` even if closed connections of a stopped cluster linger there. Fails if a process listens on one, or
-    /// another starting cluster holds it.
-    pub(crate) fn hold_again(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
-        Self::hold_each(ports, HeldAddress::hold_again)
+    /// Reserves `ports` even if closed connections of a stopped cluster linger on them. Fails if a process listens on a
+    /// port, or another starting cluster has reserved it.
+    pub(crate) fn reserve_again(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
+        Self::reserve_each(ports, HeldAddress::hold_again)
     }
 
-    fn hold_each(
+    fn reserve_each(
         ports: impl IntoIterator<Item = u16>,
         hold: impl Fn(SocketAddr) -> io::Result<HeldAddress>,
     ) -> Result<Self, PortError> {
         let hold = |port| {
-            let taken = |source| PortError::Taken { port, source };
+            let taken = |source| PortError::InUse { port, source };
             let lock = lock(port).map_err(taken)?;
             Ok::<_, PortError>((hold(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).map_err(taken)?, lock))
         };
         Ok(Self { _held: ports.into_iter().map(hold).collect::<Result<_, _>>()? })
     }
 
-    /// Holds the ports of the first base port where all are free.
+    /// Finds the first base port whose ports are all free, and reserves them.
     pub(crate) fn find(ports: impl Fn(u16) -> Vec<u16>) -> Result<(u16, Self), PortError> {
         (FIRST_BASE_PORT..=LAST_BASE_PORT)
             .step_by(PORTS_PER_CLUSTER.into())
-            .find_map(|base| Self::hold(ports(base)).ok().map(|held| (base, held)))
+            .find_map(|base| Self::reserve(ports(base)).ok().map(|held| (base, held)))
             .ok_or(PortError::NoneFree)
     }
 }
 
-/// Locks a port against other starting clusters, which [`HeldAddress::hold_again`] cannot do. Like the port, an abstract
-/// socket belongs to the network namespace and is released when the process ends.
+/// Locks a port against other starting clusters, which [`HeldAddress::hold_again`] cannot do. Like the port, an
+/// abstract socket belongs to the network namespace and is released when the process ends.
 fn lock(port: u16) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(format!("cairn-dev-port-{port}"))?)
 }
@@ -80,32 +76,32 @@ mod tests {
     use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
     #[test]
-    fn a_held_port_can_be_listened_on_but_not_held_twice() {
+    fn reserved_port_can_be_bound_but_not_reserved_twice() {
         let (port, held) = PortReservation::find(|base| vec![base]).unwrap();
-        assert!(matches!(PortReservation::hold([port]), Err(PortError::Taken { .. })));
+        assert!(matches!(PortReservation::reserve([port]), Err(PortError::InUse { .. })));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
-        assert!(matches!(PortReservation::hold([port]), Err(PortError::Taken { .. })));
+        assert!(matches!(PortReservation::reserve([port]), Err(PortError::InUse { .. })));
         drop((held, listener));
     }
 
     #[test]
-    fn a_port_that_somebody_listens_on_is_not_held() {
+    fn port_in_use_cannot_be_reserved() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        assert!(matches!(PortReservation::hold([port]), Err(PortError::Taken { .. })));
-        let error = PortReservation::hold_again([port]).unwrap_err();
+        assert!(matches!(PortReservation::reserve([port]), Err(PortError::InUse { .. })));
+        let error = PortReservation::reserve_again([port]).unwrap_err();
         assert!(error.to_string().contains(&port.to_string()));
     }
 
     #[test]
-    fn port_with_lingering_connections_is_held_by_one_cluster_only() {
+    fn port_with_lingering_connections_is_reserved_once() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let client = TcpStream::connect(address).unwrap();
         drop(listener.accept().unwrap());
         drop((client, listener));
-        let _held = PortReservation::hold_again([address.port()]).unwrap();
-        assert!(matches!(PortReservation::hold_again([address.port()]), Err(PortError::Taken { .. })));
+        let _held = PortReservation::reserve_again([address.port()]).unwrap();
+        assert!(matches!(PortReservation::reserve_again([address.port()]), Err(PortError::InUse { .. })));
     }
 
     #[test]

@@ -8,8 +8,7 @@ use nix::sys::signal::Signal;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// A running process, held by a descriptor of its own: its number may be given to another process one
-/// day, the descriptor never means another one.
+/// A handle to a process, based on a pidfd. Unlike a pid, a pidfd can never refer to a different process.
 #[derive(Debug)]
 pub(crate) struct Process {
     pid: u32,
@@ -17,19 +16,19 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// The process `pid`, if the arguments after the program's name begin with these. A number
-    /// that was given to another process meanwhile is nobody.
+    /// Opens the process `pid` if its arguments begin with `arguments`. Returns `None` if it has exited or the pid was
+    /// reused.
     pub(crate) fn find(pid: u32, arguments: &[OsString]) -> io::Result<Option<Self>> {
         let Some(descriptor) = open_process(pid)? else { return Ok(None) };
         match std::fs::read(format!("/proc/{pid}/cmdline")) {
-            Ok(command_line) if runs_with(&command_line, arguments) => Ok(Some(Self { pid, descriptor })),
+            Ok(command_line) if command_line_matches(&command_line, arguments) => Ok(Some(Self { pid, descriptor })),
             Ok(_) => Ok(None),
             Err(error) if is_gone(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// The process `pid`, whatever it is.
+    /// Opens the process `pid` without checking its command line. Returns `None` if it does not exist.
     pub(crate) fn open(pid: u32) -> io::Result<Option<Self>> {
         Ok(open_process(pid)?.map(|descriptor| Self { pid, descriptor }))
     }
@@ -38,7 +37,7 @@ impl Process {
         self.pid
     }
 
-    /// Sends a signal; a process that has ended meanwhile needs none.
+    /// Sends a signal. Succeeds if the process has already exited.
     pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
         #[allow(unsafe_code)]
         // SAFETY: the descriptor is open for as long as `self`; without a siginfo the kernel reads no
@@ -61,11 +60,11 @@ impl Process {
         }
     }
 
-    /// Waits until it has ended.
-    pub(crate) async fn ended(&self) -> io::Result<()> {
+    /// Waits until the process exits.
+    pub(crate) async fn wait_for_exit(&self) -> io::Result<()> {
         let copy = self.descriptor.try_clone()?;
         #[allow(unsafe_code)]
-        // SAFETY: an owned descriptor always gives the same number and is closed only when it is dropped.
+        // SAFETY: an `OwnedFd` always returns the same descriptor and closes it only on drop.
         let watched = unsafe { AsyncFd::register_with_interest(copy, Interest::READABLE) };
         watched.map_err(|error| error.into_parts().1)?.readable().await.map(drop)
     }
@@ -73,13 +72,13 @@ impl Process {
 
 fn open_process(pid: u32) -> io::Result<Option<OwnedFd>> {
     #[allow(unsafe_code)]
-    // SAFETY: pidfd_open takes two integers; what it returns is a new descriptor that nobody else owns.
+    // SAFETY: `pidfd_open` takes two integers and returns a new descriptor that has no other owner.
     let descriptor = unsafe {
         match libc::syscall(libc::SYS_pidfd_open, pid, 0) {
             -1 => Err(io::Error::last_os_error()),
-            number => Ok(OwnedFd::from_raw_fd(
-                libc::c_int::try_from(number).expect("the kernel numbers descriptors with an int"),
-            )),
+            number => {
+                Ok(OwnedFd::from_raw_fd(libc::c_int::try_from(number).expect("a file descriptor fits in an int")))
+            }
         }
     };
     match descriptor {
@@ -93,9 +92,9 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH)
 }
 
-/// Whether a `/proc/PID/cmdline` is a program and arguments that begin with these: options behind them differ from
-/// version to version. That of a process that has ended and was not yet collected by its parent is empty.
-fn runs_with(command_line: &[u8], arguments: &[OsString]) -> bool {
+/// Returns true if the arguments in a `/proc/PID/cmdline` begin with `arguments`. Later options are ignored, because
+/// they differ between releases. A zombie's command line is empty and never matches.
+fn command_line_matches(command_line: &[u8], arguments: &[OsString]) -> bool {
     let Some(command_line) = command_line.strip_suffix(b"\0") else { return false };
     let words = command_line.split(|byte| *byte == 0).skip(1).map(OsStr::from_bytes);
     let mut first_words = words.take(arguments.len());
@@ -104,7 +103,7 @@ fn runs_with(command_line: &[u8], arguments: &[OsString]) -> bool {
         .all(|argument| first_words.next().is_some_and(|word| word == argument || is_same_file(word, argument)))
 }
 
-/// Whether two paths lead to one file: a folder has several names where links lead to it.
+/// Returns true if two paths refer to the same file after symbolic links are resolved.
 fn is_same_file(one: &OsStr, other: &OsStr) -> bool {
     let found = |path: &OsStr| Path::new(path).canonicalize().ok();
     found(one).is_some_and(|file| found(other) == Some(file))
@@ -112,7 +111,7 @@ fn is_same_file(one: &OsStr, other: &OsStr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, runs_with};
+    use super::{Process, command_line_matches};
     use nix::sys::signal::Signal;
     use std::ffi::OsString;
     use std::os::unix::ffi::OsStrExt;
@@ -129,28 +128,28 @@ mod tests {
     #[test]
     fn process_matches_by_whole_leading_arguments() {
         let arguments = words(&["node", "--config", "/a b/node-1.toml"]);
-        assert!(runs_with(b"/bin/cairn\0node\0--config\0/a b/node-1.toml\0", &arguments));
-        assert!(!runs_with(b"/bin/cairn\0node\0--config\0/a b/node-10.toml\0", &arguments));
-        assert!(runs_with(b"/bin/cairn\0node\0--config\0/a b/node-1.toml\0--more\0", &arguments));
-        assert!(!runs_with(b"/bin/cairn\0node\0--config\0", &arguments));
-        assert!(!runs_with(b"/bin/cairn\0", &arguments));
-        assert!(!runs_with(b"", &arguments));
+        assert!(command_line_matches(b"/bin/cairn\0node\0--config\0/a b/node-1.toml\0", &arguments));
+        assert!(!command_line_matches(b"/bin/cairn\0node\0--config\0/a b/node-10.toml\0", &arguments));
+        assert!(command_line_matches(b"/bin/cairn\0node\0--config\0/a b/node-1.toml\0--more\0", &arguments));
+        assert!(!command_line_matches(b"/bin/cairn\0node\0--config\0", &arguments));
+        assert!(!command_line_matches(b"/bin/cairn\0", &arguments));
+        assert!(!command_line_matches(b"", &arguments));
     }
 
     #[test]
-    fn process_matches_by_another_name_of_its_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, link) = (folder.path().join("node-1.toml"), folder.path().join("link.toml"));
+    fn process_matches_through_symlinked_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, link) = (dir.path().join("node-1.toml"), dir.path().join("link.toml"));
         std::fs::write(&file, "").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
         let command_line = |path: &Path| [b"/bin/cairn\0node\0--config\0", path.as_os_str().as_bytes(), b"\0"].concat();
         let arguments = ["node".into(), "--config".into(), file.clone().into_os_string()];
-        assert!(runs_with(&command_line(&link), &arguments));
-        assert!(runs_with(&command_line(&folder.path().join(".").join("node-1.toml")), &arguments));
-        assert!(!runs_with(&command_line(&folder.path().join("node-2.toml")), &arguments));
+        assert!(command_line_matches(&command_line(&link), &arguments));
+        assert!(command_line_matches(&command_line(&dir.path().join(".").join("node-1.toml")), &arguments));
+        assert!(!command_line_matches(&command_line(&dir.path().join("node-2.toml")), &arguments));
     }
 
-    /// A child that ends with the test, whatever comes of it.
+    /// A `sleep` child process that is killed on drop.
     struct Sleeper(Child);
 
     impl Sleeper {
@@ -159,7 +158,7 @@ mod tests {
             Self(child.unwrap())
         }
 
-        /// Right after the start the kernel may not have the new command line in place yet.
+        /// Polls until the process is found. Right after the spawn, the kernel may not show the new command line yet.
         async fn find(&self, arguments: &[&str]) -> Process {
             loop {
                 match Process::find(self.0.id(), &words(arguments)).unwrap() {
@@ -177,25 +176,25 @@ mod tests {
         }
     }
 
-    const AMPLE: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     #[tokio::test]
     async fn a_process_is_found_signalled_and_awaited() {
         let mut sleeper = Sleeper::start();
-        let found = timeout(AMPLE, sleeper.find(&["600"])).await.unwrap();
+        let found = timeout(TEST_TIMEOUT, sleeper.find(&["600"])).await.unwrap();
         assert_eq!(found.pid(), sleeper.0.id());
         found.signal(Signal::SIGKILL).unwrap();
-        timeout(AMPLE, found.ended()).await.unwrap().unwrap();
-        assert!(Process::find(found.pid(), &words(&["600"])).unwrap().is_none(), "ended, and not yet collected");
+        timeout(TEST_TIMEOUT, found.wait_for_exit()).await.unwrap().unwrap();
+        assert!(Process::find(found.pid(), &words(&["600"])).unwrap().is_none(), "a zombie must not be found");
         assert_eq!(sleeper.0.wait().unwrap().signal(), Some(9));
         found.signal(Signal::SIGKILL).unwrap();
         assert!(Process::find(found.pid(), &words(&["600"])).unwrap().is_none());
     }
 
     #[tokio::test]
-    async fn reused_pid_is_not_taken_for_the_daemon() {
+    async fn reused_pid_does_not_match_the_daemon() {
         let other = Sleeper::start();
-        timeout(AMPLE, other.find(&["600"])).await.unwrap();
+        timeout(TEST_TIMEOUT, other.find(&["600"])).await.unwrap();
         let daemon = words(&["node", "--config", "node-1.toml"]);
         assert!(Process::find(other.0.id(), &daemon).unwrap().is_none());
     }

@@ -6,54 +6,54 @@ use cairn_codec::Layout;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-/// Masters where the command line says nothing.
+/// Default number of masters.
 const DEFAULT_MASTERS: u16 = 3;
-/// Storage nodes where the command line says nothing.
+/// Default number of storage nodes.
 const DEFAULT_NODES: u16 = 6;
-/// Most masters of a dev cluster; the ports of the nodes begin behind them.
-pub(crate) const MOST_MASTERS: u16 = 9;
-/// Most devices of a node: what the usual memory of one is enough for.
-const MOST_DEVICES: u16 = 7;
-/// Most storage nodes of a dev cluster; a base port stands for a hundred ports.
-pub(crate) const MOST_NODES: u16 = 80;
+/// Maximum number of masters, limited by the start of the nodes' port range.
+pub(crate) const MAX_MASTERS: u16 = 9;
+/// Maximum number of devices per node, limited by a node's default memory budget.
+const MAX_DEVICES: u16 = 7;
+/// Maximum number of storage nodes, limited by the cluster's range of 100 ports.
+pub(crate) const MAX_NODES: u16 = 80;
 
-/// How a dev cluster is built: the section `[dev]` of its `cairn.toml`.
+/// The settings of a dev cluster: the `[dev]` section of its `cairn.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DevSettings {
-    /// Masters listen from this port + 1 on, storage nodes from this port + 11 on. HTTP is served by the mount at this
-    /// port + 10, and by masters from this port + 91 on.
+    /// Start of the cluster's port range, P. Masters listen from P+1 and nodes from P+11. The mount serves HTTP on
+    /// P+10, and masters from P+91.
     pub(crate) base_port: u16,
     /// Number of masters.
     pub(crate) masters: u16,
     /// Number of storage nodes.
     pub(crate) nodes: u16,
-    /// Devices of each storage node: folders with a store each.
-    #[serde(default = "one")]
+    /// Number of devices per storage node. Each device is a directory with its own store.
+    #[serde(default = "default_devices")]
     pub(crate) devices: u16,
-    /// Data and code chunks, `4+2`.
+    /// Number of data and code chunks, such as `4+2`.
     pub(crate) layout: String,
     /// Size of a cell in bytes.
     pub(crate) cell_size_bytes: u32,
-    /// What becomes of a key that exists when a file is written under it.
+    /// Policy for writes to an existing key.
     #[serde(default)]
     pub(crate) overwrite: OverwritePolicy,
     /// Whether connections are encrypted, and clients need an access key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) secure: bool,
-    /// Where the cluster is mounted, if it is.
+    /// The mount point, if the cluster has a mount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mount: Option<PathBuf>,
 }
 
-/// What becomes of a key that exists when a file is written under it.
+/// The policy for writes to an existing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum OverwritePolicy {
-    /// It leads to the new file.
+    /// Replace the existing file
     #[default]
     Replace,
-    /// Refused: write once, read many.
+    /// Refuse the write (write once, read many)
     Worm,
 }
 
@@ -66,7 +66,7 @@ impl fmt::Display for OverwritePolicy {
     }
 }
 
-/// What the command line asks for; what it leaves out stays as it is, or takes its default.
+/// The settings given on the command line. An omitted setting keeps its current value, or gets its default.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequestedSettings {
     pub(crate) base_port: Option<u16>,
@@ -80,83 +80,63 @@ pub(crate) struct RequestedSettings {
     pub(crate) mount: Option<PathBuf>,
 }
 
-/// Why a dev cluster cannot be built as asked.
+/// An error in the settings requested for a dev cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SettingsError {
-    /// Outside the ports that are set aside.
-    #[error("{asked} {what} are not between 1 and {most}")]
+    /// A count is outside the supported range.
+    #[error("the number of {what} must be between 1 and {max}, not {requested}")]
     Count {
-        /// Masters or nodes.
+        /// The counted item: masters, nodes or devices.
         what: &'static str,
-        /// How many were asked for.
-        asked: u16,
-        /// How many there may be.
-        most: u16,
+        requested: u16,
+        max: u16,
     },
-    /// The layout is not valid with that cell size.
+    /// The layout is invalid with the requested cell size.
     #[error(transparent)]
     Layout(#[from] cairn_codec::InvalidLayout),
-    /// A cell size that does not even fit its field.
-    #[error("a cell of {0} is too large")]
+    /// The cell size does not fit in 32 bits.
+    #[error("cell size {0} is too large")]
     CellSize(ByteSize),
-    /// Fewer nodes than a write needs.
-    #[error("layout {layout} needs {needed} nodes, {nodes} are asked for")]
-    TooFewNodes {
-        /// The layout.
-        layout: String,
-        /// Its chunks.
-        needed: usize,
-        /// Nodes asked for.
-        nodes: u16,
-    },
-    /// The cluster exists and differs.
-    #[error("this cluster was built with {what} {existing}; {asked} is only possible in a new directory")]
-    Fixed {
-        /// The setting.
+    /// The layout needs more nodes than were requested.
+    #[error("layout {layout} needs {needed} nodes, but --nodes is {nodes}")]
+    TooFewNodes { layout: String, needed: usize, nodes: u16 },
+    /// The request changes a setting that is fixed at cluster creation.
+    #[error("this cluster was created with {what} {existing}; to use {requested}, create a cluster in a new directory")]
+    Fixed { what: &'static str, existing: String, requested: String },
+    /// The request changes a setting that only `cairn settings set` can change after cluster creation.
+    #[error(
+        "this cluster was created with {what} {existing}; to use {requested}, start the cluster and run: cairn \
+     settings set {option}"
+    )]
+    InitialOnly {
         what: &'static str,
-        /// What it is.
+        /// The value at cluster creation.
         existing: String,
-        /// What was asked for.
-        asked: String,
-    },
-    /// The cluster exists, differs, and is changed otherwise.
-    #[error("this cluster began with {what} {existing}; {asked} can be set while it runs: cairn settings set {option}")]
-    SetOtherwise {
-        /// The setting.
-        what: &'static str,
-        /// What the first start made it.
-        existing: String,
-        /// What was asked for.
-        asked: String,
-        /// Option of the command that changes it.
+        requested: String,
+        /// The option of `cairn settings set` that changes the setting.
         option: &'static str,
     },
-    /// The cluster exists without credentials.
-    #[error("this cluster was built without --secure; begin one in a new directory")]
+    /// `--secure` was requested for a cluster that was created without it.
+    #[error("this cluster was created without --secure; create a secure cluster in a new directory")]
     Insecure,
-    /// Nodes hold data.
-    #[error("this cluster has {existing} nodes and can grow, not shrink to {asked}")]
-    Shrinks {
-        /// Nodes there are.
-        existing: u16,
-        /// Nodes asked for.
-        asked: u16,
-    },
-    /// The last port would be past the end.
-    #[error("base port {0} leaves no room for the ports of a cluster below 65536")]
+    /// The request lowers the number of nodes, which could lose data.
+    #[error("cannot reduce the number of nodes from {existing} to {requested}; a dev cluster can only grow")]
+    FewerNodes { existing: u16, requested: u16 },
+    /// The cluster's port range would extend past 65535.
+    #[error("base port {0} is too high: the cluster needs the next 100 ports; choose a lower --base-port")]
     BasePort(u16),
 }
 
 impl RequestedSettings {
-    /// The settings of a new cluster. `base_port` is used where the command line names none.
+    /// Returns the settings for a new cluster. `base_port` applies if the command line specifies none.
     pub(crate) fn create(self, base_port: u16) -> Result<DevSettings, SettingsError> {
         let layout = self.full_layout()?;
         let settings = DevSettings {
             base_port: self.base_port.unwrap_or(base_port),
             masters: self.masters.unwrap_or(DEFAULT_MASTERS),
-            nodes: self.nodes.unwrap_or_else(|| smallest_default(&layout)),
-            devices: self.devices.unwrap_or(one()),
-            layout: shape(&layout),
+            nodes: self.nodes.unwrap_or_else(|| default_node_count(&layout)),
+            devices: self.devices.unwrap_or(default_devices()),
+            layout: format_layout(&layout),
             cell_size_bytes: u32::try_from(layout.cell_size_bytes()).expect("a valid cell fits 32 bits"),
             overwrite: self.overwrite.unwrap_or_default(),
             secure: self.secure,
@@ -166,32 +146,38 @@ impl RequestedSettings {
         Ok(settings)
     }
 
-    /// The settings of a cluster that exists: the mount may change and nodes may be added, nothing else. Layout, cells
-    /// and overwriting are those of the first start, whatever the cluster's settings have become since: the same
-    /// command line always starts the cluster again.
+    /// Applies the request to an existing cluster. Only the mount point can change, and nodes can be added.
+    ///
+    /// Layout, cell size and overwrite policy are compared with their values at creation, ignoring any later `cairn
+    /// settings set`, so that the same command line always restarts the cluster.
     pub(crate) fn apply(self, existing: &DevSettings) -> Result<DevSettings, SettingsError> {
-        fixed("base port", &existing.base_port, self.base_port.as_ref())?;
-        fixed("masters:", &existing.masters, self.masters.as_ref())?;
-        fixed("devices per node:", &existing.devices, self.devices.as_ref())?;
-        begun("layout", "--layout", &existing.layout, self.layout.as_ref().map(shape).as_ref())?;
+        check_unchanged("base port", &existing.base_port, self.base_port.as_ref())?;
+        check_unchanged("--masters", &existing.masters, self.masters.as_ref())?;
+        check_unchanged("--devices", &existing.devices, self.devices.as_ref())?;
+        check_initial_value("layout", "--layout", &existing.layout, self.layout.as_ref().map(format_layout).as_ref())?;
         let cell_size = ByteSize::b(u64::from(existing.cell_size_bytes));
-        // Earlier versions read `64K` as 64,000 bytes and `1M` as 1,000,000.
-        let is_same_text = |asked: &ByteSize| {
+        // Release 7cf1506 read `64K` as 64,000 bytes and `1M` as 1,000,000. The same text must restart its clusters.
+        let is_same_text = |requested: &ByteSize| {
             let units = [(1 << 10, 1_000), (1 << 20, 1_000_000)];
             units
                 .into_iter()
-                .any(|(binary, decimal)| asked.as_u64().checked_mul(decimal) == Some(cell_size.as_u64() * binary))
+                .any(|(binary, decimal)| requested.as_u64().checked_mul(decimal) == Some(cell_size.as_u64() * binary))
         };
-        begun("cells of", "--cell-size", &cell_size, self.cell_size.filter(|asked| !is_same_text(asked)).as_ref())?;
-        begun("overwriting:", "--overwrite", &existing.overwrite, self.overwrite.as_ref())?;
+        check_initial_value(
+            "cell size",
+            "--cell-size",
+            &cell_size,
+            self.cell_size.filter(|requested| !is_same_text(requested)).as_ref(),
+        )?;
+        check_initial_value("overwrite policy", "--overwrite", &existing.overwrite, self.overwrite.as_ref())?;
         if self.secure && !existing.secure {
             return Err(SettingsError::Insecure);
         }
         let nodes = self.nodes.unwrap_or(existing.nodes);
         if nodes < existing.nodes {
-            return Err(SettingsError::Shrinks { existing: existing.nodes, asked: nodes });
+            return Err(SettingsError::FewerNodes { existing: existing.nodes, requested: nodes });
         }
-        check_count("nodes", nodes, MOST_NODES)?;
+        check_count("nodes", nodes, MAX_NODES)?;
         Ok(DevSettings { nodes, mount: self.mount.or_else(|| existing.mount.clone()), ..existing.clone() })
     }
 
@@ -209,9 +195,9 @@ impl RequestedSettings {
 
 impl DevSettings {
     fn check(&self, layout: &Layout) -> Result<(), SettingsError> {
-        check_count("masters", self.masters, MOST_MASTERS)?;
-        check_count("nodes", self.nodes, MOST_NODES)?;
-        check_count("devices", self.devices, MOST_DEVICES)?;
+        check_count("masters", self.masters, MAX_MASTERS)?;
+        check_count("nodes", self.nodes, MAX_NODES)?;
+        check_count("devices", self.devices, MAX_DEVICES)?;
         if usize::from(self.nodes) < layout.chunks() {
             return Err(SettingsError::TooFewNodes {
                 layout: self.layout.clone(),
@@ -225,67 +211,73 @@ impl DevSettings {
         }
     }
 
-    /// Port of the `number`-th master, from 1.
+    /// Returns the port of master `number`, counted from 1.
     pub(crate) fn master_port(&self, number: u16) -> u16 {
         self.base_port + number
     }
 
-    /// Port of the `number`-th storage node, from 1.
+    /// Returns the port of storage node `number`, counted from 1.
     pub(crate) fn node_port(&self, number: u16) -> u16 {
-        self.base_port + MOST_MASTERS + 1 + number
+        self.base_port + MAX_MASTERS + 1 + number
     }
 
-    /// Port at which the `number`-th master serves HTTP.
+    /// Returns the HTTP port of master `number`, counted from 1.
     pub(crate) fn master_http_port(&self, number: u16) -> u16 {
-        self.base_port + MOST_MASTERS + 1 + MOST_NODES + number
+        self.base_port + MAX_MASTERS + 1 + MAX_NODES + number
     }
 
-    /// Port at which the mount serves HTTP.
+    /// Returns the HTTP port of the mount.
     pub(crate) fn mount_http_port(&self) -> u16 {
-        self.base_port + MOST_MASTERS + 1
+        self.base_port + MAX_MASTERS + 1
     }
 
-    /// Addresses of all masters.
+    /// Returns the addresses of all masters.
     pub(crate) fn master_addresses(&self) -> Vec<String> {
         (1..=self.masters).map(|number| format!("127.0.0.1:{}", self.master_port(number))).collect()
     }
 }
 
-/// What a cluster that was built before nodes had devices has.
-fn one() -> u16 {
+/// Returns the default number of devices per node, which also applies if `cairn.toml` has no `devices` setting.
+fn default_devices() -> u16 {
     1
 }
 
-/// Enough nodes for a write in the layout, and the usual number where that is enough.
-fn smallest_default(layout: &Layout) -> u16 {
+/// Returns the default number of nodes: [`DEFAULT_NODES`], or more if the layout needs more.
+fn default_node_count(layout: &Layout) -> u16 {
     u16::try_from(layout.chunks()).map_or(u16::MAX, |chunks| chunks.max(DEFAULT_NODES))
 }
 
-fn shape(layout: &Layout) -> String {
+fn format_layout(layout: &Layout) -> String {
     format!("{}+{}", layout.data(), layout.code())
 }
 
-fn check_count(what: &'static str, asked: u16, most: u16) -> Result<(), SettingsError> {
-    if (1..=most).contains(&asked) { Ok(()) } else { Err(SettingsError::Count { what, asked, most }) }
+fn check_count(what: &'static str, requested: u16, max: u16) -> Result<(), SettingsError> {
+    if (1..=max).contains(&requested) { Ok(()) } else { Err(SettingsError::Count { what, requested, max }) }
 }
 
-fn fixed<T: PartialEq + ToString>(what: &'static str, existing: &T, asked: Option<&T>) -> Result<(), SettingsError> {
-    match asked {
-        Some(asked) if asked != existing => {
-            Err(SettingsError::Fixed { what, existing: existing.to_string(), asked: asked.to_string() })
+fn check_unchanged<T: PartialEq + ToString>(
+    what: &'static str,
+    existing: &T,
+    requested: Option<&T>,
+) -> Result<(), SettingsError> {
+    match requested {
+        Some(requested) if requested != existing => {
+            Err(SettingsError::Fixed { what, existing: existing.to_string(), requested: requested.to_string() })
         }
         _ => Ok(()),
     }
 }
 
-fn begun<T: PartialEq + ToString>(
+fn check_initial_value<T: PartialEq + ToString>(
     what: &'static str,
     option: &'static str,
     existing: &T,
-    asked: Option<&T>,
+    requested: Option<&T>,
 ) -> Result<(), SettingsError> {
-    fixed(what, existing, asked).map_err(|error| match error {
-        SettingsError::Fixed { what, existing, asked } => SettingsError::SetOtherwise { what, existing, asked, option },
+    check_unchanged(what, existing, requested).map_err(|error| match error {
+        SettingsError::Fixed { what, existing, requested } => {
+            SettingsError::InitialOnly { what, existing, requested, option }
+        }
         other => other,
     })
 }
@@ -317,14 +309,14 @@ mod tests {
     fn too_few_nodes_for_the_layout_are_refused() {
         let request = RequestedSettings { nodes: Some(5), ..RequestedSettings::default() };
         let error = request.create(7000).unwrap_err();
-        assert_eq!(error.to_string(), "layout 4+2 needs 6 nodes, 5 are asked for");
+        assert_eq!(error.to_string(), "layout 4+2 needs 6 nodes, but --nodes is 5");
     }
 
     #[test]
-    fn impossible_counts_ports_and_cells_are_refused() {
+    fn invalid_counts_ports_and_cell_sizes_are_refused() {
         let create = |request: RequestedSettings| request.create(7000).unwrap_err();
         let none = RequestedSettings { masters: Some(0), ..RequestedSettings::default() };
-        assert_eq!(create(none), SettingsError::Count { what: "masters", asked: 0, most: 9 });
+        assert_eq!(create(none), SettingsError::Count { what: "masters", requested: 0, max: 9 });
         let high = RequestedSettings { base_port: Some(65_500), ..RequestedSettings::default() };
         assert_eq!(create(high), SettingsError::BasePort(65_500));
         let odd = RequestedSettings { cell_size: Some(ByteSize::b(100)), ..RequestedSettings::default() };
@@ -344,7 +336,7 @@ mod tests {
     fn nodes_grow_and_do_not_shrink() {
         let ask = |nodes| RequestedSettings { nodes: Some(nodes), ..RequestedSettings::default() }.apply(&existing());
         assert_eq!(ask(8).unwrap().nodes, 8);
-        assert_eq!(ask(5).unwrap_err(), SettingsError::Shrinks { existing: 6, asked: 5 });
+        assert_eq!(ask(5).unwrap_err(), SettingsError::FewerNodes { existing: 6, requested: 5 });
         assert!(matches!(ask(81).unwrap_err(), SettingsError::Count { .. }));
     }
 
@@ -352,22 +344,25 @@ mod tests {
     fn fixed_settings_cannot_be_changed_later() {
         let refused = |request: RequestedSettings| request.apply(&existing()).unwrap_err().to_string();
         let masters = RequestedSettings { masters: Some(1), ..RequestedSettings::default() };
-        assert!(refused(masters).contains("masters: 3"));
+        assert!(refused(masters).contains("--masters 3"));
         let devices = RequestedSettings { devices: Some(2), ..RequestedSettings::default() };
-        assert!(refused(devices).contains("devices per node: 1; 2"));
+        assert!(refused(devices).contains("--devices 1; to use 2"));
         let layout = RequestedSettings { layout: Some("6+3".parse().unwrap()), ..RequestedSettings::default() };
         let layout = refused(layout);
-        assert!(layout.contains("layout 4+2; 6+3") && layout.ends_with("cairn settings set --layout"), "{layout}");
+        assert!(
+            layout.contains("layout 4+2; to use 6+3") && layout.ends_with("cairn settings set --layout"),
+            "{layout}"
+        );
         let cells = RequestedSettings { cell_size: Some(ByteSize::kib(128)), ..RequestedSettings::default() };
-        assert!(refused(cells).contains("cells of 64.0 KiB"));
+        assert!(refused(cells).contains("cell size 64.0 KiB"));
         let worm = RequestedSettings { overwrite: Some(OverwritePolicy::Worm), ..RequestedSettings::default() };
-        assert!(refused(worm).contains("overwriting: replace; worm"));
+        assert!(refused(worm).contains("overwrite policy replace; to use worm"));
         let port = RequestedSettings { base_port: Some(8000), ..RequestedSettings::default() };
         assert!(refused(port).contains("base port 7000"));
     }
 
     #[test]
-    fn settings_survive_the_file() {
+    fn settings_round_trip_through_toml() {
         let settings = DevSettings { mount: Some("/mnt/blobs".into()), ..existing() };
         assert_eq!(toml::from_str::<DevSettings>(&toml::to_string(&settings).unwrap()).unwrap(), settings);
     }

@@ -3,11 +3,11 @@ use serde::{Serialize, Serializer};
 
 use super::daemon::{Daemon, daemons};
 use super::directory::ClusterDirectory;
-use super::observation::{Observation, Observer, ServiceState, answers};
+use super::observer::{ClusterSnapshot, Observer, ServiceState, is_serving};
 use super::settings::DevSettings;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 
-/// What `dev status --json` prints.
+/// The output of `dev status --json`.
 #[derive(Debug, Serialize)]
 struct DevStatus {
     daemons: Vec<DaemonStatus>,
@@ -19,29 +19,29 @@ struct DaemonStatus {
     pid: Option<u32>,
     address: String,
     state: DaemonState,
-    /// Where it tells by HTTP how it is.
+    /// The address of the HTTP endpoint for metrics and health.
     http: String,
 }
 
 /// The state of a daemon as `dev status` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DaemonState {
-    /// It runs and does its work, or what else an administrator wants of it; or it was removed, whether it runs or not.
-    Settled(ServiceState),
-    /// It runs, and the cluster does not count on it yet.
+    /// The daemon is running and known to the masters, or it was removed from the cluster.
+    InCluster(ServiceState),
+    /// The daemon is running but not yet ready.
     Starting,
-    /// It was started, and is gone without having been stopped.
+    /// The daemon exited without being stopped.
     Dead,
-    /// It was never started, or was stopped.
+    /// The daemon was stopped or never started.
     Stopped,
 }
 
 impl DaemonState {
-    /// `service_state` is that of a daemon that answers, or was removed.
-    fn of(runs: bool, service_state: Option<ServiceState>, was_started: bool) -> Self {
-        match (runs, service_state, was_started) {
-            (_, Some(ServiceState::Removed), _) => Self::Settled(ServiceState::Removed),
-            (true, Some(service_state), _) => Self::Settled(service_state),
+    /// Derives the displayed state. `service_state` is set only if the daemon responds or was removed.
+    fn of(is_running: bool, service_state: Option<ServiceState>, was_started: bool) -> Self {
+        match (is_running, service_state, was_started) {
+            (_, Some(ServiceState::Removed), _) => Self::InCluster(ServiceState::Removed),
+            (true, Some(service_state), _) => Self::InCluster(service_state),
             (true, None, _) => Self::Starting,
             (false, _, true) => Self::Dead,
             (false, _, false) => Self::Stopped,
@@ -50,7 +50,7 @@ impl DaemonState {
 
     fn name(self) -> &'static str {
         match self {
-            Self::Settled(service_state) => service_state.name(),
+            Self::InCluster(service_state) => service_state.name(),
             Self::Starting => "starting",
             Self::Dead => "dead",
             Self::Stopped => "stopped",
@@ -64,10 +64,10 @@ impl Serialize for DaemonState {
     }
 }
 
-/// Shows each daemon.
+/// Prints the state of each daemon.
 pub(crate) async fn run(directory: &ClusterDirectory, json: bool) -> Result<ExitStatus, Failure> {
     let settings = directory.existing_settings()?;
-    let status = look(directory, &settings).await?;
+    let status = poll(directory, &settings).await?;
     if json {
         console::json(&status)?;
     } else {
@@ -76,20 +76,24 @@ pub(crate) async fn run(directory: &ClusterDirectory, json: bool) -> Result<Exit
     Ok(ExitStatus::Done)
 }
 
-async fn look(directory: &ClusterDirectory, settings: &DevSettings) -> Result<DevStatus, Failure> {
-    let seen = Observer::of(directory, settings).look().await;
+async fn poll(directory: &ClusterDirectory, settings: &DevSettings) -> Result<DevStatus, Failure> {
+    let snapshot = Observer::of(directory, settings).poll().await;
     let mut statuses = Vec::new();
     for daemon in daemons(directory, settings) {
-        statuses.push(look_at(directory, daemon, &seen).await?);
+        statuses.push(daemon_status(directory, daemon, &snapshot).await?);
     }
     Ok(DevStatus { daemons: statuses })
 }
 
-async fn look_at(directory: &ClusterDirectory, daemon: Daemon, seen: &Observation) -> Result<DaemonStatus, Failure> {
+async fn daemon_status(
+    directory: &ClusterDirectory,
+    daemon: Daemon,
+    snapshot: &ClusterSnapshot,
+) -> Result<DaemonStatus, Failure> {
     let process = daemon.process(directory)?;
-    let service_state = match seen.service_state(&daemon) {
+    let service_state = match snapshot.service_state(&daemon) {
         Some(ServiceState::Removed) => Some(ServiceState::Removed),
-        Some(service_state) if process.is_some() && answers(directory, &daemon).await => Some(service_state),
+        Some(service_state) if process.is_some() && is_serving(directory, &daemon).await => Some(service_state),
         _ => None,
     };
     let state = DaemonState::of(process.is_some(), service_state, daemon.was_started(directory));
@@ -124,7 +128,7 @@ mod tests {
         };
         let status = DevStatus {
             daemons: vec![
-                daemon("master-1", Some(12), "127.0.0.1:7001", DaemonState::Settled(ServiceState::Ready)),
+                daemon("master-1", Some(12), "127.0.0.1:7001", DaemonState::InCluster(ServiceState::Ready)),
                 daemon("node-1", None, "127.0.0.1:7011", DaemonState::Dead),
             ],
         };
@@ -139,7 +143,7 @@ mod tests {
     #[test]
     fn dead_daemon_differs_from_a_stopped_one() {
         let ready = Some(ServiceState::Ready);
-        assert_eq!(DaemonState::of(true, ready, true), DaemonState::Settled(ServiceState::Ready));
+        assert_eq!(DaemonState::of(true, ready, true), DaemonState::InCluster(ServiceState::Ready));
         assert_eq!(DaemonState::of(true, None, true), DaemonState::Starting);
         assert_eq!(DaemonState::of(false, None, true), DaemonState::Dead);
         assert_eq!(DaemonState::of(false, ready, false), DaemonState::Stopped);
@@ -147,8 +151,8 @@ mod tests {
 
     #[test]
     fn removed_daemon_is_neither_starting_nor_dead() {
-        for runs in [true, false] {
-            assert_eq!(DaemonState::of(runs, Some(ServiceState::Removed), true).name(), "removed");
+        for is_running in [true, false] {
+            assert_eq!(DaemonState::of(is_running, Some(ServiceState::Removed), true).name(), "removed");
         }
     }
 }

@@ -11,28 +11,28 @@ use super::process::Process;
 use super::settings::DevSettings;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// How long a master or node may take to stop in order.
-const DAEMON_PATIENCE: Duration = Duration::from_secs(15);
-/// How long a mount may take to finish what is being written.
-const MOUNT_PATIENCE: Duration = Duration::from_mins(1);
+/// Timeout for the graceful shutdown of a master or node.
+const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a mount to finish its pending writes and exit.
+const MOUNT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Stops the cluster, by way of the `cairn dev` that watches over it where there is one.
+/// Stops the cluster. If another `cairn dev` supervises the cluster, signals that process first and waits for it.
 pub(crate) async fn run(directory: &ClusterDirectory) -> Result<ExitStatus, Failure> {
     let settings: DevSettings = directory.existing_settings()?;
     if let Some(pid) = directory.lock_holder()? {
         let holder = Process::open(pid).map_err(DevFailure::process("find", "the other `cairn dev`"))?;
-        // Asked again with the process in hand: if it has let go, its number may mean another by now.
+        // Check the lock again after opening the pidfd: if the holder has exited, its pid may have been reused.
         if let Some(holder) = holder.filter(|_| directory.lock_holder().is_ok_and(|now| now == Some(pid))) {
             holder.signal(Signal::SIGTERM).map_err(DevFailure::process("stop", "the other `cairn dev`"))?;
-            holder.ended().await.map_err(DevFailure::process("wait for", "the other `cairn dev`"))?;
+            holder.wait_for_exit().await.map_err(DevFailure::process("wait for", "the other `cairn dev`"))?;
         }
     }
     let _lock = directory.lock()?;
     stop_all(directory, &daemons(directory, &settings)).await
 }
 
-/// Stops every daemon that runs: the mount first, so that it can finish; then the nodes, while there are
-/// masters to take leave of; then the masters.
+/// Stops all running daemons. The mount stops first, so that it can finish its writes. The nodes stop next, while they
+/// can still notify the masters.
 pub(crate) async fn stop_all(directory: &ClusterDirectory, daemons: &[Daemon]) -> Result<ExitStatus, Failure> {
     let mut killed = Vec::new();
     for kind in [DaemonKind::Mount, DaemonKind::Node, DaemonKind::Master] {
@@ -40,29 +40,29 @@ pub(crate) async fn stop_all(directory: &ClusterDirectory, daemons: &[Daemon]) -
         let stopped = try_join_all(of_kind.map(|daemon| stop(directory, daemon))).await?;
         killed.extend(stopped.into_iter().flatten());
     }
-    if killed.is_empty() { Ok(ExitStatus::Done) } else { Err(DevFailure::KilledAtStop(killed.join(", ")).into()) }
+    if killed.is_empty() { Ok(ExitStatus::Done) } else { Err(DevFailure::StopTimeout(killed.join(", ")).into()) }
 }
 
-/// Stops one daemon; answers its name if it had to be killed.
+/// Stops one daemon. Returns its name if it had to be killed.
 async fn stop(directory: &ClusterDirectory, daemon: &Daemon) -> Result<Option<String>, DevFailure> {
     let Some(process) = daemon.process(directory)? else {
-        daemon.forget(directory)?;
+        daemon.remove_pid_file(directory)?;
         return Ok(None);
     };
-    let patience = if daemon.kind == DaemonKind::Mount { MOUNT_PATIENCE } else { DAEMON_PATIENCE };
+    let time_limit = if daemon.kind == DaemonKind::Mount { MOUNT_STOP_TIMEOUT } else { DAEMON_STOP_TIMEOUT };
     let signal = |signal| process.signal(signal).map_err(DevFailure::process("stop", &daemon.name));
     signal(Signal::SIGTERM)?;
-    // One that is held by SIGSTOP hears of it only when it goes on.
+    // A process suspended by SIGSTOP handles SIGTERM only after it resumes.
     signal(Signal::SIGCONT)?;
     let wait_for = DevFailure::process("wait for", &daemon.name);
-    let killed = if let Ok(ended) = timeout(patience, process.ended()).await {
-        ended.map(|()| None)
+    let killed = if let Ok(wait_for_exit) = timeout(time_limit, process.wait_for_exit()).await {
+        wait_for_exit.map(|()| None)
     } else {
         signal(Signal::SIGKILL)?;
-        process.ended().await.map(|()| Some(daemon.name.clone()))
+        process.wait_for_exit().await.map(|()| Some(daemon.name.clone()))
     };
     let killed = killed.map_err(wait_for)?;
-    daemon.forget(directory)?;
+    daemon.remove_pid_file(directory)?;
     console::message(format_args!(" {:10} {}", daemon.name, if killed.is_some() { "killed" } else { "stopped" }));
     Ok(killed)
 }

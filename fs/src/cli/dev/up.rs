@@ -7,69 +7,69 @@ use cairn_proto::values;
 use clap::Args;
 use nix::sys::statvfs::statvfs;
 
-use super::board::Board;
 use super::daemon::{Daemon, DaemonKind, daemons};
 use super::directory::ClusterDirectory;
 use super::failure::DevFailure;
 use super::ports::{FIRST_BASE_PORT, PortReservation};
 use super::readiness::wait_ready;
 use super::settings::{DevSettings, OverwritePolicy, RequestedSettings};
-use super::supervision::Supervision;
+use super::startup_display::StartupDisplay;
+use super::supervisor::Supervisor;
 use super::{daemon_config, stop};
-use crate::cli::mount::is_dead;
+use crate::cli::mount::is_stale_mount;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::StopSignals;
 
-/// How long a start may take before it counts as failed.
-const START_PATIENCE: Duration = Duration::from_mins(1);
+/// Timeout for the daemons to become ready.
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Options of `cairn dev` itself.
+/// Options of `cairn dev` without a subcommand.
 #[derive(Debug, Args)]
 pub(crate) struct UpArguments {
     /// Number of masters [default: 3]
     #[arg(long, value_name = "COUNT")]
     masters: Option<u16>,
 
-    /// Number of storage nodes; may be raised later [default: 6, or what the layout needs]
+    /// Number of storage nodes; can be increased later [default: 6, or more if the layout needs more]
     #[arg(long, value_name = "COUNT")]
     nodes: Option<u16>,
 
-    /// Devices of each node: folders that it keeps chunks in; fixed by the first start [default: 1]
+    /// Number of devices (data directories) per node; fixed when the cluster is created [default: 1]
     #[arg(long, value_name = "COUNT")]
     devices: Option<u16>,
 
-    /// Data and code chunks of a blob, for the first start; later: cairn settings set [default: 4+2]
+    /// Initial number of data and code chunks; change it later with `cairn settings set` [default: 4+2]
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
 
-    /// Size of a cell, the unit of encoding and checksums; as --layout [default: 64KiB]
+    /// Initial cell size, the unit of encoding and checksums [default: 64KiB]
     #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     cell_size: Option<ByteSize>,
 
-    /// What becomes of a key that exists when a file is written under it; as --layout [default: replace]
+    /// Initial policy for writes to an existing key [default: replace]
     #[arg(long, value_enum, value_name = "POLICY", ignore_case = true)]
     overwrite: Option<OverwritePolicy>,
 
-    /// Masters listen from P+1 on, nodes from P+11 on [default: 7000, or the next hundred that is free]
+    /// Base port: masters listen from P+1, nodes from P+11 [default: 7000, or the next free range of 100 ports]
     #[arg(long, value_name = "P")]
     base_port: Option<u16>,
 
-    /// Encrypt connections, and ask clients for an access key; fixed by the first start
+    /// Encrypt connections and require an access key; fixed when the cluster is created
     #[arg(long)]
     secure: bool,
 
-    /// Mount the cluster there
+    /// Mount the cluster at this directory
     #[arg(long, value_name = "PATH")]
     mount: Option<PathBuf>,
 
-    /// Return when all is ready and leave the daemons running
+    /// Exit once the cluster is ready, and leave it running in the background
     #[arg(long)]
     daemon: bool,
 }
 
 impl UpArguments {
     fn requested(self) -> Result<RequestedSettings, Failure> {
-        let absolute = |path: PathBuf| std::path::absolute(&path).map_err(Failure::file("find", path));
+        let absolute = |path: PathBuf| std::path::absolute(&path).map_err(Failure::file("resolve", path));
         Ok(RequestedSettings {
             base_port: self.base_port,
             masters: self.masters,
@@ -84,20 +84,21 @@ impl UpArguments {
     }
 }
 
-/// Starts what does not run, waits until all is ready, and then stays (or not) until it is told to stop.
+/// Starts the daemons that are not running and waits until all are ready. Without `--daemon`, then supervises the
+/// cluster until a stop signal arrives.
 pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) -> Result<ExitStatus, Failure> {
-    let stays = !arguments.daemon;
+    let in_foreground = !arguments.daemon;
     let mut signals = StopSignals::listen()?;
     directory.settings()?;
     let _lock = directory.lock()?;
-    let (settings, ports) = settle(directory, arguments.requested()?)?;
+    let (settings, ports) = prepare_cluster(directory, arguments.requested()?)?;
     let daemons = daemons(directory, &settings);
-    let mut supervision = Supervision::new();
+    let mut supervisor = Supervisor::new();
     let started = async {
         configure(directory, &settings, &daemons)?;
-        let mut board = Board::new(&daemons);
-        let ready = start_all(directory, &settings, &daemons, &mut supervision, &mut board).await;
-        board.close();
+        let mut display = StartupDisplay::new(&daemons);
+        let ready = start_all(directory, &settings, &daemons, &mut supervisor, &mut display).await;
+        display.close();
         ready
     };
     tokio::select! {
@@ -113,17 +114,17 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
         }
     }
     drop(ports);
-    console::line(what_next(directory, &settings, stays, std::env::current_dir().ok().as_deref()))?;
-    if !stays {
+    console::line(startup_summary(directory, &settings, in_foreground, std::env::current_dir().ok().as_deref()))?;
+    if !in_foreground {
         return Ok(ExitStatus::Done);
     }
-    watch_over(&mut supervision, &mut signals, directory).await?;
+    supervise(&mut supervisor, &mut signals, directory).await?;
     signals.exit_at_next();
     stop::stop_all(directory, &daemons).await
 }
 
-/// Decides how the cluster is built, holds the ports of what is to start, and writes the decision down.
-fn settle(
+/// Resolves the cluster's settings, reserves the ports of the daemons to start, and saves the settings.
+fn prepare_cluster(
     directory: &ClusterDirectory,
     requested: RequestedSettings,
 ) -> Result<(DevSettings, PortReservation), Failure> {
@@ -131,23 +132,24 @@ fn settle(
         Some(existing) => {
             let settings = requested.apply(&existing).map_err(DevFailure::from)?;
             refuse_to_move_mount(directory, &existing, &settings)?;
-            let idle = idle_ports(directory, &settings)?;
-            (settings, PortReservation::hold_again(idle).map_err(DevFailure::from)?)
+            let idle = stopped_daemon_ports(directory, &settings)?;
+            (settings, PortReservation::reserve_again(idle).map_err(DevFailure::from)?)
         }
-        None => hold_new_ports(&requested)?,
+        None => reserve_new_ports(&requested)?,
     };
     directory.create()?;
     if settings.secure && !directory.credentials().authority().exists() {
         directory.credentials().create()?;
     }
     if let Some(mount) = &settings.mount {
-        make_folder(mount)?;
+        create_mount_point(mount)?;
     }
     directory.save(&settings)?;
     Ok((settings, ports))
 }
 
-/// A mount that runs is known by its path; at another path it would be nobody's.
+/// Fails if the mount point changes while the mount is running. The mount's process is identified by its path, so it
+/// could no longer be found.
 fn refuse_to_move_mount(
     directory: &ClusterDirectory,
     existing: &DevSettings,
@@ -155,26 +157,26 @@ fn refuse_to_move_mount(
 ) -> Result<(), DevFailure> {
     let (Some(now), Some(then)) = (&settings.mount, &existing.mount) else { return Ok(()) };
     let mount = daemons(directory, existing).into_iter().find(|daemon| daemon.kind == DaemonKind::Mount);
-    let runs = mount.map(|mount| mount.process(directory)).transpose()?.flatten().is_some();
-    if now != then && runs { Err(DevFailure::MountRuns(then.clone())) } else { Ok(()) }
+    let is_running = mount.map(|mount| mount.process(directory)).transpose()?.flatten().is_some();
+    if now != then && is_running { Err(DevFailure::MountedElsewhere(then.clone())) } else { Ok(()) }
 }
 
-/// Makes the folder to mount at. One that a dead mount hides is there.
-fn make_folder(path: &Path) -> Result<(), DevFailure> {
+/// Creates the mount point. Succeeds if a stale mount covers the directory.
+fn create_mount_point(path: &Path) -> Result<(), DevFailure> {
     match std::fs::create_dir_all(path) {
-        Err(_) if is_dead(path) => Ok(()),
+        Err(_) if is_stale_mount(path) => Ok(()),
         made => made.map_err(DevFailure::file("create", path)),
     }
 }
 
-fn hold_new_ports(requested: &RequestedSettings) -> Result<(DevSettings, PortReservation), DevFailure> {
+fn reserve_new_ports(requested: &RequestedSettings) -> Result<(DevSettings, PortReservation), DevFailure> {
     let draft = requested.clone().create(FIRST_BASE_PORT)?;
     let at = |base_port| {
         let settings = DevSettings { base_port, ..draft.clone() };
         all_ports(&settings).into_iter().chain(http_ports(&settings)).collect::<Vec<_>>()
     };
     let (base_port, ports) = match requested.base_port {
-        Some(base_port) => (base_port, PortReservation::hold_again(at(base_port))?),
+        Some(base_port) => (base_port, PortReservation::reserve_again(at(base_port))?),
         None => PortReservation::find(at)?,
     };
     Ok((DevSettings { base_port, ..draft }, ports))
@@ -185,13 +187,13 @@ fn all_ports(settings: &DevSettings) -> Vec<u16> {
     masters.chain((1..=settings.nodes).map(|number| settings.node_port(number))).collect()
 }
 
-/// Ports of their own that masters and the mount serve HTTP at.
+/// Returns the dedicated HTTP ports of the masters and the mount.
 fn http_ports(settings: &DevSettings) -> impl Iterator<Item = u16> {
     (1..=settings.masters).map(|number| settings.master_http_port(number)).chain([settings.mount_http_port()])
 }
 
-/// Ports of the daemons that do not run.
-fn idle_ports(directory: &ClusterDirectory, settings: &DevSettings) -> Result<Vec<u16>, DevFailure> {
+/// Returns the ports of the daemons that are not running.
+fn stopped_daemon_ports(directory: &ClusterDirectory, settings: &DevSettings) -> Result<Vec<u16>, DevFailure> {
     let mut idle = Vec::new();
     for (daemon, port) in daemons(directory, settings).iter().zip(all_ports(settings)) {
         if daemon.process(directory)?.is_none() {
@@ -203,57 +205,58 @@ fn idle_ports(directory: &ClusterDirectory, settings: &DevSettings) -> Result<Ve
 
 fn configure(directory: &ClusterDirectory, settings: &DevSettings, daemons: &[Daemon]) -> Result<(), DevFailure> {
     let root = directory.root();
-    let disk = statvfs(root).map_err(|errno| DevFailure::file("measure", root)(errno.into()))?;
+    let disk = statvfs(root).map_err(|errno| DevFailure::file("get the free space of", root)(errno.into()))?;
     let free_bytes = disk.blocks_available() * disk.fragment_size();
     let limit_bytes = daemon_config::node_limit_bytes(free_bytes, directory.data_bytes()?, settings.nodes);
     daemon_config::write(directory, settings, daemons, limit_bytes)
 }
 
-/// The mount comes last: a script that waits for the mount point writes to it at once, and needs the nodes.
+/// Starts all daemons. The mount starts last, because scripts write as soon as the mount appears, which needs the
+/// nodes.
 async fn start_all(
     directory: &ClusterDirectory,
     settings: &DevSettings,
     daemons: &[Daemon],
-    supervision: &mut Supervision,
-    board: &mut Board,
+    supervisor: &mut Supervisor,
+    display: &mut StartupDisplay,
 ) -> Result<(), DevFailure> {
     let (servers, mount) = daemons.split_at(daemons.partition_point(|daemon| daemon.kind != DaemonKind::Mount));
-    start_missing(directory, servers, supervision)?;
-    wait_ready(directory, settings, servers, supervision, board, START_PATIENCE).await?;
-    start_missing(directory, mount, supervision)?;
-    wait_ready(directory, settings, daemons, supervision, board, START_PATIENCE).await
+    start_missing(directory, servers, supervisor)?;
+    wait_ready(directory, settings, servers, supervisor, display, START_TIMEOUT).await?;
+    start_missing(directory, mount, supervisor)?;
+    wait_ready(directory, settings, daemons, supervisor, display, START_TIMEOUT).await
 }
 
 fn start_missing(
     directory: &ClusterDirectory,
     daemons: &[Daemon],
-    supervision: &mut Supervision,
+    supervisor: &mut Supervisor,
 ) -> Result<(), DevFailure> {
     for daemon in daemons {
         match daemon.process(directory)? {
             Some(process) => {
-                daemon.forget_life(directory)?;
-                supervision.watch_other(daemon, process);
+                daemon.remove_boot_file(directory)?;
+                supervisor.watch_existing(daemon, process);
             }
-            None => supervision.watch_child(daemon, daemon.spawn(directory)?),
+            None => supervisor.watch_child(daemon, daemon.spawn(directory)?),
         }
     }
     Ok(())
 }
 
-/// Tells of every daemon that ends, until a signal asks to stop all.
-async fn watch_over(
-    supervision: &mut Supervision,
+/// Reports each daemon that exits, until a stop signal arrives.
+async fn supervise(
+    supervisor: &mut Supervisor,
     signals: &mut StopSignals,
     directory: &ClusterDirectory,
 ) -> Result<(), Failure> {
     loop {
         tokio::select! {
             () = signals.next() => return Ok(()),
-            end = supervision.next_end() => {
+            end = supervisor.next_exit() => {
                 let end = end?;
                 console::message(format_args!(
-                    " {:10} ended ({}); start it again: cairn dev start {}{}",
+                    " {:10} exited ({}); restart it with: cairn dev start {}{}",
                     end.name, end.how(), dir_option(directory, std::env::current_dir().ok().as_deref()), end.name,
                 ));
             }
@@ -261,7 +264,7 @@ async fn watch_over(
     }
 }
 
-/// `--dir DIR `, where commands run in `here` would not find the cluster without.
+/// Returns `--dir DIR `, or an empty string if the cluster is in the default directory relative to `here`.
 fn dir_option(directory: &ClusterDirectory, here: Option<&Path>) -> String {
     match here {
         Some(here) if directory.root() == here.join("cairn-dev") => String::new(),
@@ -269,8 +272,13 @@ fn dir_option(directory: &ClusterDirectory, here: Option<&Path>) -> String {
     }
 }
 
-/// The lines under the board: what can be tried now.
-fn what_next(directory: &ClusterDirectory, settings: &DevSettings, stays: bool, here: Option<&Path>) -> String {
+/// Returns the summary printed after startup: the cluster's addresses and commands to try.
+fn startup_summary(
+    directory: &ClusterDirectory,
+    settings: &DevSettings,
+    in_foreground: bool,
+    here: Option<&Path>,
+) -> String {
     let dir = dir_option(directory, here);
     let masters = settings.master_addresses().join(",");
     let mut lines = vec![String::new()];
@@ -280,7 +288,7 @@ fn what_next(directory: &ClusterDirectory, settings: &DevSettings, stays: bool, 
     lines.push(format!(" Masters    {masters}"));
     lines.push(format!(" Status     http://127.0.0.1:{}", settings.master_http_port(1)));
     if !dir.is_empty() {
-        lines.push(format!(" Tell it    export CAIRN_MASTERS={masters}"));
+        lines.push(format!(" Connect    export CAIRN_MASTERS={masters}"));
         if settings.secure {
             let key = directory.credentials().administrator();
             lines.push(format!("            export CAIRN_ACCESS_KEY_FILE={}", key.display()));
@@ -290,17 +298,20 @@ fn what_next(directory: &ClusterDirectory, settings: &DevSettings, stays: bool, 
         Some(mount) => format!(" Try        cp photo.jpg {}/ && cairn stat photo.jpg", mount.display()),
         None => " Try        cairn put photo.jpg && cairn stat photo.jpg".to_owned(),
     });
-    lines.push(format!("            cairn dev kill {dir}node-3      # reads keep working; look at `cairn status`"));
+    lines.push(format!("            cairn dev kill {dir}node-3      # reads keep working; see `cairn status`"));
     lines.push(format!("            cairn dev start {dir}node-3"));
-    let stop =
-        if stays { "Ctrl-C stops everything".to_owned() } else { format!("cairn dev stop {dir}stops everything") };
+    let stop = if in_foreground {
+        "Ctrl-C stops everything".to_owned()
+    } else {
+        format!("cairn dev stop {dir}stops everything")
+    };
     lines.push(format!(" {stop}; data stays in {}", directory.root().display()));
     lines.join("\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{all_ports, dir_option, http_ports, what_next};
+    use super::{all_ports, dir_option, http_ports, startup_summary};
     use crate::cli::dev::daemon::daemons;
     use crate::cli::dev::directory::ClusterDirectory;
     use crate::cli::dev::settings::RequestedSettings;
@@ -319,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_cluster_has_room_for_http_within_its_ports() {
+    fn largest_cluster_fits_its_port_range() {
         let request = RequestedSettings { masters: Some(9), nodes: Some(80), ..RequestedSettings::default() };
         let settings = request.create(7100).unwrap();
         let ports: BTreeSet<u16> = all_ports(&settings).into_iter().chain(http_ports(&settings)).collect();
@@ -339,9 +350,11 @@ mod tests {
         let directory = ClusterDirectory::at(Path::new("/srv/cairn-dev")).unwrap();
         let mut settings = RequestedSettings::default().create(7000).unwrap();
         let here = Some(Path::new("/srv"));
-        assert!(what_next(&directory, &settings, true, here).contains("cairn put photo.jpg && cairn stat photo.jpg"));
+        assert!(
+            startup_summary(&directory, &settings, true, here).contains("cairn put photo.jpg && cairn stat photo.jpg")
+        );
         settings.mount = Some("/mnt/blobs".into());
-        let text = what_next(&directory, &settings, false, here);
+        let text = startup_summary(&directory, &settings, false, here);
         assert!(text.contains(" Mounted    /mnt/blobs\n") && text.contains("cp photo.jpg /mnt/blobs/"), "{text}");
         assert!(text.contains("cairn dev stop stops everything; data stays in /srv/cairn-dev"), "{text}");
     }

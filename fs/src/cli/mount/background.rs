@@ -7,19 +7,19 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::failure::MountFailure;
-use super::mount_helper::command_line;
+use super::mount_helper::translate_mount_arguments;
 use crate::cli::service::{log_tail, open_log};
 
-/// What the line begins with that says a mount is ready.
-pub(crate) const MOUNTED_AT: &str = "mounted at ";
+/// Prefix of the line that a mount prints when it is ready.
+pub(crate) const READY_PREFIX: &str = "mounted at ";
 
-/// Runs this same command line once more without `--daemon`, as a process that stays; returns when it says
-/// that it is mounted, or has failed. Its standard output is the pipe by which it says so.
+/// Re-runs the current command line without `--daemon` as a background process. Returns when that process reports on
+/// its standard output that it has mounted, or when it exits.
 pub(crate) async fn start(log: &Path) -> Result<(), MountFailure> {
     let (log_file, log_start) = open_log(log).map_err(MountFailure::file("open", log))?;
     let mut child = spawn(log_file).map_err(MountFailure::Start)?;
-    let said = child.stdout.take().expect("it was asked for");
-    if says_mounted(said).await.map_err(MountFailure::Start)? {
+    let stdout = child.stdout.take().expect("standard output is piped");
+    if read_ready_line(stdout).await.map_err(MountFailure::Start)? {
         return Ok(());
     }
     let status = child.wait().await.map_err(MountFailure::Start)?;
@@ -28,7 +28,7 @@ pub(crate) async fn start(log: &Path) -> Result<(), MountFailure> {
 
 fn spawn(log: File) -> std::io::Result<Child> {
     Command::new(std::env::current_exe()?)
-        .args(in_foreground(command_line(std::env::args_os()).into_iter().skip(1)))
+        .args(strip_daemon_flag(translate_mount_arguments(std::env::args_os()).into_iter().skip(1)))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(log)
@@ -36,17 +36,17 @@ fn spawn(log: File) -> std::io::Result<Child> {
         .spawn()
 }
 
-fn in_foreground(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+fn strip_daemon_flag(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     arguments.filter(|argument| argument != "--daemon").collect()
 }
 
-async fn says_mounted(out: ChildStdout) -> std::io::Result<bool> {
+async fn read_ready_line(out: ChildStdout) -> std::io::Result<bool> {
     let mut line = String::new();
     BufReader::new(out).read_line(&mut line).await?;
-    Ok(line.starts_with(MOUNTED_AT))
+    Ok(line.starts_with(READY_PREFIX))
 }
 
-/// Where the log of a mount goes when nothing else is said: the user's folder for state.
+/// Returns the default log file of a mount, in the user's XDG state directory.
 pub(crate) fn default_log(mount_point: &Path, variable: impl Fn(&str) -> Option<PathBuf>) -> PathBuf {
     let state = variable("XDG_STATE_HOME").or_else(|| variable("HOME").map(|home| home.join(".local/state")));
     let name = mount_point.to_string_lossy().trim_start_matches('/').replace('/', "-");
@@ -55,14 +55,14 @@ pub(crate) fn default_log(mount_point: &Path, variable: impl Fn(&str) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::{default_log, in_foreground};
+    use super::{default_log, strip_daemon_flag};
     use std::ffi::OsString;
     use std::path::{Path, PathBuf};
 
     #[test]
     fn background_process_gets_all_arguments_but_daemon() {
         let arguments = ["mount", "/mnt", "--daemon", "-o", "allow_other"].map(OsString::from);
-        assert_eq!(in_foreground(arguments.into_iter()), ["mount", "/mnt", "-o", "allow_other"]);
+        assert_eq!(strip_daemon_flag(arguments.into_iter()), ["mount", "/mnt", "-o", "allow_other"]);
     }
 
     #[test]

@@ -10,51 +10,52 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-/// The one thing that can be asked of a mount.
-const UMOUNT: &str = "umount";
-/// Said by who waits for the place of a mount that ends: no request, so the connection just ends.
-const WAITING: &str = "waiting";
-/// How long a mount may take to let go of its place.
-const LET_GO_LIMIT: Duration = Duration::from_secs(10);
-/// Longest line that is read from the other side. An outcome may name some three thousand losses.
+/// The unmount request, which is the only request on the control socket.
+const UMOUNT_REQUEST: &str = "umount";
+/// Message from a process that waits to claim the mount point. It is not a request, so the mount closes the connection.
+const WAITING_MESSAGE: &str = "waiting";
+/// Timeout for a previous mount to release its control socket.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum length of a line on the control socket. An outcome can list about 3,000 lost files.
 const LINE_LIMIT_BYTES: u64 = 16 << 20;
 
-/// Where a running mount can be told to end, and says how that went. The socket has no file: its name is
-/// taken while the process lives, and only its owner and root are heard.
+/// The socket on which a mount accepts unmount requests from its owner or root. It is an abstract Unix socket, so its
+/// name is released when the process exits.
 #[derive(Debug)]
 pub(crate) struct ControlSocket {
     listener: UnixListener,
 }
 
-/// Somebody who asked a mount to end and waits for the outcome.
+/// An accepted unmount request whose sender waits for the outcome.
 #[derive(Debug)]
 pub(crate) struct UmountRequest {
     stream: UnixStream,
 }
 
-/// How the end of a mount went.
+/// The result of an unmount.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct UmountOutcome {
-    /// Files that were still being written and were committed as they were.
+    /// Number of files that were still open for writing and were committed with their current contents.
     pub(crate) committed: usize,
-    /// What could not be committed or ended, a line each.
+    /// One message for each file that could not be stored.
     pub(crate) failures: Vec<String>,
-    /// Programs still have files open: these are stored when they are closed, or after this time.
+    /// Set if applications still have files open: the timeout in seconds after which those files are committed even if
+    /// not closed.
     #[serde(default)]
     pub(crate) users_limit_s: Option<u64>,
 }
 
 impl ControlSocket {
-    /// Takes the name that belongs to the mount point.
+    /// Binds the control socket for a mount point. Fails with `AddrInUse` if another process has bound it.
     pub(crate) fn bind(mount_point: &Path) -> io::Result<Self> {
         let listener = BlockingListener::bind_addr(&address(mount_point)?)?;
         listener.set_nonblocking(true)?;
         Ok(Self { listener: UnixListener::from_std(listener)? })
     }
 
-    /// Waits until somebody who may asks the mount to end; `None` if somebody comes and the mount is not there any
-    /// more.
-    pub(crate) async fn umount_request(&self, is_there: impl Fn() -> bool) -> io::Result<Option<UmountRequest>> {
+    /// Waits for an authorized unmount request. Returns `None` if a peer connects and the file system is no longer
+    /// mounted.
+    pub(crate) async fn accept_umount_request(&self, is_there: impl Fn() -> bool) -> io::Result<Option<UmountRequest>> {
         loop {
             let (stream, _) = self.listener.accept().await?;
             if !is_there() {
@@ -68,8 +69,8 @@ impl ControlSocket {
 }
 
 impl UmountRequest {
-    /// What came in, if it is a request and its sender may make it. A caller who sends something else, or
-    /// hangs up, changes nothing.
+    /// Reads an unmount request. Returns `None` if the peer is neither the owner nor root, sends anything else, or
+    /// disconnects.
     async fn read(stream: UnixStream) -> Option<Self> {
         let sender = stream.peer_cred().ok()?.uid();
         if sender != 0 && sender != geteuid().as_raw() {
@@ -77,18 +78,19 @@ impl UmountRequest {
         }
         let mut lines = BufReader::new(stream);
         let line = read_line(&mut lines).await.ok()?;
-        (line == UMOUNT).then(|| Self { stream: lines.into_inner() })
+        (line == UMOUNT_REQUEST).then(|| Self { stream: lines.into_inner() })
     }
 
-    /// Tells the outcome. Whoever asked may have gone; the mount has ended all the same.
-    pub(crate) async fn answer(mut self, outcome: &UmountOutcome) -> io::Result<()> {
-        let text = serde_json::to_string(outcome).expect("lines of text are always JSON");
+    /// Sends the outcome to the requester. Fails if the requester has disconnected, which does not affect the unmount.
+    pub(crate) async fn respond(mut self, outcome: &UmountOutcome) -> io::Result<()> {
+        let text = serde_json::to_string(outcome).expect("the outcome is serializable as JSON");
         self.stream.write_all(format!("{text}\n").as_bytes()).await
     }
 }
 
-/// Asks the process that has the mount to end it, and waits for the outcome; `None` where there is none.
-pub(crate) async fn ask_to_umount(mount_point: &Path) -> io::Result<Option<UmountOutcome>> {
+/// Sends an unmount request to the mount's process and waits for the outcome. Returns `None` if no process is
+/// listening.
+pub(crate) async fn request_umount(mount_point: &Path) -> io::Result<Option<UmountOutcome>> {
     let stream = match BlockingStream::connect_addr(&address(mount_point)?) {
         Ok(stream) => stream,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),
@@ -96,23 +98,24 @@ pub(crate) async fn ask_to_umount(mount_point: &Path) -> io::Result<Option<Umoun
     };
     stream.set_nonblocking(true)?;
     let mut stream = BufReader::new(UnixStream::from_std(stream)?);
-    stream.get_mut().write_all(format!("{UMOUNT}\n").as_bytes()).await?;
+    stream.get_mut().write_all(format!("{UMOUNT_REQUEST}\n").as_bytes()).await?;
     let line = read_line(&mut stream).await?;
     serde_json::from_str(&line).map(Some).map_err(io::Error::other)
 }
 
-/// Waits until the process that had the mount lets go of its place, or says by hanging up that it will not.
-pub(crate) async fn let_go(mount_point: &Path) {
+/// Waits until the previous mount's process closes the connection, for at most [`RELEASE_TIMEOUT`]. The process then
+/// has either released the control socket or is keeping it.
+pub(crate) async fn wait_for_release(mount_point: &Path) {
     let gone = async {
         let stream = BlockingStream::connect_addr(&address(mount_point)?)?;
         stream.set_nonblocking(true)?;
         let mut stream = UnixStream::from_std(stream)?;
-        stream.write_all(format!("{WAITING}\n").as_bytes()).await?;
+        stream.write_all(format!("{WAITING_MESSAGE}\n").as_bytes()).await?;
         stream.read_u8().await
     };
-    // An answer never comes: whatever ends the wait, the place is looked at again.
-    if let Ok(Err(end)) = timeout(LET_GO_LIMIT, gone).await {
-        tracing::debug!(%end, "the process of an earlier mount has hung up");
+    // The peer never responds. However the wait ends, the caller tries to bind again.
+    if let Ok(Err(end)) = timeout(RELEASE_TIMEOUT, gone).await {
+        tracing::debug!(%end, "the previous mount's process closed the control connection");
     }
 }
 
@@ -125,7 +128,8 @@ async fn read_line(lines: &mut BufReader<UnixStream>) -> io::Result<String> {
     }
 }
 
-/// An abstract address: the path itself may be longer than an address can be.
+/// Returns the control socket's abstract address. The mount point is hashed, because it may exceed the address length
+/// limit.
 fn address(mount_point: &Path) -> io::Result<SocketAddr> {
     let digest = blake3::hash(mount_point.as_os_str().as_encoded_bytes());
     SocketAddr::from_abstract_name(format!("cairn/mount/{}", digest.to_hex()))
@@ -133,12 +137,12 @@ fn address(mount_point: &Path) -> io::Result<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ControlSocket, UmountOutcome, address, ask_to_umount, let_go};
+    use super::{ControlSocket, UmountOutcome, address, request_umount, wait_for_release};
     use std::io::Write;
     use std::os::unix::net::UnixStream;
     use std::path::{Path, PathBuf};
 
-    /// A path that no other test or process uses.
+    /// Returns a path that no other test or process uses.
     fn mount_point(name: &str) -> PathBuf {
         Path::new("/test").join(std::process::id().to_string()).join(name)
     }
@@ -148,8 +152,9 @@ mod tests {
         let path = mount_point("asked");
         let socket = ControlSocket::bind(&path).unwrap();
         let outcome = UmountOutcome { committed: 2, failures: vec!["a: full".to_owned()], users_limit_s: Some(5) };
-        let answer = async { socket.umount_request(|| true).await.unwrap().unwrap().answer(&outcome).await.unwrap() };
-        let (answer, ()) = tokio::join!(ask_to_umount(&path), answer);
+        let answer =
+            async { socket.accept_umount_request(|| true).await.unwrap().unwrap().respond(&outcome).await.unwrap() };
+        let (answer, ()) = tokio::join!(request_umount(&path), answer);
         assert_eq!(answer.unwrap(), Some(outcome));
     }
 
@@ -160,14 +165,15 @@ mod tests {
         drop(UnixStream::connect_addr(&address(&path).unwrap()).unwrap());
         UnixStream::connect_addr(&address(&path).unwrap()).unwrap().write_all(b"\xff\xfe\n").unwrap();
         let outcome = UmountOutcome::default();
-        let answer = async { socket.umount_request(|| true).await.unwrap().unwrap().answer(&outcome).await.unwrap() };
-        let (answer, ()) = tokio::join!(ask_to_umount(&path), answer);
+        let answer =
+            async { socket.accept_umount_request(|| true).await.unwrap().unwrap().respond(&outcome).await.unwrap() };
+        let (answer, ()) = tokio::join!(request_umount(&path), answer);
         assert_eq!(answer.unwrap(), Some(outcome));
     }
 
     #[tokio::test]
-    async fn umount_without_a_mount_finds_nobody() {
-        assert_eq!(ask_to_umount(&mount_point("gone")).await.unwrap(), None);
+    async fn umount_request_without_a_mount_returns_none() {
+        assert_eq!(request_umount(&mount_point("gone")).await.unwrap(), None);
     }
 
     #[tokio::test]
@@ -178,11 +184,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ended_mount_releases_its_place_on_request() {
+    async fn unmounted_mount_releases_control_socket() {
         let path = mount_point("wanted");
         let socket = ControlSocket::bind(&path).unwrap();
-        let yields = async move { assert!(socket.umount_request(|| false).await.unwrap().is_none()) };
-        tokio::join!(let_go(&path), yields);
+        let yields = async move { assert!(socket.accept_umount_request(|| false).await.unwrap().is_none()) };
+        tokio::join!(wait_for_release(&path), yields);
         ControlSocket::bind(&path).unwrap();
     }
 
@@ -190,8 +196,8 @@ mod tests {
     async fn mount_that_dies_during_umount_is_a_failure() {
         let path = mount_point("dies");
         let socket = ControlSocket::bind(&path).unwrap();
-        let die = async { drop(socket.umount_request(|| true).await.unwrap().unwrap()) };
-        let (answer, ()) = tokio::join!(ask_to_umount(&path), die);
+        let die = async { drop(socket.accept_umount_request(|| true).await.unwrap().unwrap()) };
+        let (answer, ()) = tokio::join!(request_umount(&path), die);
         assert!(answer.is_err());
     }
 }

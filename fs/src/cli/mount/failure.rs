@@ -4,83 +4,75 @@ use std::path::PathBuf;
 use crate::cli::output::ExitStatus;
 use crate::fuse::MountError;
 
-/// Why something could not be mounted or unmounted.
+/// An error in mounting or unmounting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MountFailure {
-    /// A file or folder could not be used.
+    /// An operation on a file or directory failed.
     #[error("cannot {action} {}: {source}", .path.display())]
-    File {
-        /// What was tried.
-        action: &'static str,
-        /// On which file.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
+    File { action: &'static str, path: PathBuf, source: io::Error },
     /// The mount table could not be read.
     #[error("cannot read the mount table: {0}")]
-    Table(io::Error),
-    /// The kernel refused.
+    MountTable(io::Error),
+    /// The kernel refused to mount or unmount.
     #[error(transparent)]
     Kernel(#[from] MountError),
-    /// It is mounted there.
-    #[error("Cairn is mounted at {} already", .0.display())]
-    Mounted(PathBuf),
-    /// Nothing of ours is mounted there.
-    #[error("no mount of Cairn at {}", .0.display())]
+    /// Cairn is already mounted at the path.
+    #[error("Cairn is already mounted at {}", .0.display())]
+    AlreadyMounted(PathBuf),
+    /// The path is not a Cairn mount.
+    #[error("Cairn is not mounted at {}", .0.display())]
     NotMounted(PathBuf),
-    /// Its process lives and cannot be asked from here.
-    #[error("the mount at {} belongs to a process that does not answer here", .0.display())]
-    Elsewhere(PathBuf),
-    /// The process that was to stay could not be started.
+    /// The mount's process is alive, but its control socket is not reachable from this namespace.
+    #[error("cannot reach the process that serves the mount at {}", .0.display())]
+    ProcessUnreachable(PathBuf),
+    /// The background process or the control socket could not be set up.
     #[error("cannot start the mount: {0}")]
     Start(io::Error),
-    /// The process that was to stay has ended.
-    #[error("the mount ended before it was ready; the end of {}:\n{tail}", .log.display())]
+    /// The background process exited before the mount was ready.
+    #[error("the mount exited before it was ready; last lines of {}:\n{tail}", .log.display())]
     Background {
-        /// Its exit code; a signal leaves none.
+        /// The exit code, or `None` if a signal killed the process.
         exit_code: Option<i32>,
-        /// Its log.
         log: PathBuf,
-        /// Last lines of it.
+        /// The last lines of the log.
         tail: String,
     },
-    /// The other side broke off.
-    #[error("the mount ended without saying how: {0}")]
-    BrokenOff(io::Error),
-    /// It ended, and not everything is stored.
-    #[error("unmounted, but not everything is stored: {}", .0.join("; "))]
-    Unfinished(Vec<String>),
+    /// The control connection failed before the unmount result arrived.
+    #[error("lost the connection to the mount process, so the outcome is unknown: {0}")]
+    ConnectionLost(io::Error),
+    /// The unmount succeeded, but some files could not be stored.
+    #[error("unmounted, but some data was not stored: {}", .0.join("; "))]
+    DataNotStored(Vec<String>),
 }
 
 impl MountFailure {
-    /// The number that programs see.
+    /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
         match self {
-            Self::Mounted(_) => ExitStatus::Exists,
+            Self::AlreadyMounted(_) => ExitStatus::Exists,
             Self::NotMounted(_) => ExitStatus::NotFound,
             Self::Background { exit_code: Some(code), .. } => ExitStatus::from_code(*code),
             Self::File { .. }
-            | Self::Table(_)
+            | Self::MountTable(_)
             | Self::Kernel(_)
-            | Self::Elsewhere(_)
+            | Self::ProcessUnreachable(_)
             | Self::Start(_)
             | Self::Background { exit_code: None, .. }
-            | Self::BrokenOff(_)
-            | Self::Unfinished(_) => ExitStatus::Failed,
+            | Self::ConnectionLost(_)
+            | Self::DataNotStored(_) => ExitStatus::Failed,
         }
     }
 
-    /// What to try next, where that helps.
+    /// Returns a suggested next step for the user, if there is one.
     pub(crate) fn next_step(&self) -> Option<&'static str> {
         match self {
-            Self::Mounted(_) => Some("cairn umount PATH ends it"),
-            Self::Elsewhere(_) => Some("umount PATH, in the namespace of that process"),
+            Self::AlreadyMounted(_) => Some("unmount it with: cairn umount PATH"),
+            Self::ProcessUnreachable(_) => Some("run umount PATH in the namespace of that process"),
             _ => None,
         }
     }
 
-    /// For `map_err` on files and folders.
+    /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { action, path, source }

@@ -19,25 +19,26 @@ use crate::cli::output::{ExitStatus, Failure};
 use crate::cli::service::StopSignals;
 use crate::client::Client;
 
-/// This program, even if another version lies at its path by now.
+/// Path of the running executable. It stays valid if an upgrade replaces the binary.
 const PROGRAM: &str = "/proc/self/exe";
-/// Says that the thread that started the guard has ended.
-const PARENT_ENDED: Signal = Signal::SIGUSR1;
-/// How long the guard tries to close the session while no master responds at all. Stopping a service waits for it.
-const UNANSWERED_LIMIT: Duration = Duration::from_secs(5);
+/// The signal that the guard receives when the thread that spawned it exits.
+const PARENT_DEATH_SIGNAL: Signal = Signal::SIGUSR1;
+/// Timeout for closing the session if no master responds. It is short, because stopping the service waits for the
+/// guard.
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `cairn mount-guard`: waits for the end of the process that serves a mount, and then has the kernel end the connection.
+/// Arguments of `cairn mount-guard`, which waits for a mount's process to exit and then aborts its FUSE connection.
 ///
-/// The kernel does so by itself once the last thread of that process is gone. But a thread that tells it to forget a
-/// name waits for the lock of the directory, which a program holds that waits for an answer of the same process. After a
-/// `kill -9` both would wait for ever, and the dead process would keep its files open.
+/// The kernel aborts the connection itself once the last thread of that process is gone. But a thread that invalidates
+/// a directory entry waits for the directory's lock, which an application may hold while it waits for a response from
+/// the same process. After `kill -9` the two would deadlock, and the dead process would keep its files open.
 ///
-/// The guard then closes the client session of a mount that died. The masters cannot distinguish a dead mount from a paused
-/// one, and would keep its uncommitted chunks and reserved names for `open_file_timeout`. The mount writes the number of
-/// each session to the guard's standard input, and an empty line when it ends in order.
+/// The guard then closes the client session of a mount that died. The masters cannot distinguish a dead mount from a
+/// paused one, and would keep its uncommitted chunks and reserved names for `open_file_timeout`. The mount writes each
+/// session id to the guard's standard input, and an empty line on a clean shutdown.
 #[derive(Debug, Args)]
 pub(crate) struct MountGuardArguments {
-    /// The process that serves the mount
+    /// Pid of the process that serves the mount
     pid: i32,
 
     #[command(flatten)]
@@ -52,11 +53,11 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// Reports that the mount has closed its session itself.
+    /// Notifies the guard that the mount has closed its own session.
     pub(super) fn release(mut self) {
         self.reporter.abort();
         if let Err(error) = self.pipe.write_all(b"\n") {
-            tracing::debug!(%error, "the guard has already ended");
+            tracing::debug!(%error, "the mount guard has already exited");
         }
     }
 }
@@ -66,19 +67,19 @@ async fn report_sessions(mut pipe: PipeWriter, mut sessions: watch::Receiver<Opt
     while sessions.changed().await.is_ok() {
         let Some(session) = *sessions.borrow_and_update() else { continue };
         if let Err(error) = pipe.write_all(format!("{}\n", session.0).as_bytes()) {
-            tracing::warn!(%error, "the guard has ended; if this process is killed, its session is left to time out");
+            tracing::warn!(%error, "the mount guard exited; if this process is killed, its session must time out");
             return;
         }
     }
 }
 
-/// Reads standard input to its end, which comes only when the mount's process is gone. Returns the session left open.
+/// Reads standard input until EOF, which arrives when the mount's process exits. Returns the session left open, if any.
 fn read_last_session() -> io::Result<Option<SessionId>> {
     io::stdin().lines().try_fold(None, |_, line| Ok(line?.parse().ok().map(SessionId)))
 }
 
-/// Starts the guard of this process, with the file by which the kernel ends the connection. To be called from a thread
-/// that lasts as long as the mount.
+/// Spawns the guard for this process. `abort` is the FUSE connection's abort file. Must be called from a thread that
+/// lives as long as the mount.
 pub(super) fn start(
     abort: Option<File>,
     cluster: &[OsString],
@@ -93,37 +94,37 @@ pub(super) fn start(
         .current_dir("/")
         .stdin(input)
         .stdout(abort.map_or_else(Stdio::null, Stdio::from))
-        // Control-C is for the mount. The guard ends with it.
+        // Use a separate process group, so that Ctrl-C reaches only the mount. The guard exits after the mount.
         .process_group(0)
         .spawn()?;
-    tracing::debug!(guard = guard.id(), "the connection ends with this process");
+    tracing::debug!(guard = guard.id(), "started the mount guard");
     Ok(Guard { pipe, reporter })
 }
 
 impl MountGuardArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        // A service is stopped by a signal to each of its processes. This one has to be the last.
-        let _unheeded = StopSignals::listen()?;
+        // Ignore stop signals: a service manager signals every process of the service, and the guard must exit last.
+        let _ignored_signals = StopSignals::listen()?;
         let failed = |source| Failure::System { action: "guard the mount", source };
         let session = tokio::task::spawn_blocking(read_last_session);
-        let aborted = self.abort_after_the_end().await;
+        let aborted = self.abort_after_parent_exits().await;
         if let Some(session) = session.await.map_err(io::Error::other).flatten().map_err(failed)? {
             let mut options = self.cluster.client_options("mount-guard")?;
-            options.unanswered_limit = UNANSWERED_LIMIT;
+            options.unanswered_limit = NO_RESPONSE_TIMEOUT;
             Client::open(options).await?.close_session_of_dead_process(session).await?;
         }
         aborted.map_err(failed)?;
         Ok(ExitStatus::Done)
     }
 
-    async fn abort_after_the_end(&self) -> io::Result<()> {
-        let mut parent_ended = signal(SignalKind::from_raw(PARENT_ENDED as i32))?;
-        set_pdeathsig(PARENT_ENDED)?;
-        // It may have ended before it was asked to tell.
+    async fn abort_after_parent_exits(&self) -> io::Result<()> {
+        let mut parent_ended = signal(SignalKind::from_raw(PARENT_DEATH_SIGNAL as i32))?;
+        set_pdeathsig(PARENT_DEATH_SIGNAL)?;
+        // The parent may have exited before `set_pdeathsig` took effect.
         if getppid() == Pid::from_raw(self.pid) {
             parent_ended.recv().await;
         }
-        // Does nothing if the connection has ended in order.
+        // Standard output is the abort file. The write has no effect after a clean unmount.
         io::stdout().write_all(b"1\n")?;
         io::stdout().flush()
     }

@@ -1,13 +1,15 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-/// Sources that name no masters: they are then looked for as by every command.
-const NO_MASTERS: &[&str] = &["", "none", "cairn"];
+/// Mount sources that specify no masters. The masters are then resolved as for any other command.
+const PLACEHOLDER_SOURCES: &[&str] = &["", "none", "cairn"];
 
-/// The command line of a process, where `mount` has started it in the words of `cairn mount`. For a line of fstab, as
-/// for `mount -t fuse.cairn`, `mount` has `mount.fuse` run `cairn MASTERS PATH -o OPTIONS`, or the same without
-/// masters, and waits for the end of that process.
-pub(crate) fn command_line(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+/// Translates an invocation by mount(8) into a `cairn mount --daemon` command line. Returns other command lines
+/// unchanged.
+///
+/// For an fstab entry or `mount -t fuse.cairn`, `mount.fuse` runs `cairn [MASTERS] PATH -o OPTIONS` and waits for that
+/// process to exit.
+pub(crate) fn translate_mount_arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let given: Vec<OsString> = given.into_iter().collect();
     let (program, source, path, options) = match given.as_slice() {
         [program, path, flag, options] if is_mount(path, flag) => (program, OsStr::new(""), path, options),
@@ -19,7 +21,7 @@ pub(crate) fn command_line(given: impl IntoIterator<Item = OsString>) -> Vec<OsS
     let mut line = vec![program.clone()];
     line.extend(["mount", "--daemon", "-o"].map(OsString::from));
     line.extend([options, path].map(OsString::clone));
-    let names_masters = !NO_MASTERS.iter().any(|none| source == *none);
+    let names_masters = !PLACEHOLDER_SOURCES.iter().any(|none| source == *none);
     if names_masters {
         line.extend([OsStr::new("--masters"), source].map(OsStr::to_owned));
     }
@@ -34,7 +36,7 @@ fn is_mount(path: &OsStr, flag: &OsStr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::command_line;
+    use super::translate_mount_arguments;
     use std::ffi::OsString;
 
     fn words(line: &str) -> Vec<OsString> {
@@ -42,8 +44,8 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_mount_8_start_a_background_mount() {
-        for (said, meant) in [
+    fn mount_helper_arguments_start_a_background_mount() {
+        for (given, expected) in [
             (
                 "cairn a:1,b:2 /m -o ro,dev,suid",
                 "cairn mount --daemon -o ro,dev,suid /m --masters a:1,b:2 --source a:1,b:2",
@@ -51,7 +53,7 @@ mod tests {
             ("cairn none /m -o rw", "cairn mount --daemon -o rw /m --source none"),
             ("cairn /m -o rw", "cairn mount --daemon -o rw /m --source cairn"),
         ] {
-            assert_eq!(command_line(words(said)), words(meant));
+            assert_eq!(translate_mount_arguments(words(given)), words(expected));
         }
     }
 
@@ -60,7 +62,7 @@ mod tests {
         for line in
             ["cairn", "cairn mount /m -o ro", "cairn mount /m --daemon -o ro", "cairn put /f key", "cairn mount -o ro"]
         {
-            assert_eq!(command_line(words(line)), words(line));
+            assert_eq!(translate_mount_arguments(words(line)), words(line));
         }
     }
 }

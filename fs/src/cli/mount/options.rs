@@ -10,10 +10,13 @@ use crate::client::ClientOptions;
 use crate::filesystem::KilledWriter;
 use crate::fuse::MountOptions;
 
-/// Words that `mount`, fstab and their users add and that ask for nothing here, in order: who mounts and when; what is
-/// so on every mount; access times, which are not kept; devices and the rights of a program's owner, which a mount
-/// never gives, because whoever may write to the cluster could make himself root by them.
-const WITHOUT_MEANING: &[&str] = &[
+/// Generic mount and fstab options that are accepted and ignored. In order, they cover:
+/// - who may mount, and when;
+/// - behavior that every Cairn mount has;
+/// - access times, which are not stored;
+/// - device files and setuid, which are always disabled, because any client with write access could use them to become
+///   root.
+const IGNORED_OPTIONS: &[&str] = &[
     "defaults",
     "auto",
     "noauto",
@@ -41,89 +44,84 @@ const WITHOUT_MEANING: &[&str] = &[
     "suid",
     "nosuid",
 ];
-/// Beginnings of words that are for other programs.
-const FOR_OTHERS: &[&str] = &["x-", "X-", "comment=", "user="];
+/// Prefixes of options that are meant for other programs and are ignored.
+const IGNORED_PREFIXES: &[&str] = &["x-", "X-", "comment=", "user="];
 
-/// One word of `-o`. Of those that contradict each other the last one counts.
+/// One option of `-o`. If options conflict, the last one takes precedence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MountOption {
-    /// Other users may use the mount.
+    /// Allows other users to access the mount.
     AllowOther,
     /// Layout of new files.
     Layout(Layout),
-    /// Memory for cells that were read.
+    /// Size of the read cache.
     CacheSize(ByteSize),
-    /// Memory for cells that are being written.
+    /// Memory limit for write buffers.
     WriteMemory(ByteSize),
-    /// What becomes of a file whose writer is killed.
+    /// Policy for a file whose writer is killed.
     OnKilledWriter(KilledWriter),
-    /// Extended attributes tell what a file is in the store.
-    Attributes,
-    /// Whether changes are refused.
+    /// Exposes blob metadata as extended attributes.
+    Xattrs,
+    /// Whether the mount is read-only.
     ReadOnly(bool),
-    /// Whether running programs is refused.
-    RefusesPrograms(bool),
-    /// What all files together may read and write in a second; 0 for no limit.
+    /// Whether executing files is forbidden.
+    NoExec(bool),
+    /// Limit on the mount's total bytes read and written per second; 0 for no limit.
     Bandwidth(ByteSize),
-    /// Owner that is shown.
+    /// Owner reported for all files.
     Uid(u32),
-    /// Group that is shown.
+    /// Group reported for all files.
     Gid(u32),
-    /// Permissions that are shown are all but these.
+    /// Permission bits to clear: all files are reported with every other permission.
     Umask(u32),
-    /// File with the access key.
+    /// Path of the access key file.
     AccessKey(PathBuf),
-    /// What all keys that are shown begin with.
+    /// Key prefix that the mount is restricted to.
     Prefix(Prefix),
-    /// Where metrics and health are served.
+    /// Address of the HTTP endpoint for metrics and health.
     Http(String),
-    /// Allows HTTP outside loopback. `insecure` is another name for it.
+    /// Allows a non-loopback HTTP address. `insecure` is an alias.
     PublicHttp,
-    /// Accepted for the sake of fstab.
-    WithoutMeaning,
+    /// An option that is accepted for fstab compatibility and ignored.
+    Ignored,
 }
 
-/// A word of `-o` that means nothing.
+/// An error in parsing a mount option.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidOption {
-    /// No such option.
+    /// The option is unknown.
     #[error(
-        "unknown mount option {0:?}; known are allow_other, ro, noexec, uid=ID, gid=ID, umask=MODE, layout=N+M, \
-         cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, on_killed_writer=commit|abort, xattrs, \
-         access_key=FILE, prefix=PREFIX, http=HOST:PORT, public_http, and what fstab has for others"
+        "unknown mount option {0:?}; valid options are allow_other, ro, noexec, uid=ID, gid=ID, umask=MODE, \
+         layout=N+M, cache_size=SIZE, write_memory=SIZE, bandwidth=SIZE, on_killed_writer=commit|abort, \
+         xattrs, access_key=FILE, prefix=PREFIX, http=HOST:PORT, public_http, and generic fstab options"
     )]
     Unknown(String),
-    /// Its value is wrong.
+    /// The option's value is invalid.
     #[error("mount option {option}: {why}")]
-    Value {
-        /// The option.
-        option: String,
-        /// What is wrong.
-        why: String,
-    },
+    Value { option: String, why: String },
 }
 
 impl MountOption {
-    /// Sets it.
+    /// Applies this option to the client and mount options.
     pub(crate) fn apply(&self, client: &mut ClientOptions, mount: &mut MountOptions) {
         match self {
             Self::AllowOther => mount.allow_other = true,
             Self::Layout(layout) => (client.layout, mount.files.layout) = (Some(*layout), Some(*layout)),
-            Self::CacheSize(size) => client.cache_bytes = in_memory(*size),
+            Self::CacheSize(size) => client.cache_bytes = saturating_usize(*size),
             Self::Bandwidth(size) => client.bandwidth = RateLimit::unless_zero(size.as_u64()),
-            Self::WriteMemory(size) => client.write_memory_bytes = in_memory(*size),
-            Self::OnKilledWriter(becomes) => mount.files.killed_writer = *becomes,
-            Self::Attributes => mount.shows_extended_attributes = true,
+            Self::WriteMemory(size) => client.write_memory_bytes = saturating_usize(*size),
+            Self::OnKilledWriter(policy) => mount.files.killed_writer = *policy,
+            Self::Xattrs => mount.shows_extended_attributes = true,
             Self::ReadOnly(is_wanted) => mount.read_only = *is_wanted,
-            Self::RefusesPrograms(is_wanted) => mount.refuses_programs = *is_wanted,
+            Self::NoExec(is_wanted) => mount.refuses_programs = *is_wanted,
             Self::Uid(uid) => mount.shown.uid = Some(*uid),
             Self::Gid(gid) => mount.shown.gid = Some(*gid),
             Self::Umask(umask) => mount.shown.umask = Some(*umask),
-            Self::AccessKey(_) | Self::Prefix(_) | Self::Http(_) | Self::PublicHttp | Self::WithoutMeaning => {}
+            Self::AccessKey(_) | Self::Prefix(_) | Self::Http(_) | Self::PublicHttp | Self::Ignored => {}
         }
     }
 
-    /// The file with the access key, if it names that.
+    /// Returns the path if this is the `access_key` option.
     pub(crate) fn access_key(&self) -> Option<&Path> {
         match self {
             Self::AccessKey(file) => Some(file),
@@ -131,7 +129,7 @@ impl MountOption {
         }
     }
 
-    /// The prefix, if it is that.
+    /// Returns the prefix if this is the `prefix` option.
     pub(super) fn prefix(&self) -> Option<&Prefix> {
         match self {
             Self::Prefix(prefix) => Some(prefix),
@@ -139,7 +137,7 @@ impl MountOption {
         }
     }
 
-    /// Where metrics and health are served, if it says that.
+    /// Returns the address if this is the `http` option.
     pub(crate) fn http(&self) -> Option<&str> {
         match self {
             Self::Http(address) => Some(address),
@@ -152,31 +150,33 @@ impl FromStr for MountOption {
     type Err = InvalidOption;
 
     fn from_str(word: &str) -> Result<Self, InvalidOption> {
-        // Blanks at the end of a prefix or a file name are significant.
+        // Trailing whitespace is significant in a prefix or a file name.
         let word = if word.contains('=') { word.trim_start() } else { word.trim() };
-        if WITHOUT_MEANING.contains(&word) || FOR_OTHERS.iter().any(|beginning| word.starts_with(beginning)) {
-            return Ok(Self::WithoutMeaning);
+        if IGNORED_OPTIONS.contains(&word) || IGNORED_PREFIXES.iter().any(|beginning| word.starts_with(beginning)) {
+            return Ok(Self::Ignored);
         }
         match word.split_once('=').map(|(name, value)| (name.trim_end(), value)) {
             None if word == "allow_other" => Ok(Self::AllowOther),
             None if ["public_http", "insecure"].contains(&word) => Ok(Self::PublicHttp),
-            None if word == "xattrs" => Ok(Self::Attributes),
+            None if word == "xattrs" => Ok(Self::Xattrs),
             None if ["ro", "rw"].contains(&word) => Ok(Self::ReadOnly(word == "ro")),
-            None if ["noexec", "exec"].contains(&word) => Ok(Self::RefusesPrograms(word == "noexec")),
-            Some(("layout", value)) => named("layout", value.parse()).map(Self::Layout),
-            Some(("cache_size", value)) => named("cache_size", values::capacity(value)).map(Self::CacheSize),
-            Some(("write_memory", value)) => named("write_memory", values::capacity(value)).map(Self::WriteMemory),
-            Some(("bandwidth", value)) => named("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
+            None if ["noexec", "exec"].contains(&word) => Ok(Self::NoExec(word == "noexec")),
+            Some(("layout", value)) => with_option_name("layout", value.parse()).map(Self::Layout),
+            Some(("cache_size", value)) => with_option_name("cache_size", values::capacity(value)).map(Self::CacheSize),
+            Some(("write_memory", value)) => {
+                with_option_name("write_memory", values::capacity(value)).map(Self::WriteMemory)
+            }
+            Some(("bandwidth", value)) => with_option_name("bandwidth", values::bandwidth(value)).map(Self::Bandwidth),
             Some(("access_key", value)) => Ok(Self::AccessKey(value.into())),
-            Some(("prefix", value)) => named("prefix", value.parse()).map(Self::Prefix),
-            Some(("http", value)) => named("http", values::listen_address(value)).map(Self::Http),
-            Some(("uid", value)) => named("uid", value.trim().parse()).map(Self::Uid),
-            Some(("gid", value)) => named("gid", value.trim().parse()).map(Self::Gid),
-            Some(("umask", value)) => permissions(value.trim()).map(Self::Umask),
+            Some(("prefix", value)) => with_option_name("prefix", value.parse()).map(Self::Prefix),
+            Some(("http", value)) => with_option_name("http", values::listen_address(value)).map(Self::Http),
+            Some(("uid", value)) => with_option_name("uid", value.trim().parse()).map(Self::Uid),
+            Some(("gid", value)) => with_option_name("gid", value.trim().parse()).map(Self::Gid),
+            Some(("umask", value)) => parse_umask(value.trim()).map(Self::Umask),
             Some(("on_killed_writer", value)) => match values::choice(value).as_str() {
                 "commit" => Ok(Self::OnKilledWriter(KilledWriter::Commits)),
                 "abort" => Ok(Self::OnKilledWriter(KilledWriter::Aborts)),
-                _ => Err(invalid("on_killed_writer", format!("{value:?} is neither commit nor abort"))),
+                _ => Err(invalid("on_killed_writer", format!("expected commit or abort, not {value:?}"))),
             },
             _ => Err(InvalidOption::Unknown(word.to_owned())),
         }
@@ -184,21 +184,21 @@ impl FromStr for MountOption {
 }
 
 /// Adds the name of the option to a parser's error.
-fn named<T>(option: &str, parsed: Result<T, impl std::fmt::Display>) -> Result<T, InvalidOption> {
+fn with_option_name<T>(option: &str, parsed: Result<T, impl std::fmt::Display>) -> Result<T, InvalidOption> {
     parsed.map_err(|why| invalid(option, why.to_string()))
 }
 
-fn permissions(value: &str) -> Result<u32, InvalidOption> {
+fn parse_umask(value: &str) -> Result<u32, InvalidOption> {
     let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o777);
-    mode.ok_or_else(|| invalid("umask", format!("{value:?} is no octal number up to 777")))
+    mode.ok_or_else(|| invalid("umask", format!("expected an octal number from 0 to 777, not {value:?}")))
 }
 
 fn invalid(option: &str, why: String) -> InvalidOption {
     InvalidOption::Value { option: option.to_owned(), why }
 }
 
-/// A size for which memory is wanted; none is larger than what can be addressed.
-fn in_memory(size: ByteSize) -> usize {
+/// Converts a memory size to `usize`, saturating on overflow.
+fn saturating_usize(size: ByteSize) -> usize {
     usize::try_from(size.as_u64()).unwrap_or(usize::MAX)
 }
 
@@ -215,18 +215,18 @@ mod tests {
         assert_eq!("cache_size=20M".parse(), Ok(MountOption::CacheSize(ByteSize::mb(20))));
         assert_eq!("write_memory=1GiB".parse(), Ok(MountOption::WriteMemory(ByteSize::gib(1))));
         assert_eq!("on_killed_writer=abort".parse(), Ok(MountOption::OnKilledWriter(KilledWriter::Aborts)));
-        assert_eq!("xattrs".parse(), Ok(MountOption::Attributes));
+        assert_eq!("xattrs".parse(), Ok(MountOption::Xattrs));
         assert_eq!("http=[::1]:9100".parse::<MountOption>().unwrap().http(), Some("[::1]:9100"));
         assert_eq!("access_key=/k.pem".parse::<MountOption>().unwrap().access_key(), Some(Path::new("/k.pem")));
         assert_eq!("prefix=photos/".parse::<MountOption>().unwrap().prefix().unwrap().as_str(), "photos/");
         assert_eq!("umask=027".parse(), Ok(MountOption::Umask(0o27)));
         for word in ["_netdev", "relatime", "x-systemd.automount", "user=joe"] {
-            assert_eq!(word.parse(), Ok(MountOption::WithoutMeaning), "{word}");
+            assert_eq!(word.parse(), Ok(MountOption::Ignored), "{word}");
         }
     }
 
     #[test]
-    fn ordinary_spellings_equal_the_canonical_ones() {
+    fn alternative_spellings_equal_canonical_ones() {
         for (typed, canonical) in [
             (" layout = 6 + 3", "layout=6+3"),
             ("bandwidth=100MB/s", "bandwidth=100000000"),

@@ -2,7 +2,7 @@ use std::str::FromStr;
 
 use cairn_proto::records::{InvalidKey, Key};
 
-/// What all keys of a mount begin with; nothing, or what could be a key itself.
+/// The key prefix of a mount. It is either empty or a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Prefix(Option<Key>);
 

@@ -3,16 +3,17 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::control::ask_to_umount;
+use super::control::request_umount;
 use super::failure::MountFailure;
-use super::point::mount_point;
-use crate::cli::output::{ExitStatus, Failure, console};
+use super::mount_point::mount_point;
+use crate::cli::output::{ExitStatus, Failure, console, plural};
 use crate::fuse::{clear_stale, mounted_at};
 
-/// `cairn umount`: ends a mount once everything written to it is stored.
+/// Arguments of `cairn umount`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn umount /mnt/blobs")]
 pub(crate) struct UmountArguments {
-    /// Where it is mounted
+    /// Mount point
     path: PathBuf,
 }
 
@@ -23,43 +24,45 @@ impl UmountArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let path = mount_point(&self.path)?;
-        // Containers may share the names of sockets and have mounts of their own: the one that answers may be another's.
+        // Check the mount table first. Containers can share abstract sockets but not mounts, so the control socket may
+        // belong to another container's mount.
         if !is_mounted(&path)? {
             return Err(MountFailure::NotMounted(path).into());
         }
-        let Some(outcome) = ask_to_umount(&path).await.map_err(MountFailure::BrokenOff)? else {
-            take_away_dead(&path)?;
-            console::message(format_args!("took away what a dead mount left at {}", path.display()));
+        let Some(outcome) = request_umount(&path).await.map_err(MountFailure::ConnectionLost)? else {
+            remove_stale_mount(&path)?;
+            console::message(format_args!("removed the stale mount at {}", path.display()));
             return Ok(ExitStatus::Done);
         };
         if !outcome.failures.is_empty() {
-            return Err(MountFailure::Unfinished(outcome.failures).into());
+            return Err(MountFailure::DataNotStored(outcome.failures).into());
         }
         if let Some(limit) = outcome.users_limit_s {
             let limit = humantime::format_duration(Duration::from_secs(limit));
             console::message(format_args!(
-                "unmounted {}, where programs still have files open: each is stored when it is closed, or as it is after {limit}",
+                "unmounted {}, but applications still have files open; each file is stored when it is closed, \
+                 or with its current contents after {limit}",
                 path.display()
             ));
             return Ok(ExitStatus::Done);
         }
         let committed = match outcome.committed {
             0 => String::new(),
-            count => format!(", {count} files that were still open are stored as they were"),
+            count => format!("; stored the current contents of {}", plural(count as u64, "open file")),
         };
         console::message(format_args!("unmounted {}{committed}", path.display()));
         Ok(ExitStatus::Done)
     }
 }
 
-/// Takes away a mount of ours that no process answers for.
-fn take_away_dead(path: &Path) -> Result<(), MountFailure> {
+/// Removes a stale Cairn mount. Fails if the mount is still served by an unreachable process.
+fn remove_stale_mount(path: &Path) -> Result<(), MountFailure> {
     clear_stale(path)?;
-    if is_mounted(path)? { Err(MountFailure::Elsewhere(path.to_owned())) } else { Ok(()) }
+    if is_mounted(path)? { Err(MountFailure::ProcessUnreachable(path.to_owned())) } else { Ok(()) }
 }
 
 fn is_mounted(path: &Path) -> Result<bool, MountFailure> {
-    Ok(mounted_at(path).map_err(MountFailure::Table)?.is_some_and(|entry| entry.is_cairn()))
+    Ok(mounted_at(path).map_err(MountFailure::MountTable)?.is_some_and(|entry| entry.is_cairn()))
 }
 
 #[cfg(test)]
@@ -68,12 +71,12 @@ mod tests {
     use crate::cli::mount::control::ControlSocket;
 
     #[tokio::test]
-    async fn a_mount_at_the_same_path_in_another_namespace_is_not_asked_to_end() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().canonicalize().unwrap();
+    async fn umount_ignores_mount_in_another_namespace() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().canonicalize().unwrap();
         let other = ControlSocket::bind(&path).unwrap();
         let failure = tokio::select! {
-            _ = other.umount_request(|| true) => panic!("the other mount was asked"),
+            _ = other.accept_umount_request(|| true) => panic!("the other mount received the request"),
             ended = UmountArguments { path: path.clone() }.run() => ended.unwrap_err(),
         };
         assert_eq!(failure.to_string(), MountFailure::NotMounted(path).to_string());

@@ -15,22 +15,22 @@ use super::quoting::{escape, quote};
 static STDOUT_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stdout().is_terminal());
 static STDERR_IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| !cfg!(test) && io::stderr().is_terminal());
 
-/// Returns a key name or other user's text for standard output: quoted on a terminal, unchanged in a pipe.
+/// Formats a key or other user-supplied text for standard output: quoted on a terminal, unchanged in a pipe.
 pub(crate) fn name(name: &str) -> Cow<'_, str> {
     if *STDOUT_IS_TERMINAL { quote(name) } else { name.into() }
 }
 
-/// Like [`name`], for standard error.
+/// Formats user-supplied text like [`name`], but for standard error.
 pub(crate) fn name_in_message(name: &str) -> Cow<'_, str> {
     if *STDERR_IS_TERMINAL { quote(name) } else { name.into() }
 }
 
-/// Writes a line of data.
+/// Writes a line to standard output.
 pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
     write_line(io::stdout().lock(), *STDOUT_IS_TERMINAL, text).map_err(Failure::Output)
 }
 
-/// On a terminal, escapes the control characters of any text that was not quoted, such as a daemon's error.
+/// Writes a line. On a terminal, escapes control characters, which unquoted text such as a daemon's error may contain.
 fn write_line(mut out: impl Write, is_terminal: bool, text: impl Display) -> io::Result<()> {
     if is_terminal { writeln!(out, "{}", escape(&text.to_string(), &['\n', '\t'])) } else { writeln!(out, "{text}") }
 }
@@ -46,13 +46,13 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
 pub(crate) fn answer<D: Display>(
     as_json: bool,
     value: &impl Serialize,
-    words: impl FnOnce() -> D,
+    text: impl FnOnce() -> D,
 ) -> Result<ExitStatus, Failure> {
-    if as_json { json(value) } else { line(words()) }?;
+    if as_json { json(value) } else { line(text()) }?;
     Ok(ExitStatus::Done)
 }
 
-/// Writes bytes of a blob.
+/// Writes raw bytes to standard output.
 pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     io::stdout().lock().write_all(bytes).map_err(Failure::Output)
 }
@@ -62,12 +62,12 @@ pub(crate) fn flush() -> Result<(), Failure> {
     io::stdout().lock().flush().map_err(Failure::Output)
 }
 
-/// Prints a message for people. Errors are ignored: there is no other place to report them.
+/// Prints a message to standard error. Write errors are ignored, because they cannot be reported anywhere.
 pub(crate) fn message(text: impl Display) {
     drop(write_line(io::stderr().lock(), *STDERR_IS_TERMINAL, text));
 }
 
-/// Whether standard error is a terminal, where lines may be drawn over.
-pub(crate) fn draws() -> bool {
+/// Returns true if standard error is a terminal, so that progress bars can be drawn.
+pub(crate) fn can_draw_progress() -> bool {
     io::stderr().is_terminal()
 }

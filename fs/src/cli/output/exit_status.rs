@@ -2,27 +2,27 @@ use std::process::ExitCode;
 
 use crate::client::ClientError;
 
-/// How a command ended, for programs.
+/// The exit code of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ExitStatus {
-    /// It did what was asked.
+    /// The command succeeded.
     Done = 0,
-    /// It failed for a reason that has no number of its own.
+    /// The command failed for a reason without a more specific code.
     Failed = 1,
-    /// The command line, or a configuration file it names, is wrong.
+    /// The command line or a configuration file is invalid.
     Usage = 2,
     /// The key does not exist.
     NotFound = 3,
-    /// The key exists and must not.
+    /// The key already exists.
     Exists = 4,
-    /// The cluster answers, but cannot do this in its present state.
+    /// The cluster is reachable, but degraded or not ready for the operation.
     NotReady = 5,
-    /// No master answers, or none is known.
+    /// No master responds, or none is configured.
     Unreachable = 6,
 }
 
 impl ExitStatus {
-    /// Of a command of ours that ended with this code.
+    /// Converts the exit code of a `cairn` child process. Unknown codes map to `Failed`.
     pub(crate) fn from_code(code: i32) -> Self {
         match code {
             0 => Self::Done,

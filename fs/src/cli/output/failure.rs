@@ -10,99 +10,82 @@ use crate::cli::monitoring::HttpError;
 use crate::cli::mount::failure::MountFailure;
 use crate::client::ClientError;
 
-/// Why a command failed.
+/// The error type of all commands.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The cluster refused, or was not reached.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// No masters are named anywhere.
+    /// No master addresses are configured.
     #[error(transparent)]
     NoMasters(#[from] NoMasters),
-    /// A configuration file cannot be used.
+    /// A configuration file is unreadable or invalid.
     #[error(transparent)]
     ConfigFile(#[from] ConfigFileError),
-    /// Credentials cannot be used.
+    /// The credentials are unreadable or invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// An access key cannot be made.
+    /// An access key cannot be issued.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    /// A change of credentials would leave them unusable.
+    /// A change to the credentials would leave them unusable.
     #[error("{0}")]
     Security(String),
-    /// No access key is called so, or several are.
+    /// The name matches no access key, or more than one.
     #[error("{0}")]
     UnknownAccessKey(String),
-    /// A daemon was given none.
+    /// A daemon was started without a configuration file.
     #[error("--config FILE is missing")]
     NoConfig,
-    /// A text is no key.
+    /// A key is invalid.
     #[error(transparent)]
     Key(#[from] cairn_proto::records::InvalidKey),
-    /// The key-value service has nothing under a key.
+    /// The key-value store has no entry for the key.
     #[error("{0:?} has no value")]
     NoValue(String),
     /// A key cannot be derived from the file name.
-    #[error("{} names no file to take the key from", .0.display())]
+    #[error("cannot derive a name from {}: the path has no file name", .0.display())]
     NoFileName(PathBuf),
-    /// Standard input has no name.
-    #[error("standard input has no name to use as the key")]
+    /// An upload from standard input has no destination key.
+    #[error("a key is required when reading from standard input")]
     NoKeyForStandardInput,
-    /// A local file could not be used.
+    /// An operation on a local file failed.
     #[error("cannot {action} {}: {source}", .path.display())]
-    File {
-        /// What was tried.
-        action: &'static str,
-        /// On which file.
-        path: PathBuf,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// A file is no backup, or a damaged one.
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    /// A backup is missing, damaged or otherwise unusable.
     #[error("cannot use {}: {why}", .path.display())]
-    Backup {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
+    Backup { path: PathBuf, why: String },
     /// Standard input could not be read.
     #[error("cannot read standard input: {0}")]
     Input(io::Error),
     /// Standard output could not be written.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
-    /// The processor lacks what the build needs.
+    /// The CPU lacks a feature that this build requires.
     #[error(transparent)]
     Processor(#[from] cairn_codec::MissingCpuFeature),
-    /// The log could not be set up.
+    /// Logging could not be set up.
     #[error(transparent)]
     Logging(#[from] InvalidLogFilter),
-    /// The system refused something that every daemon needs.
+    /// An operating system call failed.
     #[error("cannot {action}: {source}")]
-    System {
-        /// What was tried.
-        action: &'static str,
-        /// What the system says.
-        source: io::Error,
-    },
-    /// A master ended with an error.
+    System { action: &'static str, source: io::Error },
+    /// A master exited with an error.
     #[error(transparent)]
     Master(#[from] cairn_master::RunError),
-    /// A node ended with an error.
+    /// A node exited with an error.
     #[error(transparent)]
     Node(#[from] cairn_node::RunError),
-    /// A daemon cannot be asked by HTTP.
+    /// A daemon's HTTP endpoint could not be started.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// A mount could not be made or ended.
+    /// Mounting or unmounting failed.
     #[error(transparent)]
     Mount(#[from] MountFailure),
-    /// A cluster of `cairn dev`.
+    /// A `cairn dev` command failed.
     #[error(transparent)]
     Dev(#[from] DevFailure),
-    /// A node is not found by what it was called.
+    /// A node name or id matches no node, or more than one.
     #[error(transparent)]
     UnknownNode(#[from] UnknownNode),
     /// The cluster did not become ready.
@@ -110,39 +93,37 @@ pub(crate) enum Failure {
     NotReady(String),
 }
 
-/// A log filter that does not parse.
+/// A log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("log level {filter:?} is not valid: {source}")]
 pub(crate) struct InvalidLogFilter {
-    /// What was asked for.
     pub(crate) filter: String,
-    /// What is wrong with it.
     pub(crate) source: tracing_subscriber::filter::ParseError,
 }
 
-/// Why a text names no node.
+/// An error in resolving a node name or id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnknownNode {
-    /// There is none.
-    #[error("no node {text:?}; there are: {known}")]
+    /// No node matches.
+    #[error("no node {text:?}; known nodes: {known}")]
     None {
-        /// What was asked for.
+        /// The name or id given by the user.
         text: String,
-        /// Names of those there are.
+        /// The names of all nodes.
         known: String,
     },
-    /// There are several.
-    #[error("several nodes are called {text:?}; name one by its id: {ids}")]
+    /// Several nodes match.
+    #[error("several nodes are named {text:?}; specify one by its id: {ids}")]
     Several {
-        /// What was asked for.
+        /// The name given by the user.
         text: String,
-        /// Their ids.
+        /// The ids of the matching nodes.
         ids: String,
     },
 }
 
 impl Failure {
-    /// The number that programs see.
+    /// Returns the exit code for this error.
     pub(crate) fn exit_status(&self) -> ExitStatus {
         match self {
             Self::Client(error) => error.into(),
@@ -175,13 +156,15 @@ impl Failure {
         }
     }
 
-    /// What to try next, where that helps.
+    /// Returns a suggested next step for the user, if there is one.
     pub(crate) fn next_step(&self) -> Option<&'static str> {
         match self {
-            Self::NoMasters(_) => Some("--masters HOST:PORT, or start a cluster with: cairn dev"),
-            Self::NoFileName(_) | Self::NoKeyForStandardInput => Some("name it: cairn put FILE KEY"),
+            Self::NoMasters(_) => Some("pass --masters HOST:PORT, or start a cluster with: cairn dev"),
+            Self::NoFileName(_) | Self::NoKeyForStandardInput => Some("specify the key: cairn put FILE KEY"),
             Self::NotReady(_) | Self::Client(ClientError::TooFewNodes { .. }) => Some("cairn status"),
-            Self::Client(ClientError::Unreachable { .. }) => Some("start the masters; on one machine: cairn dev"),
+            Self::Client(ClientError::Unreachable { .. }) => {
+                Some("start the masters, or a local cluster with: cairn dev")
+            }
             Self::Mount(error) => error.next_step(),
             Self::Dev(error) => error.next_step(),
             Self::Client(ClientError::KeyNotFound { .. }) => Some("cairn ls"),
@@ -189,24 +172,25 @@ impl Failure {
         }
     }
 
-    /// Whether the reader of standard output wanted no more, as in `cairn ls | head`.
+    /// Returns true if the reader of standard output closed the pipe, as in `cairn ls | head`.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
 
-    /// For `map_err` on operations on local files.
+    /// Returns a `map_err` closure that wraps an I/O error as [`Self::File`].
     pub(crate) fn file(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { action, path, source }
     }
 
-    /// The line that people see.
+    /// Formats the error for the user, with the next step and with private keys redacted.
     pub(crate) fn report(&self, subject: &str) -> String {
         let line = match self.next_step() {
             Some(step) => format!("cairn: {subject}: {self} ({step})"),
             None => format!("cairn: {subject}: {self}"),
         };
-        // These quote names of keys and data files, which may look like base64. Others may quote settings.
+        // These errors quote keys and file names, which may look like base64 and must not be redacted for that. Other
+        // errors may quote settings that hold a secret.
         let names_data = matches!(self, Self::Client(_) | Self::Key(_) | Self::NoValue(_) | Self::File { .. });
         if names_data && !line.contains("PRIVATE KEY-----") { line } else { redact(&line) }
     }

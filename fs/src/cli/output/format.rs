@@ -1,24 +1,24 @@
-//! Values as people read them.
+//! Human-readable formatting of values.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_proto::wire::{Label, MasterState, NodeState};
 
-/// In the order of their names, `node-2` before `node-10`.
+/// Sorts items by name in natural order, so that `node-2` comes before `node-10`.
 pub(crate) fn by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
     let mut lines: Vec<T> = lines.collect();
-    lines.sort_by(|one, other| numbered(name(one)).cmp(&numbered(name(other))));
+    lines.sort_by(|one, other| split_trailing_number(name(one)).cmp(&split_trailing_number(name(other))));
     lines
 }
 
-/// A name, and the number at its end.
-fn numbered(name: &str) -> (&str, Option<u64>) {
+/// Splits a name into its text and its trailing number.
+fn split_trailing_number(name: &str) -> (&str, Option<u64>) {
     let text = name.trim_end_matches(|last: char| last.is_ascii_digit());
     (text, name[text.len()..].parse().ok())
 }
 
-/// `region=a,rack=r3`, widest first.
+/// Formats locality labels, widest first, as in `region=a,rack=r3`.
 pub(crate) fn locality(labels: &[Label]) -> String {
     labels.iter().map(|label| format!("{}={}", label.key, label.value)).collect::<Vec<_>>().join(",")
 }
@@ -36,20 +36,40 @@ pub(crate) fn node_state(state: NodeState) -> &'static str {
     }
 }
 
+/// Formats a count with the singular or plural of a regular noun, as in `1 file`, `2 files` and `2 entries`.
+pub(crate) fn plural(count: u64, noun: &str) -> String {
+    match noun.strip_suffix('y') {
+        _ if count == 1 => format!("1 {noun}"),
+        Some(stem) if !stem.ends_with(['a', 'e', 'i', 'o', 'u']) => format!("{count} {stem}ies"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 pub(crate) fn size(bytes: u64) -> String {
     ByteSize::b(bytes).display().iec().to_string()
 }
 
-/// `1m 30s`.
+/// Formats a duration, as in `1m 30s`.
 pub(crate) fn duration(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
-/// A state of a master as people and programs read it.
+/// Returns the name of a master state, for both text and JSON output.
 pub(crate) fn master_state(state: MasterState) -> &'static str {
     match state {
         MasterState::Active => "active",
         MasterState::Unreachable => "unreachable",
         MasterState::Unknown => "unknown",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::plural;
+
+    #[test]
+    fn noun_is_singular_only_for_a_count_of_one() {
+        assert_eq!([0, 1, 2].map(|count| plural(count, "file")), ["0 files", "1 file", "2 files"]);
+        assert_eq!([plural(1, "entry"), plural(2, "entry"), plural(2, "key")], ["1 entry", "2 entries", "2 keys"]);
     }
 }

@@ -5,10 +5,10 @@ use tokio::time::Instant;
 
 use super::console;
 
-/// Work that ends sooner shows no progress bar.
-const SHOWN_AFTER: Duration = Duration::from_secs(1);
+/// Delay before the progress bar appears, so that short operations show none.
+const SHOW_DELAY: Duration = Duration::from_secs(1);
 
-/// A progress bar with rate and time left, on a terminal and for longer work only.
+/// A progress bar with the transfer rate and remaining time. It appears only on a terminal, after [`SHOW_DELAY`].
 pub(crate) struct Progress {
     bar: ProgressBar,
     started: Instant,
@@ -16,41 +16,41 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// For `total` bytes; `None` where the end is not known, as when reading standard input.
+    /// Creates a progress bar for `total` bytes. `total` is `None` if the size is unknown, as for standard input.
     pub(crate) fn new(subject: &str, total: Option<u64>) -> Self {
         let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::hidden()).with_style(style(total.is_some()));
         bar.set_message(console::name_in_message(subject).into_owned());
-        Self { bar, started: Instant::now(), may_show: console::draws() }
+        Self { bar, started: Instant::now(), may_show: console::can_draw_progress() }
     }
 
-    /// For things that are counted, of which nobody knows how many there are.
+    /// Creates a counter for an unknown number of items.
     pub(crate) fn counting(subject: &str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let style = ProgressStyle::with_template("{pos} {msg}").expect("the template is a constant");
         let bar = bar.with_style(style).with_message(subject.to_owned());
-        Self { bar, started: Instant::now(), may_show: console::draws() }
+        Self { bar, started: Instant::now(), may_show: console::can_draw_progress() }
     }
 
-    /// So many are done.
+    /// Sets the number of completed bytes or items.
     pub(crate) fn set(&mut self, done: u64) {
         self.bar.set_position(done);
-        self.show_in_time();
+        self.show_after_delay();
     }
 
-    /// Counts bytes as done.
+    /// Adds `bytes` to the completed amount.
     pub(crate) fn advance(&mut self, bytes: usize) {
         self.bar.inc(bytes as u64);
-        self.show_in_time();
+        self.show_after_delay();
     }
 
-    fn show_in_time(&mut self) {
-        if self.may_show && self.started.elapsed() > SHOWN_AFTER {
+    fn show_after_delay(&mut self) {
+        if self.may_show && self.started.elapsed() > SHOW_DELAY {
             self.may_show = false;
             self.bar.set_draw_target(ProgressDrawTarget::stderr());
         }
     }
 
-    /// Starts over from the beginning.
+    /// Resets the progress to zero.
     pub(crate) fn restart(&mut self) {
         self.bar.reset();
     }

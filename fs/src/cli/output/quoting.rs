@@ -1,11 +1,11 @@
-//! Makes users' text safe for terminals and logs.
+//! Quoting and escaping of user-supplied text for terminals and logs.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
 /// Characters that a shell interprets anywhere in a word.
 const SHELL_SPECIAL: &str = " !\"$&'()*;<=>?[\\^`|";
-/// Punctuation with which GNU `ls` puts a name that has an apostrophe in double quotes.
+/// Punctuation that GNU `ls` allows when it double-quotes a name that contains an apostrophe.
 const PLAIN_IN_DOUBLE_QUOTES: &str = " %'+,-./:@]_";
 
 /// Quotes a name as GNU `ls` does on a terminal, so that it can be pasted into a shell: `'a b'`, `'a'$'\n''b'`.
@@ -37,7 +37,7 @@ pub(crate) fn quote(name: &str) -> Cow<'_, str> {
     quoted.into()
 }
 
-/// Replaces unprintable characters in running text by backslash escapes, except those in `kept`.
+/// Replaces unprintable characters with backslash escapes, except for the characters in `kept`.
 pub(crate) fn escape<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     let needs_escape = |letter: char| is_unprintable(letter) && !kept.contains(&letter);
     if !text.contains(needs_escape) {
@@ -54,7 +54,7 @@ pub(crate) fn escape<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
     escaped.into()
 }
 
-/// Matches control characters, Unicode line separators, and the controls that reorder text.
+/// Returns true for control characters, Unicode line separators and bidirectional controls.
 fn is_unprintable(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -82,7 +82,7 @@ mod tests {
 
     use super::{escape, quote};
 
-    /// Each ASCII character in each position, and beside an apostrophe.
+    /// Returns test names with each ASCII character in each position, with and without an apostrophe.
     fn names() -> Vec<String> {
         let letters = (1..128).map(char::from).chain(['é', '\u{9b}']).filter(|letter| !"/.".contains(*letter));
         let forms = |x| {
@@ -114,12 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn controls_that_reorder_text_are_escaped_too() {
+    fn bidirectional_controls_are_escaped() {
         assert_eq!(quote("a\u{202e}b"), r"'a'$'\342\200\256''b'");
     }
 
     #[test]
-    fn running_text_keeps_only_the_named_controls() {
+    fn escape_keeps_only_listed_control_characters() {
         assert_eq!(escape("a 'b'\n\x1b[2J\r", &['\n']), "a 'b'\n\\033[2J\\r");
         assert_eq!(escape("a\nb", &[]), r"a\nb");
     }

@@ -4,10 +4,11 @@ use clap_complete::Shell;
 
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn completions`: writes the completions of a shell.
+/// Arguments of `cairn completions`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn completions bash > /etc/bash_completion.d/cairn")]
 pub(crate) struct CompletionsArguments {
-    /// The shell
+    /// Shell to generate completions for
     #[arg(ignore_case = true)]
     shell: Shell,
 }
@@ -17,7 +18,7 @@ impl CompletionsArguments {
         format!("completions {}", self.shell)
     }
 
-    /// `cairn` is the whole command line.
+    /// Writes the completion script for the root command `cairn` to standard output.
     pub(crate) fn run(&self, cairn: &Command) -> Result<ExitStatus, Failure> {
         console::bytes(&script(self.shell, cairn))?;
         console::flush()?;
@@ -27,18 +28,18 @@ impl CompletionsArguments {
 
 fn script(shell: Shell, cairn: &Command) -> Vec<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut shown(cairn), "cairn", &mut script);
+    clap_complete::generate(shell, &mut visible_commands(cairn), "cairn", &mut script);
     script
 }
 
-/// The command line without its hidden commands, which completions would offer.
-fn shown(cairn: &Command) -> Command {
-    let shown = cairn.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
+/// Returns the root command without its hidden subcommands, which the completion script would otherwise offer.
+fn visible_commands(cairn: &Command) -> Command {
+    let visible_commands = cairn.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
     Command::new("cairn")
         .version(VERSION)
         .propagate_version(true)
         .long_about(cairn.get_long_about().cloned().unwrap_or_default())
-        .subcommands(shown)
+        .subcommands(visible_commands)
 }
 
 #[cfg(test)]

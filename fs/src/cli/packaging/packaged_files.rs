@@ -1,4 +1,4 @@
-//! Checks that the packaged configurations and units fit the program.
+//! Tests that the packaged configuration files and systemd units are valid for this binary.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ const CLIENT: &str = include_str!("../../../package/cairn.toml");
 const MASTER_UNIT: &str = include_str!("../../../package/cairn-master@.service");
 const NODE_UNIT: &str = include_str!("../../../package/cairn-node@.service");
 
-/// The example with its commented settings switched on.
+/// Returns the example configuration with all settings uncommented.
 fn with_all_settings(example: &str) -> String {
     let is_setting = |line: &&str| line.starts_with("[[") || line.contains(" = ");
     let lines = example.lines().map(|line| line.strip_prefix("# ").filter(is_setting).unwrap_or(line));
@@ -54,7 +54,7 @@ fn commented_settings_of_packaged_configurations_are_valid() {
     assert_eq!(client.locality, node.locality);
 }
 
-/// The value of a setting of a unit, for its instance 1.
+/// Returns the value of a systemd unit setting, with `%i` expanded to instance 1.
 fn setting(unit: &str, name: &str) -> String {
     let value = unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
     value.unwrap_or_else(|| panic!("no {name} in:\n{unit}")).replace("%i", "1")
@@ -69,7 +69,7 @@ fn systemd_units_use_the_packaged_configurations() {
         let started = Arguments::try_parse_from(line.split(' ')).unwrap();
         assert!(started.command.is_daemon(), "{line}");
         let config = line.rsplit(' ').next().unwrap();
-        assert!(example.lines().next().unwrap().contains(config), "{config} is what the example is for");
+        assert!(example.lines().next().unwrap().contains(config), "the example's first line must name {config}");
         assert!(dir.starts_with(Path::new("/var/lib").join(setting(unit, "StateDirectory"))), "{}", dir.display());
     }
 }

@@ -3,7 +3,7 @@ use serde::Serialize;
 
 use crate::client::{ChunkState, FoundBlob};
 
-/// One chunk as `stat --json` prints it.
+/// One chunk in the output of `stat --json`.
 #[derive(Debug, Serialize)]
 pub(super) struct ChunkStatus {
     pub(super) segment: String,
@@ -15,7 +15,7 @@ pub(super) struct ChunkStatus {
     pub(super) size: u64,
 }
 
-/// The chunks of one segment of a blob.
+/// Returns the status of each chunk of a segment.
 pub(super) fn chunks_of(found: &FoundBlob, segment: &Segment) -> Vec<ChunkStatus> {
     let data = usize::try_from(segment.layout.data).unwrap_or(usize::MAX);
     let status = |(index, chunk): (usize, &Chunk)| {
@@ -33,7 +33,7 @@ pub(super) fn chunks_of(found: &FoundBlob, segment: &Segment) -> Vec<ChunkStatus
     segment.chunks.iter().enumerate().map(status).collect()
 }
 
-/// How many more chunks the worst segment can lose.
+/// Returns the number of additional chunk losses that the most degraded segment can tolerate.
 pub(super) fn spare(segments: &[Vec<ChunkStatus>], data: usize) -> Option<i64> {
     let count = |chunks: usize| i64::try_from(chunks).unwrap_or(i64::MAX);
     let readable = |chunks: &Vec<ChunkStatus>| chunks.iter().filter(|chunk| chunk.state.can_be_read()).count();
@@ -61,12 +61,12 @@ mod tests {
     }
 
     #[test]
-    fn spare_chunks_are_those_of_the_worst_segment() {
+    fn spare_count_uses_most_degraded_segment() {
         use ChunkState::{Down, Empty, Lost, Missing, Ok};
         let whole = chunks([Ok, Empty, Empty, Empty, Ok, Ok]);
-        let hurt = chunks([Ok, Down, Lost, Ok, Missing, Ok]);
+        let degraded = chunks([Ok, Down, Lost, Ok, Missing, Ok]);
         assert_eq!(spare(std::slice::from_ref(&whole), 4), Some(2));
-        assert_eq!(spare(&[whole, hurt], 4), Some(-1));
+        assert_eq!(spare(&[whole, degraded], 4), Some(-1));
         assert_eq!(spare(&[], 4), None);
     }
 }

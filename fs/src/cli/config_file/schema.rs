@@ -2,23 +2,23 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-/// A setting of a configuration file, as the program that reads it defines it.
+/// A configuration setting, derived from the JSON schema of the configuration type.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Setting {
-    /// The tables it is in, and its name.
+    /// The names of the enclosing tables, followed by the setting's name.
     pub(crate) path: Vec<String>,
-    pub(crate) about: String,
-    pub(crate) kind: Kind,
-    /// What it is where nothing is said; absent where that is nothing, or cannot be said in a value.
+    pub(crate) description: String,
+    pub(crate) kind: SettingKind,
+    /// The default value. `None` if there is no default, or if it cannot be expressed as a value.
     pub(crate) default: Option<Value>,
     pub(crate) is_required: bool,
 }
 
-/// How a value is written.
+/// The type of a setting's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SettingKind {
     Text,
-    /// One of these texts.
+    /// One of the listed strings.
     Choice(Vec<String>),
     Number,
     Flag,
@@ -27,13 +27,13 @@ pub(crate) enum Kind {
 }
 
 impl Setting {
-    /// The variable that counts in place of the file, such as `CAIRN_NODE_SCRUB_PERIOD`.
+    /// Returns the name of the environment variable that overrides the setting, such as `CAIRN_NODE_SCRUB_PERIOD`.
     pub(crate) fn variable(&self, daemon: &str) -> String {
         format!("CAIRN_{daemon}_{}", self.path.join("_")).to_uppercase()
     }
 }
 
-/// All settings of a configuration, in the order of their definition.
+/// Returns all settings of the configuration type `C`, in definition order.
 pub(crate) fn settings_of<C: JsonSchema>() -> Vec<Setting> {
     let schemas = SchemaSettings::default().with(|settings| settings.inline_subschemas = true).into_generator();
     let mut found = Vec::new();
@@ -51,7 +51,7 @@ fn add(found: &mut Vec<Setting>, table: &[String], schema: &Value) {
         }
         found.push(Setting {
             path,
-            about: text(schema, "description"),
+            description: text(schema, "description"),
             kind: kind(schema),
             default: schema.get("default").filter(|default| !default.is_null()).cloned(),
             is_required: required.is_some_and(|required| required.iter().any(|other| other == name)),
@@ -63,8 +63,8 @@ fn text(schema: &Value, name: &str) -> String {
     schema.get(name).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn kind(schema: &Value) -> Kind {
-    // An optional choice is one of several schemas, the other being null.
+fn kind(schema: &Value) -> SettingKind {
+    // An optional enum is an `anyOf` of the enum's schema and null.
     let alternatives = schema.get("anyOf").and_then(Value::as_array).into_iter().flatten();
     let choices: Vec<String> = alternatives.chain([schema]).flat_map(choices).collect();
     let is = |wanted: &str| match schema.get("type") {
@@ -73,16 +73,16 @@ fn kind(schema: &Value) -> Kind {
         _ => false,
     };
     if !choices.is_empty() {
-        Kind::Choice(choices)
+        SettingKind::Choice(choices)
     } else if is("boolean") {
-        Kind::Flag
+        SettingKind::Flag
     } else if is("integer") {
-        Kind::Number
+        SettingKind::Number
     } else if is("array") {
         let is_table = schema.get("items").is_some_and(|items| items.get("properties").is_some());
-        if is_table { Kind::Tables } else { Kind::List }
+        if is_table { SettingKind::Tables } else { SettingKind::List }
     } else {
-        Kind::Text
+        SettingKind::Text
     }
 }
 
@@ -95,28 +95,28 @@ fn choices(schema: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, Setting, settings_of};
+    use super::{Setting, SettingKind, settings_of};
 
     fn find<'a>(settings: &'a [Setting], path: &str) -> &'a Setting {
         settings.iter().find(|setting| setting.path.join(".") == path).unwrap_or_else(|| panic!("no {path}"))
     }
 
     #[test]
-    fn settings_are_read_from_their_definitions() {
+    fn settings_are_derived_from_the_schema() {
         let master = settings_of::<cairn_master::Config>();
         let id = find(&master, "id");
-        assert!(id.is_required && id.kind == Kind::Number && id.about.contains("Raft id"), "{id:?}");
+        assert!(id.is_required && id.kind == SettingKind::Number && id.description.contains("Raft id"), "{id:?}");
         let period = find(&master, "timing.lease_period");
         assert_eq!(
             (period.default.clone(), period.variable("master")),
             (Some("2s".into()), "CAIRN_MASTER_TIMING_LEASE_PERIOD".to_owned())
         );
-        assert_eq!(find(&master, "overwrite").kind, Kind::Choice(vec!["replace".to_owned(), "worm".to_owned()]));
-        assert_eq!(find(&master, "members").kind, Kind::Tables);
+        assert_eq!(find(&master, "overwrite").kind, SettingKind::Choice(vec!["replace".to_owned(), "worm".to_owned()]));
+        assert_eq!(find(&master, "members").kind, SettingKind::Tables);
         let node = settings_of::<cairn_node::Config>();
-        assert_eq!(find(&node, "insecure").kind, Kind::Flag);
-        assert_eq!(find(&node, "masters").kind, Kind::List);
+        assert_eq!(find(&node, "insecure").kind, SettingKind::Flag);
+        assert_eq!(find(&node, "masters").kind, SettingKind::List);
         assert_eq!(find(&node, "scrub_period").default, Some("30days".into()));
-        assert!(node.iter().all(|setting| !setting.about.is_empty()), "{node:?}");
+        assert!(node.iter().all(|setting| !setting.description.is_empty()), "{node:?}");
     }
 }

@@ -1,9 +1,10 @@
-//! The fuzz target of a backup's list.
+//! Fuzz target for the backup list parser.
 
 use super::list_format::Record;
 use super::list_reader::ListReader;
 
-/// Reads `input` as a list and uses each record as `verify` and `restore` do, with the input as every file's copy.
+/// Parses `input` as a backup list and processes each record as `verify` and `restore` do. The input also serves as the
+/// contents of every file.
 pub fn fuzz_backup_list(input: &[u8]) {
     let list = tempfile::NamedTempFile::new().expect("the temporary directory is writable");
     std::fs::write(list.path(), input).expect("the temporary directory is writable");

@@ -1,10 +1,10 @@
 use cairn_proto::values;
 use toml::{Table, Value};
 
-use super::settings::{Kind, Setting};
+use super::schema::{Setting, SettingKind};
 
-/// Puts what the environment says in the place of what a file says. Answers the variables that were set.
-pub(crate) fn overlay(
+/// Overrides the settings in `file` with environment variables. Returns the names of the variables that were set.
+pub(crate) fn apply_environment(
     file: &mut Table,
     daemon: &str,
     settings: &[Setting],
@@ -14,32 +14,33 @@ pub(crate) fn overlay(
     for setting in settings {
         let name = setting.variable(daemon);
         let Some(text) = variable(&name) else { continue };
-        let (last, tables) = setting.path.split_last().expect("a setting has a name");
+        let (last, tables) = setting.path.split_last().expect("a setting's path is not empty");
         table_at(file, tables).insert(last.clone(), value(&setting.kind, &text));
         found.push(name);
     }
     found
 }
 
-/// The table at a path; whatever else stands in its place is no configuration.
+/// Returns the table at `path`, creating it if needed. Replaces any other kind of value on the path.
 fn table_at<'t>(table: &'t mut Table, path: &[String]) -> &'t mut Table {
     let Some((name, rest)) = path.split_first() else { return table };
     let inner = table.entry(name.clone()).or_insert_with(|| Table::new().into());
     if !inner.is_table() {
         *inner = Table::new().into();
     }
-    table_at(inner.as_table_mut().expect("it is one by now"), rest)
+    table_at(inner.as_table_mut().expect("the value was just set to a table"), rest)
 }
 
-/// Converts the text of a variable. A list is written as in the file, or as one string that its field splits.
-fn value(kind: &Kind, text: &str) -> Value {
+/// Converts an environment variable to a TOML value. A list is either a TOML array or one string, which the field's
+/// parser splits.
+fn value(kind: &SettingKind, text: &str) -> Value {
     let as_in_file = || format!("value = {text}").parse::<Table>().ok()?.remove("value");
     let as_text = || Value::String(text.to_owned());
     match kind {
-        Kind::Text | Kind::Choice(_) => as_text(),
-        Kind::Flag => values::switch(text).map_or_else(|_| as_text(), Value::Boolean),
-        Kind::Number | Kind::Tables => as_in_file().unwrap_or_else(as_text),
-        Kind::List => as_in_file().filter(Value::is_array).unwrap_or_else(as_text),
+        SettingKind::Text | SettingKind::Choice(_) => as_text(),
+        SettingKind::Flag => values::switch(text).map_or_else(|_| as_text(), Value::Boolean),
+        SettingKind::Number | SettingKind::Tables => as_in_file().unwrap_or_else(as_text),
+        SettingKind::List => as_in_file().filter(Value::is_array).unwrap_or_else(as_text),
     }
 }
 
@@ -47,15 +48,15 @@ fn value(kind: &Kind, text: &str) -> Value {
 mod tests {
     use toml::Table;
 
-    use super::overlay;
-    use crate::cli::config::settings_of;
+    use super::apply_environment;
+    use crate::cli::config_file::schema::settings_of;
 
     #[test]
-    fn the_environment_counts_in_place_of_the_file() {
+    fn environment_overrides_the_file() {
         let mut file: Table =
             "id = 1\nname = 'm'\ndir = '/m'\nlisten = '127.0.0.1:1'\n[timing]\nnode_dead = '9s'".parse().unwrap();
         let settings = settings_of::<cairn_master::Config>();
-        let said = overlay(&mut file, "master", &settings, |name| {
+        let overrides = apply_environment(&mut file, "master", &settings, |name| {
             let value = match name {
                 "CAIRN_MASTER_ID" | "CAIRN_MASTER_NAME" => "7",
                 "CAIRN_MASTER_INSECURE" => "Yes",
@@ -65,7 +66,7 @@ mod tests {
             };
             Some(value.to_owned())
         });
-        assert_eq!(said.len(), 5, "{said:?}");
+        assert_eq!(overrides.len(), 5, "{overrides:?}");
         let config: cairn_master::Config = file.try_into().unwrap();
         assert_eq!((config.id, config.name.as_str(), config.insecure), (7, "7", true));
         assert_eq!(config.join, ["a:1", "b:2"]);

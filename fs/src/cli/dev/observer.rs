@@ -21,21 +21,21 @@ use crate::cli::output::console;
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::fuse::mounted_at;
 
-/// How long one look at the masters may take; then it is a cluster that does not answer.
-const LOOK_DEADLINE: Duration = Duration::from_secs(1);
+/// Timeout for one status request to the masters.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of a running daemon in the cluster, once it is settled.
+/// The cluster's view of a daemon that has finished starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServiceState {
-    /// It does its work.
+    /// The daemon is serving requests.
     Ready,
-    /// A node that an administrator wants read, and not written to.
+    /// The node serves reads but accepts no writes.
     ReadOnly,
-    /// A node that may be away, because an administrator said so.
+    /// The node is in maintenance mode and may be offline.
     Maintenance,
-    /// A node that is to be emptied.
+    /// The node's chunks are being moved to other nodes.
     Draining,
-    /// Taken out of the cluster for ever.
+    /// The daemon was permanently removed from the cluster.
     Removed,
 }
 
@@ -50,8 +50,8 @@ impl ServiceState {
         }
     }
 
-    /// Of a node that answers; nothing while it does not, or not yet.
-    fn of_node(state: NodeState) -> Option<Self> {
+    /// Converts a node's state. Returns `None` if the node is suspect, dead or in an unknown state.
+    fn from_node_state(state: NodeState) -> Option<Self> {
         match state {
             NodeState::Active => Some(Self::Ready),
             NodeState::ReadOnly => Some(Self::ReadOnly),
@@ -63,49 +63,49 @@ impl ServiceState {
     }
 }
 
-/// What the elected master says of the daemons.
+/// The state of all daemons, as reported by the elected master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Observation {
-    /// Whether an elected master answered at all.
+pub(crate) struct ClusterSnapshot {
+    /// Whether an elected master responded.
     pub(crate) elected: bool,
-    masters: BTreeMap<String, MasterSeen>,
-    nodes: BTreeMap<String, NodeSeen>,
+    masters: BTreeMap<String, MasterSnapshot>,
+    nodes: BTreeMap<String, NodeSnapshot>,
     removed_nodes: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct MasterSeen {
+struct MasterSnapshot {
     active: bool,
     elected: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct NodeSeen {
+struct NodeSnapshot {
     service_state: Option<ServiceState>,
     boot: Bytes,
 }
 
-impl From<GetStatusResponse> for Observation {
+impl From<GetStatusResponse> for ClusterSnapshot {
     fn from(status: GetStatusResponse) -> Self {
         let masters = status.masters.into_iter().map(|master| {
             let active = master.state() == MasterState::Active;
-            (master.name, MasterSeen { active, elected: master.elected })
+            (master.name, MasterSnapshot { active, elected: master.elected })
         });
         let nodes = status.nodes.into_iter().map(|node| {
-            let service_state = ServiceState::of_node(node.state());
-            (node.name, NodeSeen { service_state, boot: node.boot })
+            let service_state = ServiceState::from_node_state(node.state());
+            (node.name, NodeSnapshot { service_state, boot: node.boot })
         });
         Self { elected: true, masters: masters.collect(), nodes: nodes.collect(), removed_nodes: BTreeSet::new() }
     }
 }
 
-impl Observation {
-    /// What the masters count this master or node as; `None` while they wait for it themselves.
+impl ClusterSnapshot {
+    /// Returns the daemon's state according to the masters, or `None` if they do not see it as running.
     pub(crate) fn service_state(&self, daemon: &Daemon) -> Option<ServiceState> {
         match daemon.kind {
             DaemonKind::Master => match self.masters.get(&daemon.name) {
                 Some(master) => master.active.then_some(ServiceState::Ready),
-                // All of the group are listed, whether they answer or not.
+                // The status lists every member, even an unreachable one, so an unlisted master was removed.
                 None => self.elected.then_some(ServiceState::Removed),
             },
             DaemonKind::Node => match self.nodes.get(&daemon.name) {
@@ -116,24 +116,24 @@ impl Observation {
         }
     }
 
-    /// Whether it is the elected master.
+    /// Returns true if the daemon is the elected master.
     pub(crate) fn is_elected(&self, daemon: &Daemon) -> bool {
         daemon.kind == DaemonKind::Master && self.masters.get(&daemon.name).is_some_and(|master| master.elected)
     }
 
-    /// The process life of a node that the masters know, as text.
+    /// Returns the node's boot id as known to the masters, as text.
     pub(crate) fn boot(&self, daemon: &Daemon) -> Option<String> {
         let node = self.nodes.get(&daemon.name)?;
         BootId::from_wire(&node.boot).ok().map(|boot| boot.to_string())
     }
 }
 
-/// Polls the state of the cluster over one connection.
+/// A poller that fetches the cluster's status over one connection.
 pub(crate) struct Observer {
     client: Option<Client>,
     masters: Vec<String>,
     protection: Option<Protection>,
-    /// The nodes, each with its folder.
+    /// The name and data directory of each node.
     nodes: Vec<(String, PathBuf)>,
 }
 
@@ -141,7 +141,7 @@ impl Observer {
     pub(crate) fn of(directory: &ClusterDirectory, settings: &DevSettings) -> Self {
         let nodes = daemons(directory, settings).into_iter().filter(|daemon| daemon.kind == DaemonKind::Node);
         let nodes = nodes.map(|node| (node.name.clone(), directory.data(&node.name))).collect();
-        // The administrator's credentials may be disabled.
+        // Use the masters' credentials, because the administrator's access key may be disabled.
         let credentials = || Credentials::read(&directory.credentials().master());
         let protection = settings.secure.then(|| Protection::new(&credentials()?, false)).transpose();
         let protection = protection.unwrap_or_else(|error: CredentialsError| {
@@ -151,28 +151,29 @@ impl Observer {
         Self { client: None, masters: settings.master_addresses(), protection, nodes }
     }
 
-    /// What the elected master says; nothing, where none answers.
-    pub(crate) async fn look(&mut self) -> Observation {
-        let Ok(status) = self.status().await else { return Observation::default() };
-        let mut seen = Observation::from(status);
-        for (name, folder) in self.nodes.iter().filter(|(name, _)| !seen.nodes.contains_key(name)) {
-            if self.was_removed(name, folder).await {
-                seen.removed_nodes.insert(name.clone());
+    /// Fetches the cluster's status. Returns an empty status if no elected master responds.
+    pub(crate) async fn poll(&mut self) -> ClusterSnapshot {
+        let Ok(status) = self.status().await else { return ClusterSnapshot::default() };
+        let mut snapshot = ClusterSnapshot::from(status);
+        for (name, data_dir) in self.nodes.iter().filter(|(name, _)| !snapshot.nodes.contains_key(name)) {
+            if self.was_removed(name, data_dir).await {
+                snapshot.removed_nodes.insert(name.clone());
             }
         }
-        seen
+        snapshot
     }
 
-    /// Whether a master is no part of the group any more. One that hears so ends by itself, and then those that told it
-    /// answer, whether any of them is elected or not.
-    pub(crate) async fn misses_master(&self, name: &str) -> bool {
+    /// Returns true if the named master is no longer a member. This needs no elected master: a removed master exits
+    /// after other members notify it, and those members can list the membership.
+    pub(crate) async fn is_master_removed(&self, name: &str) -> bool {
         let listed = async { Client::open(self.options()).await?.masters().await };
         listed.await.is_ok_and(|masters| masters.iter().all(|master| master.name != name))
     }
 
-    /// Whether a node that is not listed was taken out of the cluster. One that never was in it has no cluster yet.
-    async fn was_removed(&self, name: &str, folder: &Path) -> bool {
-        let joined = Identity::read(folder, name).ok().filter(|identity| identity.cluster.is_some());
+    /// Returns true if an unlisted node was removed from the cluster. A node that never joined has no cluster id on
+    /// disk.
+    async fn was_removed(&self, name: &str, data_dir: &Path) -> bool {
+        let joined = Identity::read(data_dir, name).ok().filter(|identity| identity.cluster.is_some());
         let (Some(client), Some(identity)) = (&self.client, joined) else { return false };
         is_removed(client, identity.node).await
     }
@@ -189,41 +190,42 @@ impl Observer {
     fn options(&self) -> ClientOptions {
         let mut options = ClientOptions::new(self.masters.clone(), "dev");
         options.protection.clone_from(&self.protection);
-        options.deadline = LOOK_DEADLINE;
+        options.deadline = STATUS_TIMEOUT;
         options
     }
 }
 
-/// After its removal nothing happens to a node but that it is refused, unless the removal is taken back.
+/// Returns true if the node's latest event is its removal. Ignores refusals, which are recorded when a removed node
+/// tries to reconnect.
 async fn is_removed(client: &Client, node: NodeId) -> bool {
     let events = client.node_events(node).await.unwrap_or_default();
     let last = events.iter().rev().map(NodeEvent::kind).find(|kind| *kind != NodeEventKind::Refused);
     last == Some(NodeEventKind::Removed)
 }
 
-/// Whether a daemon serves at its address, or is mounted there. A node listens once its data is open; a master listens
-/// before that, so it is asked a question.
-pub(crate) async fn answers(directory: &ClusterDirectory, daemon: &Daemon) -> bool {
+/// Returns true if the daemon serves at its address or is mounted. A node listens only after opening its data. A master
+/// listens earlier, so it is probed with a request.
+pub(crate) async fn is_serving(directory: &ClusterDirectory, daemon: &Daemon) -> bool {
     match daemon.kind {
-        DaemonKind::Master => accepts(daemon).await && says_who_is_elected(directory, daemon).await,
-        DaemonKind::Node => accepts(daemon).await,
+        DaemonKind::Master => accepts_connections(daemon).await && responds_to_get_leader(directory, daemon).await,
+        DaemonKind::Node => accepts_connections(daemon).await,
         DaemonKind::Mount => is_mounted(Path::new(&daemon.address)),
     }
 }
 
-async fn accepts(daemon: &Daemon) -> bool {
+async fn accepts_connections(daemon: &Daemon) -> bool {
     TcpStream::connect(&daemon.address).await.is_ok()
 }
 
-/// Any master can say who is elected, or that it knows of none; a client would wait until one is.
-async fn says_who_is_elected(directory: &ClusterDirectory, master: &Daemon) -> bool {
-    // A probe without credentials would be logged as a refusal. Those of the masters cannot be disabled.
+/// Returns true if the master responds to `GetLeader`. Uses a raw RPC, because `Client` would wait for an election.
+async fn responds_to_get_leader(directory: &ClusterDirectory, master: &Daemon) -> bool {
+    // A probe without credentials would be logged as a refusal. The masters' credentials cannot be disabled.
     let file = Some(directory.credentials().master()).filter(|file| file.exists());
     let Ok(protection) = Protection::of_daemon(file.as_deref(), Peer::Master, true) else { return false };
     let connector = Protection::over(protection.as_ref(), Arc::new(TcpConnector), Peer::Master);
     let Ok(channel) = channel(&*connector, &master.address, Liveness::USUAL) else { return false };
     let mut metadata = MetadataClient::new(channel);
-    timeout(LOOK_DEADLINE, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|answer| answer.is_ok())
+    timeout(STATUS_TIMEOUT, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|answer| answer.is_ok())
 }
 
 fn is_mounted(path: &Path) -> bool {
@@ -233,7 +235,7 @@ fn is_mounted(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Observation, ServiceState};
+    use super::{ClusterSnapshot, ServiceState};
     use crate::cli::dev::daemon::daemons;
     use crate::cli::dev::directory::ClusterDirectory;
     use crate::cli::dev::settings::RequestedSettings;
@@ -241,7 +243,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn daemon_is_ready_once_the_elected_master_counts_it() {
+    fn daemon_is_ready_when_reported_active() {
         let settings = RequestedSettings::default().create(7000).unwrap();
         let daemons = daemons(&ClusterDirectory::at(Path::new("/d")).unwrap(), &settings);
         let master = |name: &str, state: MasterState, elected| MasterStatus {
@@ -256,7 +258,7 @@ mod tests {
             state: state.into(),
             ..NodeInfo::default()
         };
-        let seen = Observation::from(GetStatusResponse {
+        let snapshot = ClusterSnapshot::from(GetStatusResponse {
             masters: vec![
                 master("master-1", MasterState::Active, true),
                 master("master-2", MasterState::Unreachable, false),
@@ -265,11 +267,11 @@ mod tests {
             nodes: vec![node("node-1", NodeState::Active), node("node-2", NodeState::Suspect)],
             ..GetStatusResponse::default()
         });
-        let ready = daemons.iter().filter(|daemon| seen.service_state(daemon) == Some(ServiceState::Ready));
+        let ready = daemons.iter().filter(|daemon| snapshot.service_state(daemon) == Some(ServiceState::Ready));
         assert_eq!(ready.map(|daemon| daemon.name.as_str()).collect::<Vec<_>>(), ["master-1", "node-1"]);
-        assert!(seen.is_elected(&daemons[0]) && !seen.is_elected(&daemons[1]));
-        assert_eq!(seen.boot(&daemons[3]).as_deref(), Some("abababab-abab-abab-abab-abababababab"));
-        assert_eq!(seen.boot(&daemons[8]), None);
+        assert!(snapshot.is_elected(&daemons[0]) && !snapshot.is_elected(&daemons[1]));
+        assert_eq!(snapshot.boot(&daemons[3]).as_deref(), Some("abababab-abab-abab-abab-abababababab"));
+        assert_eq!(snapshot.boot(&daemons[8]), None);
     }
 
     #[test]
@@ -283,12 +285,16 @@ mod tests {
             ..NodeInfo::default()
         };
         let nodes = states.into_iter().enumerate().map(node).collect();
-        let mut seen = Observation::from(GetStatusResponse { nodes, ..GetStatusResponse::default() });
-        seen.removed_nodes.insert("node-5".to_owned());
+        let mut snapshot = ClusterSnapshot::from(GetStatusResponse { nodes, ..GetStatusResponse::default() });
+        snapshot.removed_nodes.insert("node-5".to_owned());
         let service_states: Vec<_> =
-            daemons[2..].iter().map(|daemon| seen.service_state(daemon).map(ServiceState::name)).collect();
+            daemons[2..].iter().map(|daemon| snapshot.service_state(daemon).map(ServiceState::name)).collect();
         let [removed, draining] = [Some("removed"), Some("draining")];
         assert_eq!(service_states, [removed, draining, Some("maintenance"), Some("read-only"), None, removed, None]);
-        assert_eq!(Observation::default().service_state(&daemons[0]), None, "nobody is elected who could know");
+        assert_eq!(
+            ClusterSnapshot::default().service_state(&daemons[0]),
+            None,
+            "the state is unknown without an elected master"
+        );
     }
 }
