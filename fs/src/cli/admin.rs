@@ -1,13 +1,15 @@
-//! The cluster as a whole: its state, whether it takes writes, its settings.
+//! Cluster-wide commands (`status`, `ready` and `settings`) and the health evaluation behind them.
 
 mod disk_space;
 mod health;
+mod plural;
 mod ready;
 mod recovery;
 mod settings;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement};
+pub(crate) use plural::plural;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;
 pub(crate) use status::{ClusterStatus, MasterLine, OlderStateLine, status};

@@ -1,4 +1,4 @@
-//! `cairn debug`: what somebody needs who looks for a fault.
+//! `cairn debug`: diagnostics for bug reports.
 
 mod bundle;
 
@@ -7,8 +7,9 @@ use clap::{Args, Subcommand};
 use crate::cli::output::{ExitStatus, Failure};
 use bundle::BundleArguments;
 
-/// `cairn debug`: what somebody needs who looks for a fault.
+/// Arguments of `cairn debug`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn debug bundle")]
 pub(crate) struct DebugArguments {
     #[command(subcommand)]
     command: DebugCommand,
@@ -16,7 +17,7 @@ pub(crate) struct DebugArguments {
 
 #[derive(Debug, Subcommand)]
 enum DebugCommand {
-    /// Collect the cluster's state, and this machine's logs and configuration, in one file
+    /// Write the cluster status and this host's logs and configuration to a tar archive
     Bundle(BundleArguments),
 }
 

@@ -1,4 +1,4 @@
-//! What is missing, damaged or contradictory, and its repair.
+//! Consistency check and repair commands: `fsck`, `heal`, `orphans` and `scrub`.
 
 mod fsck;
 mod heal;

@@ -1,4 +1,4 @@
-//! `cairn master`: runs a master, or asks about masters.
+//! `cairn master`: runs a master, or manages the group of masters.
 
 mod accept_older_state;
 mod add;
@@ -35,9 +35,12 @@ use restore::RestoreArguments;
 use transfer_leader::TransferLeaderArguments;
 use verify::VerifyArguments;
 
-/// `cairn master`: runs a master, or asks about masters.
+/// Arguments of `cairn master`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = "Examples:\n  \
+    cairn master --config /etc/cairn/master-1.toml\n  \
+    cairn master list")]
 pub(crate) struct MasterArguments {
     #[command(subcommand)]
     command: Option<MasterCommand>,
@@ -46,20 +49,19 @@ pub(crate) struct MasterArguments {
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
 
-    /// Listen outside loopback although nothing is encrypted or authenticated
+    /// Allow listening on a non-loopback address without encryption or authentication
     #[arg(long)]
     insecure: bool,
 
-    /// Serve metrics, health and the status page there; in place of the configuration's
+    /// Address for metrics, health checks and the status page; overrides the configuration file
     #[arg(long, value_name = "HOST:PORT", value_parser = values::listen_address)]
     http: Option<String>,
 
-    /// Allow HTTP, which is never encrypted, outside loopback
+    /// Allow the unencrypted HTTP server to listen on a non-loopback address
     #[arg(long)]
     public_http: bool,
 
-    /// Threads that serve requests; 1 has a second one beside it for connections beyond 32 [default: one for each
-    /// processor]
+    /// Number of worker threads; with 1, a second thread serves connections beyond the first 32 [default: one per CPU]
     #[arg(long, value_name = "N")]
     threads: Option<NonZeroUsize>,
 
@@ -69,25 +71,26 @@ pub(crate) struct MasterArguments {
 
 #[derive(Debug, Subcommand)]
 enum MasterCommand {
-    /// Say which master is elected, and until when
+    /// Show the elected master and the expiry of its lease
     Leader(LeaderArguments),
     /// List the masters
     List(ListArguments),
-    /// Take a master that waits to join into the group
+    /// Add a running master that is configured with `join` to the group
     Add(AddArguments),
-    /// Take a master out of the group for ever
+    /// Permanently remove a master from the group; its id and data directory cannot be used again
     Remove(RemoveArguments),
-    /// Have another master be elected
+    /// Transfer leadership to another master
     TransferLeader(TransferLeaderArguments),
-    /// Write a verified backup of the masters' state to a file
+    /// Write a verified backup of the metadata to a file
     Backup(BackupArguments),
-    /// Check that a backup of the masters restores
+    /// Check that a metadata backup can be restored
     Verify(VerifyArguments),
-    /// Create a group of one master from a backup
+    /// Restore a metadata backup into a new single-master group
     Restore(RestoreArguments),
-    /// Permanently exclude all other masters, after a majority is lost
+    /// Force a single-master group after quorum is lost; permanently excludes all other masters and discards changes
+    /// that only they have
     Recover(RecoverArguments),
-    /// Go on with masters that were put back to an older copy of their data
+    /// Accept outdated metadata and permanently delete the files that are missing from it
     AcceptOlderState(AcceptOlderStateArguments),
 }
 
@@ -109,12 +112,12 @@ impl MasterArguments {
         }
     }
 
-    /// Whether it is to run a master.
+    /// Returns whether the command runs a master daemon instead of a subcommand.
     pub(crate) fn is_daemon(&self) -> bool {
         self.command.is_none()
     }
 
-    /// Threads that serve requests, where told.
+    /// Returns the value of `--threads`, if given.
     pub(crate) fn threads(&self) -> Option<NonZeroUsize> {
         self.threads
     }
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn config_starts_a_daemon_and_subcommand_does_not() {
+    fn only_config_flag_starts_daemon() {
         let daemon = parse(&["master", "--config", "/f.toml", "--insecure"]);
         assert!(daemon.is_daemon() && daemon.insecure);
         assert_eq!(daemon.subject(), "master /f.toml");

@@ -1,4 +1,4 @@
-//! What a daemon tells by HTTP: `/livez`, `/readyz`, `/metrics`, and on masters a status page of the cluster.
+//! HTTP endpoints of the daemons: `/livez`, `/readyz`, `/metrics`, `/log`, and on masters the cluster status page.
 
 mod answers;
 mod cluster_metrics;

@@ -1,4 +1,4 @@
-//! `cairn node`: runs a storage node, or says what is to become of nodes.
+//! `cairn node`: runs a storage node, or manages the cluster's nodes.
 
 mod change;
 mod choice;
@@ -32,9 +32,12 @@ use undrain::UndrainArguments;
 
 pub(crate) use events::Event;
 
-/// `cairn node`: runs a storage node, or says what is to become of nodes.
+/// Arguments of `cairn node`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(after_help = "Examples:\n  \
+    cairn node --config /etc/cairn/node-1.toml\n  \
+    cairn node list")]
 pub(crate) struct NodeArguments {
     #[command(subcommand)]
     command: Option<NodeCommand>,
@@ -43,27 +46,27 @@ pub(crate) struct NodeArguments {
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
 
-    /// Listen outside loopback although nothing is encrypted or authenticated
+    /// Allow listening on a non-loopback address without encryption or authentication
     #[arg(long)]
     insecure: bool,
 
-    /// Serve metrics and health there; in place of the configuration's
+    /// Address for metrics and health checks; overrides the configuration file
     #[arg(long, value_name = "HOST:PORT", value_parser = values::listen_address)]
     http: Option<String>,
 
-    /// Allow HTTP, which is never encrypted, outside loopback
+    /// Allow the unencrypted HTTP server to listen on a non-loopback address
     #[arg(long)]
     public_http: bool,
 
-    /// Keep chunks in DIR, as device NAME of the node; once for each, in place of the configuration's
+    /// Store chunks in DIR as device NAME; repeat for each device. Overrides the configuration file
     #[arg(long = "device", value_name = "NAME=DIR[:LIMIT]")]
     devices: Vec<DeviceConfig>,
 
-    /// Go on without a device that is lost, for ever: its chunks are made again elsewhere
+    /// Permanently drop a failed device and all chunks on it; the chunks are rebuilt from other nodes
     #[arg(long = "without-device", value_name = "NAME")]
     without_devices: Vec<String>,
 
-    /// What rebuilding, moving and verifying may read and write here in a second; in place of the configuration's
+    /// Maximum bytes per second for repair, rebalancing and scrubbing on this node; overrides the configuration file
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     background_bandwidth: Option<ByteSize>,
 
@@ -73,19 +76,19 @@ pub(crate) struct NodeArguments {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    /// List the nodes, what lies on each and what they wait for
+    /// List the nodes with their state, disk usage and drain progress
     List(ListArguments),
-    /// Show what happened to a node
+    /// Show a node's event history
     Events(EventsArguments),
-    /// Move every chunk of a node to others
+    /// Move all chunks off a node
     Drain(DrainArguments),
-    /// Return a node to service: ends draining and maintenance
+    /// Return a draining node or a node in maintenance to service
     Undrain(UndrainArguments),
-    /// Announce that a node may be away for a while
+    /// Put a node into maintenance, so that its chunks are not rebuilt while it is down
     Maintenance(MaintenanceArguments),
-    /// Show, stop or start the moving of chunks from fuller nodes to emptier ones
+    /// Show, stop or start the rebalancing of chunks from fuller to emptier nodes
     Rebalance(RebalanceArguments),
-    /// Take a node out of the cluster for ever
+    /// Permanently remove a node from the cluster; chunks still on it are lost, and it can never rejoin
     Remove(RemoveArguments),
 }
 
@@ -104,7 +107,7 @@ impl NodeArguments {
         }
     }
 
-    /// Whether it is to run a node.
+    /// Returns whether the command runs a node daemon instead of a subcommand.
     pub(crate) fn is_daemon(&self) -> bool {
         self.command.is_none()
     }
@@ -132,7 +135,7 @@ impl NodeArguments {
             config.devices = self.devices;
         }
         if !self.without_devices.is_empty() {
-            // This flag is passed by hand, once; the service must open the files afterwards.
+            // Root may run this one-off command, but the service's user must be able to open the files afterwards.
             become_directory_owner(&config.dir)?;
         }
         config.without_devices = self.without_devices;

@@ -1,4 +1,4 @@
-//! `cairn security` and `cairn key`: credentials of daemons, and of whoever uses the cluster.
+//! `cairn security` and `cairn key`: daemon credentials and client access keys.
 
 mod acceptance;
 mod create;
@@ -17,8 +17,9 @@ pub(crate) use credentials_folder::CredentialsFolder;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
 use trust::{CertificateArguments, TrustArguments};
 
-/// `cairn security`: credentials of daemons and administrators.
+/// Arguments of `cairn security`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn security init ./cairn-security")]
 pub(crate) struct SecurityArguments {
     #[command(subcommand)]
     command: SecurityCommand,
@@ -26,27 +27,32 @@ pub(crate) struct SecurityArguments {
 
 #[derive(Debug, Subcommand)]
 enum SecurityCommand {
-    /// Make an authority for a cluster, and the credentials of its masters, nodes and administrators
+    /// Create a certificate authority and credentials for a cluster's masters, nodes and administrators
     Init(InitArguments),
     /// Print an authority's certificate, without its private key
     Certificate(CertificateArguments),
-    /// Add an authority to those that files of credentials trust
+    /// Add a certificate authority to the trusted authorities in credentials files
+    #[command(after_help = "Example:\n  \
+        cairn security trust --authority new/authority.pem /etc/cairn/credentials.pem")]
     Trust(TrustArguments),
-    /// Remove an authority from those that files of credentials trust
+    /// Remove a certificate authority from the trusted authorities in credentials files
+    #[command(after_help = "Example:\n  \
+        cairn security distrust --authority old/authority.pem /etc/cairn/credentials.pem")]
     Distrust(TrustArguments),
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn security init ./cairn-security")]
 struct InitArguments {
-    /// Folder to write them to
+    /// Directory to write the authority and credentials to
     #[arg(default_value = "./cairn-security", value_name = "DIR")]
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl SecurityArguments {
     pub(crate) fn subject(&self) -> String {
         match &self.command {
-            SecurityCommand::Init(InitArguments { folder }) => format!("security init {}", folder.display()),
+            SecurityCommand::Init(InitArguments { directory }) => format!("security init {}", directory.display()),
             SecurityCommand::Certificate(_) => "security certificate".to_owned(),
             SecurityCommand::Trust(_) => "security trust".to_owned(),
             SecurityCommand::Distrust(_) => "security distrust".to_owned(),
@@ -65,13 +71,13 @@ impl SecurityArguments {
 
 impl InitArguments {
     fn run(self) -> Result<ExitStatus, Failure> {
-        let files = CredentialsFolder::at(self.folder);
+        let files = CredentialsFolder::at(self.directory);
         files.create()?;
         console::line(format_args!(
-            "{}  to the masters:  credentials = \"...\" in master.toml\n\
-             {}  to the nodes:  credentials = \"...\" in node.toml\n\
+            "{}  for the masters:  credentials = \"...\" in master.toml\n\
+             {}  for the nodes:  credentials = \"...\" in node.toml\n\
              {}  for administrators:  --access-key FILE\n\
-             {}  makes access keys:  keep it where no daemon runs",
+             {}  signs access keys:  keep it on a host that runs no daemon",
             files.master().display(),
             files.node().display(),
             files.administrator().display(),
@@ -81,8 +87,11 @@ impl InitArguments {
     }
 }
 
-/// `cairn key`: who may do what with which keys.
+/// Arguments of `cairn key`, which manages access keys.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn key create web --read photos/ --list photos/\n  \
+    cairn key list")]
 pub(crate) struct KeyArguments {
     #[command(subcommand)]
     command: KeyCommand,
@@ -90,13 +99,14 @@ pub(crate) struct KeyArguments {
 
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
-    /// Make an access key, and say what its holder may do
+    /// Create an access key with the given permissions
     Create(CreateArguments),
-    /// Make another one that may do the same; the old one counts until it is disabled
+    /// Create a new access key with the same permissions; the old access key stays valid until it is disabled
     Rotate(RotateArguments),
-    /// List access keys and what they may do
+    /// List access keys and their permissions
     List(ListArguments),
-    /// Refuse the holder of an access key from now on
+    /// Disable an access key, so that requests made with it are refused
+    #[command(after_help = "Example:\n  cairn key disable web")]
     Disable(ChangeArguments),
     /// Enable a disabled or expired access key, or change its expiry
     Enable(EnableArguments),

@@ -1,4 +1,4 @@
-//! What every daemon needs: limits, logs, signals, and word to the service manager.
+//! Process setup shared by the daemons: resource limits, logging, signals and systemd notification.
 
 mod directory_owner;
 mod log_fields;

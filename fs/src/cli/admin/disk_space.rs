@@ -2,16 +2,16 @@ use cairn_proto::wire::{DiskRoom, GetStatusResponse, MasterStatus};
 
 use crate::cli::output::size;
 
-/// The advice for any full disk.
-const NEXT_STEP: &str = "delete files or add space";
+/// Advice appended to every message about a full disk.
+const NEXT_STEP: &str = "delete files or add disk space";
 
-/// Why the masters refuse new data, if they do.
+/// Returns an error message if the masters refuse new data because their disks are full.
 pub(crate) fn shortage(status: &GetStatusResponse) -> Option<String> {
     let why = Some(&status.shortage).filter(|why| !why.is_empty())?;
-    Some(format!("the masters take nothing new: {why}; {NEXT_STEP}"))
+    Some(format!("the masters refuse new data: {why}; {NEXT_STEP}"))
 }
 
-/// Masters whose disks are nearly full, or are full without the others being held up, and those with older data.
+/// Returns a warning for each master that is low on disk space or has lost log entries that it acknowledged.
 pub(crate) fn warnings(masters: &[MasterStatus]) -> Vec<String> {
     low_disk_warnings(masters).chain(outdated_master_warnings(masters)).collect()
 }
@@ -19,8 +19,8 @@ pub(crate) fn warnings(masters: &[MasterStatus]) -> Vec<String> {
 pub(super) fn outdated_master_warnings(masters: &[MasterStatus]) -> impl Iterator<Item = String> {
     masters.iter().filter(|master| master.lapsed).map(|master| {
         format!(
-            "{} lacks changes that it had confirmed: its folder was put back to an older copy; remove it, and add it on an empty \
-             folder under a new id",
+            "{} has lost changes that it acknowledged, because its data directory was replaced with an older \
+             copy; remove this master, and add it again with an empty directory and a new id",
             master.name
         )
     })
@@ -32,7 +32,8 @@ pub(super) fn low_disk_warnings(masters: &[MasterStatus]) -> impl Iterator<Item 
         let (free, floor) = (size(*free_bytes), size(*floor_bytes));
         (free_bytes < warning_bytes).then(|| {
             format!(
-                "{} has {free} free on {dir}; with less than {floor} on most masters nothing new is taken: {NEXT_STEP}",
+                "{} has {free} free on {dir}; new data is refused once a majority of the masters has less \
+                 than {floor} free; {NEXT_STEP}",
                 master.name
             )
         })
@@ -46,7 +47,7 @@ mod tests {
     use super::{shortage, warnings};
 
     #[test]
-    fn nearly_full_disks_warn_and_full_ones_are_a_shortage() {
+    fn low_disk_space_warns_and_full_disk_reports_shortage() {
         let master = |number: u64| MasterStatus {
             name: format!("master-{number}"),
             room: Some(DiskRoom {
@@ -57,10 +58,10 @@ mod tests {
             }),
             ..MasterStatus::default()
         };
-        let unheard = MasterStatus { name: "master-4".to_owned(), ..MasterStatus::default() };
-        let found = warnings(&[master(3), master(2), unheard]);
+        let unreported = MasterStatus { name: "master-4".to_owned(), ..MasterStatus::default() };
+        let found = warnings(&[master(3), master(2), unreported]);
         assert_eq!(found.len(), 1);
-        assert!(found[0].starts_with("master-2 has 100.0 MiB free on /d; with less than 64.0 MiB"), "{found:?}");
+        assert!(found[0].starts_with("master-2 has 100.0 MiB free on /d; new data is refused"), "{found:?}");
 
         let status =
             |shortage: &str| GetStatusResponse { shortage: shortage.to_owned(), ..GetStatusResponse::default() };

@@ -1,4 +1,4 @@
-//! The health verdict that `status`, `ready`, `/readyz`, the status page and the metrics share.
+//! Cluster health evaluation, shared by `status`, `ready`, `/readyz`, the status page and the metrics.
 
 mod checks;
 mod problem;
@@ -14,16 +14,18 @@ use serde::Serialize;
 use problem::Problem;
 pub(crate) use problem::{Level, ProblemKind, Requirement};
 
-/// The health of a cluster: a pure function of the elected master's status.
+/// The health of a cluster, computed only from the elected master's status response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Health {
     level: Level,
-    /// The most severe first.
+    /// Current problems, sorted by descending severity.
     problems: Vec<Problem>,
-    /// Clients whose open files a newly elected master does not know yet. This is routine, so it is no problem.
+    /// Number of clients that have not reported their open files to a newly elected master. This is routine and does
+    /// not count as a problem.
     #[serde(skip)]
     unreported_sessions: u64,
-    /// The masters are still checking a restarted node for missing chunks. This is routine too.
+    /// Whether the masters are still checking a restarted node for missing chunks. This is routine and does not count
+    /// as a problem.
     #[serde(skip)]
     counting_repairs: bool,
 }
@@ -36,9 +38,9 @@ impl Health {
         }
     }
 
-    /// Returns the verdict for a cluster whose status cannot be read.
+    /// Returns the health of a cluster whose status request failed with the error `why`.
     pub(crate) fn without_status(why: &str) -> Self {
-        Self::new(vec![Problem::new(ProblemKind::NoMaster, format!("no elected master responds: {why}"))], 0)
+        Self::new(vec![Problem::new(ProblemKind::NoMaster, format!("the elected master is unavailable: {why}"))], 0)
     }
 
     fn new(mut problems: Vec<Problem>, unreported_sessions: u64) -> Self {

@@ -8,23 +8,25 @@ use super::{Health, Level, Requirement};
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// Deadline of one check.
-const LOOK_DEADLINE: Duration = Duration::from_secs(2);
-/// Poll interval while waiting: the masters do not announce when the cluster becomes ready.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Timeout for one status request.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Poll interval for `--wait`. The masters send no notification when the cluster becomes ready.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// `cairn ready`: says whether the cluster takes writes.
+/// Arguments of `cairn ready`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn ready\n  cairn ready --wait --redundant --timeout 1h")]
 pub(crate) struct ReadyArguments {
-    /// Wait until it does, and until open files have restored the chunks that restarted nodes lost
+    /// Wait until the cluster accepts writes and open files have rebuilt the chunks lost in node restarts
     #[arg(long)]
     wait: bool,
 
-    /// Also require full redundancy: every master and node responds, and no chunk is missing. Use it between restarts
+    /// Also require full redundancy: every master and node responds, and no chunk is missing. Use this between the
+    /// steps of a rolling restart
     #[arg(long)]
     redundant: bool,
 
-    /// How long to wait at most
+    /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "30s", requires = "wait")]
     #[arg(value_parser = |text: &str| cairn_proto::values::duration(text).map(humantime::Duration::from))]
     timeout: humantime::Duration,
@@ -37,14 +39,14 @@ pub(crate) struct ReadyArguments {
     cluster: ClusterArguments,
 }
 
-/// What `ready --json` prints.
+/// JSON output of `cairn ready`.
 #[derive(Debug, Serialize)]
 struct Readiness {
     ready: bool,
     reason: Option<String>,
-    /// The problems of a cluster that is ready nevertheless.
+    /// Problems that do not prevent readiness. Empty if the cluster is not ready.
     warnings: Vec<String>,
-    /// Null if the status could not be read.
+    /// Cluster health; null if the status request failed.
     health: Option<Health>,
 }
 
@@ -88,18 +90,18 @@ impl ReadyArguments {
     /// Polls until the requirement is met. Returns the last result at the timeout.
     async fn wait_ready(&self) -> Result<Health, Failure> {
         let deadline = Instant::now() + *self.timeout;
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut last = Err(Failure::NotReady(format!("no answer within {}", self.timeout)));
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut last = Err(Failure::NotReady(format!("no response from the masters within {}", self.timeout)));
         loop {
             let poll = async {
-                looks.tick().await;
+                ticks.tick().await;
                 self.health().await
             };
             let Ok(result) = timeout_at(deadline, poll).await else { return last };
             let is_final = match &result {
                 Ok(health) => health.blocker(self.requirement()).is_none(),
-                Err(failure) => !failure.is_worth_waiting(),
+                Err(failure) => !failure.is_transient(),
             };
             if is_final || Instant::now() >= deadline {
                 return result;
@@ -109,7 +111,7 @@ impl ReadyArguments {
     }
 
     async fn health(&self) -> Result<Health, Failure> {
-        let client = self.cluster.connect_within("ready", LOOK_DEADLINE).await?;
+        let client = self.cluster.connect_within("ready", CHECK_TIMEOUT).await?;
         let status = client.status().await;
         client.close().await;
         Ok(Health::of(&status?))
@@ -117,7 +119,7 @@ impl ReadyArguments {
 }
 
 impl Failure {
-    fn is_worth_waiting(&self) -> bool {
+    fn is_transient(&self) -> bool {
         matches!(self.exit_status(), ExitStatus::NotReady | ExitStatus::Unreachable)
             && !matches!(self, Self::NoMasters(_))
     }

@@ -13,9 +13,10 @@ use crate::cli::dev::settings::OverwritePolicy;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 use crate::client::ClientError;
 
-/// `cairn settings`: what belongs to the cluster and not to each master.
+/// Arguments of `cairn settings`, which shows or changes cluster-wide settings.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:\n  cairn settings\n  cairn settings set --layout 6+3")]
 pub(crate) struct SettingsArguments {
     #[command(subcommand)]
     command: Option<SettingsCommand>,
@@ -26,7 +27,7 @@ pub(crate) struct SettingsArguments {
 
 #[derive(Debug, Subcommand)]
 enum SettingsCommand {
-    /// Change settings while the cluster works; what is stored stays as it is
+    /// Change cluster settings at run time; existing blobs keep their layout
     Set(SetArguments),
 }
 
@@ -41,6 +42,9 @@ struct ShowArguments {
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn settings set --layout 6+3\n  \
+    cairn settings set --repair-grace 30m --log-deletions on")]
 struct SetArguments {
     #[command(flatten)]
     change: SettingValues,
@@ -49,31 +53,31 @@ struct SetArguments {
     shown: ShowArguments,
 }
 
-/// What is named is changed.
+/// Settings to change. Omitted settings keep their values.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct SettingValues {
-    /// Data and code chunks of new blobs
+    /// Number of data and code chunks for new blobs
     #[arg(long, value_name = "N+M")]
     layout: Option<Layout>,
 
-    /// Size of a cell of new blobs, the unit of encoding and checksums
+    /// Cell size for new blobs; a cell is the unit of encoding and checksums
     #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     cell_size: Option<ByteSize>,
 
-    /// Size of a stripe of new blobs
+    /// Stripe size for new blobs
     #[arg(long, value_name = "SIZE", value_parser = values::block_size)]
     stripe_size: Option<ByteSize>,
 
-    /// What becomes of a key that exists when a file is written under it
+    /// Policy for writes to an existing key
     #[arg(long, value_enum, ignore_case = true, value_name = "POLICY")]
     overwrite: Option<OverwritePolicy>,
 
-    /// How long a deleted blob stays, at least
+    /// Minimum time to keep the data of a deleted blob before garbage collection
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     collection_grace: Option<Duration>,
 
-    /// How long a dead node may be away before its chunks are rebuilt elsewhere
+    /// Time to wait for a dead node before rebuilding its chunks on other nodes
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     repair_grace: Option<Duration>,
 
@@ -82,9 +86,9 @@ struct SettingValues {
     log_deletions: Option<bool>,
 }
 
-/// What `settings --json` prints.
+/// JSON output of `cairn settings`.
 #[derive(Debug, Serialize)]
-struct SettingsShown {
+struct SettingsOutput {
     layout: String,
     cell_size_bytes: u32,
     stripe_size_bytes: u64,
@@ -114,8 +118,8 @@ impl SettingsArguments {
                 let changing = async |client: &crate::client::Client| client.change_cluster_settings(change).await;
                 let changed = shown.cluster.with_client(purpose, changing).await?;
                 if change.log_deletions() && !changed.log_deletions() {
-                    let why = "the elected master runs an earlier version, and applied only the other settings; \
-                               upgrade all masters first";
+                    let why = "the elected master is too old to support --log-deletions, and applied only the other \
+                     settings; upgrade all masters first";
                     return Err(ClientError::Unavailable { what: "log deletions", why: why.to_owned() }.into());
                 }
                 shown.show(&changed)
@@ -133,7 +137,7 @@ impl ShowArguments {
             }
             table.trim_fmt()
         };
-        console::answer(self.json, &SettingsShown::from(settings), words)
+        console::answer(self.json, &SettingsOutput::from(settings), words)
     }
 }
 
@@ -159,7 +163,7 @@ impl From<&SettingValues> for ClusterSettings {
     }
 }
 
-impl From<&ClusterSettings> for SettingsShown {
+impl From<&ClusterSettings> for SettingsOutput {
     fn from(settings: &ClusterSettings) -> Self {
         let texts = texts(settings);
         let text = |wanted: &str| {
@@ -180,7 +184,7 @@ impl From<&ClusterSettings> for SettingsShown {
 
 #[cfg(test)]
 mod tests {
-    use super::SettingsShown;
+    use super::SettingsOutput;
     use cairn_proto::wire::{ClusterSettings, OverwritePolicy};
 
     #[test]
@@ -196,7 +200,7 @@ mod tests {
             log_deletions: None,
         };
         assert_eq!(
-            serde_json::to_string(&SettingsShown::from(&settings)).unwrap(),
+            serde_json::to_string(&SettingsOutput::from(&settings)).unwrap(),
             concat!(
                 r#"{"layout":"4+2","cell_size_bytes":65536,"stripe_size_bytes":67108864,"overwrite":"worm","#,
                 r#""collection_grace_ms":30000,"repair_grace_ms":600000,"log_deletions":false}"#

@@ -9,24 +9,25 @@ use serde::Serialize;
 use super::disk_space::{shortage, warnings};
 use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
+use crate::cli::admin::plural;
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
     ExitStatus, Failure, by_name, console, locality, master_state, node_state, number, plain_table, size,
 };
 
-/// What `status --json` prints.
+/// JSON output of `cairn status`.
 #[derive(Debug, Serialize)]
 pub(crate) struct ClusterStatus {
     cluster: String,
     layout: Option<String>,
     masters: Vec<MasterLine>,
     nodes: Vec<NodeLine>,
-    /// Blobs by the number of chunks that may still be lost, all numbers of the default layout among
-    /// them, and those that cannot be read.
+    /// Blob counts by number of spare chunks, plus `lost` for unreadable blobs. Every number up to the default layout's
+    /// code chunks has an entry.
     redundancy: BTreeMap<String, u64>,
-    /// Keys of blobs that cannot be read; the first of them, where there are many.
+    /// Keys of unreadable blobs. The master truncates a long list.
     lost_keys: Vec<String>,
-    /// Where there are several domains of a level, the blobs that could not be read without one of them.
+    /// Impact of losing one failure domain, for each locality level that has more than one domain.
     failure_domains: Vec<DomainLine>,
     pending_repairs: u64,
     keys: u64,
@@ -35,40 +36,41 @@ pub(crate) struct ClusterStatus {
     total_bytes: u64,
     sessions: u64,
     open_transactions: u64,
-    /// Set while it is to be decided whether the masters' data counts.
+    /// Set while outdated metadata is waiting for an administrator to accept or replace it.
     older_state: Option<OlderStateLine>,
-    /// Where the configuration of the elected master says otherwise than `cairn settings`.
-    setting_contradictions: Vec<ContradictionLine>,
-    /// Why the masters take nothing new; absent while they do.
+    /// Settings for which the elected master's configuration file differs from `cairn settings`.
+    setting_contradictions: Vec<SettingMismatch>,
+    /// Reason why the masters refuse new data; null while they accept it.
     shortage: Option<String>,
-    /// What will need somebody's attention soon.
+    /// Warnings about the masters' disks and unfinished recoveries.
     warnings: Vec<String>,
     health: Health,
 }
 
 #[derive(Debug, Serialize)]
-struct ContradictionLine {
+struct SettingMismatch {
     name: String,
     configured: String,
     cluster: String,
 }
 
-/// The masters were put back to an older copy of their data.
+/// Evidence that the masters run on an older copy of the metadata.
 #[derive(Debug, Serialize)]
 pub(crate) struct OlderStateLine {
-    /// The node that shows it.
+    /// Name of the node that has seen a newer state.
     node: String,
-    /// Log index that it was told, and that of the state when it was noticed.
+    /// Log index of the newer state that the node has seen.
     told_index: u64,
+    /// Log index of the masters when the older state was detected.
     index: u64,
-    /// Milliseconds since 1970.
+    /// Detection time, in milliseconds since the Unix epoch.
     noticed_at_ms: u64,
-    /// What an administrator did to it; absent where a node noticed.
+    /// The administrative action that caused the older state; omitted if a node detected it.
     #[serde(skip_serializing_if = "String::is_empty")]
     cause: String,
 }
 
-/// One master as `status --json` prints it.
+/// A master in the output of `cairn status --json`.
 #[derive(Debug, Serialize)]
 pub(crate) struct MasterLine {
     name: String,
@@ -76,10 +78,11 @@ pub(crate) struct MasterLine {
     state: &'static str,
     elected: bool,
     raft_leader: bool,
-    /// On the disk of its data, and what is to stay free there; absent where it is not known.
+    /// Free space on the master's data disk; null if unknown.
     disk_free_bytes: Option<u64>,
+    /// Minimum free space that the master needs to accept new data; null if unknown.
     disk_floor_bytes: Option<u64>,
-    /// Of its program; empty where it has not told.
+    /// Software version; empty if the master has not reported it.
     version: String,
 }
 
@@ -103,7 +106,7 @@ struct NodeLine {
     version: String,
 }
 
-/// `cairn status`: shows the cluster as the elected master sees it.
+/// Runs `cairn status`, which prints the elected master's view of the cluster.
 pub(crate) async fn status(arguments: QueryArguments) -> Result<ExitStatus, Failure> {
     arguments.answer("status", async |client| client.status().await, ClusterStatus::text).await
 }
@@ -132,12 +135,12 @@ impl From<GetStatusResponse> for ClusterStatus {
             sessions: status.sessions,
             open_transactions: status.open_transactions,
             older_state: status.older_state.map(OlderStateLine::from),
-            setting_contradictions: status.setting_contradictions.into_iter().map(ContradictionLine::from).collect(),
+            setting_contradictions: status.setting_contradictions.into_iter().map(SettingMismatch::from).collect(),
         }
     }
 }
 
-impl From<SettingContradiction> for ContradictionLine {
+impl From<SettingContradiction> for SettingMismatch {
     fn from(contradiction: SettingContradiction) -> Self {
         let SettingContradiction { name, configured, cluster } = contradiction;
         Self { name, configured, cluster }
@@ -154,18 +157,18 @@ impl From<OlderState> for OlderStateLine {
 impl OlderStateLine {
     pub(crate) fn text(&self) -> String {
         let why = match (self.cause.as_str(), self.told_index) {
-            ("", 0) => format!("{} has orders of a later election", self.node),
+            ("{} has received commands from a later election", 0) => format!("{} has orders of a later election", self.node),
             ("", told) => format!(
-                "{} was told of a state (log index {told}) that it does not lead to (log index {})",
+                "{} has seen a state (log index {told}) that is not in the masters' history (log index {})",
                 self.node, self.index
             ),
             (cause, _) => cause.to_owned(),
         };
         format!(
-            "The masters' data is an older copy: {why}.\n\
-             Files can be read, but nothing is written to nodes or deleted there until you decide.\n\
+            "The metadata is outdated: {why}.\n\
+             Files can be read, but writes and deletions on the nodes are suspended.\n\
              Either start the masters with their latest data, or recover the newer files (cairn orphans list,\n\
-             cairn orphans adopt --all) and give up the rest: cairn master accept-older-state --yes"
+             cairn orphans adopt --all) and permanently delete the rest: cairn master accept-older-state --yes"
         )
     }
 }
@@ -222,7 +225,7 @@ impl ClusterStatus {
         &self.health
     }
 
-    /// Removes all key names, for a reader who is no administrator.
+    /// Removes all key names, so that the status can be shown to non-administrators.
     pub(crate) fn hide_key_names(&mut self) {
         self.lost_keys.clear();
     }
@@ -232,7 +235,7 @@ impl ClusterStatus {
         let older = self.older_state.iter().flat_map(|older| [older.text(), String::new()]);
         let lines = [
             format!("Cluster {}   layout {layout}   {}", self.cluster, self.health.level().name()),
-            format!("{} keys, {} stored, {} free", self.keys, size(self.stored_bytes), size(self.free_bytes)),
+            format!("{}, {} stored, {} free", plural(self.keys, "key"), size(self.stored_bytes), size(self.free_bytes)),
             String::new(),
             self.master_table(),
             String::new(),
@@ -241,31 +244,33 @@ impl ClusterStatus {
             self.redundancy_line(),
         ];
         let problems = self.health.messages().map(|line| format!("Attention: {line}"));
-        let after = self.domain_lines().chain(self.contradiction_lines()).chain(self.lost_lines()).chain(problems);
+        let after = self.domain_lines().chain(self.setting_mismatch_lines()).chain(self.lost_lines()).chain(problems);
         older.chain(lines).chain(after).collect::<Vec<_>>().join("\n")
     }
 
-    /// What the loss of a whole failure domain would cost.
+    /// Returns one line per locality level that describes the impact of losing a failure domain.
     fn domain_lines(&self) -> impl Iterator<Item = String> {
-        // The counts leave out lost files, and include chunks on nodes that are absent but not yet dead.
-        let doubts = [ProblemKind::FilesLost, ProblemKind::NodesDown, ProblemKind::NodesInMaintenance];
-        let is_certain = !doubts.into_iter().any(|kind| self.health.has(kind));
+        // The counts exclude lost files, and include chunks on nodes that are down but not yet declared dead.
+        let disqualifying = [ProblemKind::FilesLost, ProblemKind::NodesDown, ProblemKind::NodesInMaintenance];
+        let is_certain = !disqualifying.into_iter().any(|kind| self.health.has(kind));
         self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
-            0 => is_certain.then(|| format!("Any one of {} {} domains may be lost", line.domains, line.level)),
+            0 => is_certain.then(|| format!("Can tolerate the loss of any one of {} {} domains", line.domains, line.level)),
             blobs => {
-                Some(format!("Losing one of {} {} domains would lose up to {blobs} blobs", line.domains, line.level))
+                let blobs = plural(blobs, "blob");
+                Some(format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level))
             }
         })
     }
 
-    /// What the elected master's configuration says in vain.
-    fn contradiction_lines(&self) -> impl Iterator<Item = String> {
-        self.setting_contradictions.iter().map(|ContradictionLine { name, configured, cluster }| {
-            format!("The elected master's configuration says {name} = {configured}; {cluster} counts (cairn settings)")
+    /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
+    fn setting_mismatch_lines(&self) -> impl Iterator<Item = String> {
+        self.setting_contradictions.iter().map(|SettingMismatch { name, configured, cluster }| {
+            format!("The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
+             see cairn settings")
         })
     }
 
-    /// Blobs that cannot be read, by name.
+    /// Returns lines that list the keys of unreadable blobs.
     fn lost_lines(&self) -> impl Iterator<Item = String> {
         let lost = self.redundancy.get("lost").copied().unwrap_or_default();
         let unnamed = lost.saturating_sub(self.lost_keys.len() as u64);
@@ -314,7 +319,7 @@ impl ClusterStatus {
             spare => format!("{spare} spare: {blobs}"),
         });
         format!(
-            "Blobs by chunks to spare   {}   repairs pending: {}",
+            "Blobs by spare chunks   {}   repairs pending: {}",
             counts.collect::<Vec<_>>().join("   "),
             self.pending_repairs
         )
@@ -402,12 +407,12 @@ mod tests {
     }
 
     #[test]
-    fn no_domain_is_called_expendable_beside_lost_files() {
+    fn domain_tolerance_is_hidden_if_files_are_lost() {
         let domain_levels = vec![DomainLevel { label: "rack".to_owned(), domains: 3, endangered_blobs: 0 }];
         for lost_blobs in [0, 1] {
             let status =
                 GetStatusResponse { lost_blobs, domain_levels: domain_levels.clone(), nodes: Vec::new(), ..response() };
-            assert_eq!(ClusterStatus::from(status).text().contains("may be lost"), lost_blobs == 0);
+            assert_eq!(ClusterStatus::from(status).text().contains("Can tolerate"), lost_blobs == 0);
         }
     }
 
@@ -423,12 +428,12 @@ mod tests {
     #[test]
     fn text_shows_deviations_from_the_intended_state() {
         let text = ClusterStatus::from(response()).text();
-        assert!(text.starts_with("The masters' data is an older copy: node-1 was told"), "{text}");
+        assert!(text.starts_with("The metadata is outdated: node-1 has seen"), "{text}");
         assert!(
             text.contains("Losing one of 3 dc domains would lose up to 2 blobs") && text.contains("Lost   a b"),
             "{text}"
         );
-        assert!(text.contains("configuration says layout = 4+1; 4+2 counts"), "{text}");
+        assert!(text.contains("configuration sets layout = 4+1, but the cluster uses 4+2"), "{text}");
         assert!(
             text.contains("dead (active)") && text.contains("lost: 1   2 spare: 4   1 spare: 3   0 spare: 0"),
             "{text}"

@@ -15,8 +15,8 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
 use crate::cli::service::end_of_file;
 
-/// What the cluster is asked.
-const QUESTIONS: [&[&str]; 9] = [
+/// The `cairn` commands whose output is included in the bundle.
+const STATUS_COMMANDS: [&[&str]; 9] = [
     &["status"],
     &["status", "--json"],
     &["ready"],
@@ -27,22 +27,23 @@ const QUESTIONS: [&[&str]; 9] = [
     &["scrub", "status", "--json"],
     &["settings", "--json"],
 ];
-/// Where packages keep configuration files.
+/// Configuration directory of a packaged installation.
 const CONFIG_DIR: &str = "/etc/cairn";
-/// How long one answer may take.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-/// Bytes of each log, the last ones.
+/// Timeout for each command that the bundle runs.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of bytes included from the end of each file.
 const LOG_LIMIT_BYTES: u64 = 8 << 20;
-/// Lines of the system's journal.
+/// Number of lines included from the systemd journal.
 const JOURNAL_LINES: &str = "20000";
 
-/// `cairn debug bundle`: collects what tells of a fault in one file.
+/// Arguments of `cairn debug bundle`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn debug bundle\n  cairn debug bundle /tmp/bundle.tar")]
 pub(super) struct BundleArguments {
-    /// File to write, a tar archive [default: cairn-debug-TIME.tar]
+    /// Tar archive to write [default: cairn-debug-TIME.tar]
     file: Option<PathBuf>,
 
-    /// Folder of a `cairn dev` cluster, whose logs and configuration are collected, too
+    /// Directory of a `cairn dev` cluster whose logs and configuration to include
     #[arg(long, value_name = "DIR", default_value = "cairn-dev")]
     dir: PathBuf,
 
@@ -69,7 +70,8 @@ impl BundleArguments {
         let collected = self.collect(&mut bundle).await;
         collected.and_then(|()| bundle.archive.finish()).map_err(Failure::file("write", path.as_path()))?;
         console::line(format_args!(
-            "{}: {}\nIt names keys that are lost, hosts and addresses; look at it before you pass it on",
+            "{}: {}\nThe bundle contains host names, addresses and the keys of lost files; review it before \
+             sharing",
             path.display(),
             size(bundle.bytes)
         ))?;
@@ -79,23 +81,23 @@ impl BundleArguments {
     async fn collect(&self, bundle: &mut Bundle) -> io::Result<()> {
         let program = std::env::current_exe()?;
         bundle.add("version.txt", VERSION.as_bytes())?;
-        for question in QUESTIONS {
+        for arguments in STATUS_COMMANDS {
             let mut command = Command::new(&program);
-            command.args(question).args(self.cluster.to_arguments());
-            let name = question.join("-").replace("---json", ".json");
-            bundle.add(&format!("cluster/{name}"), &said(command).await)?;
+            command.args(arguments).args(self.cluster.to_arguments());
+            let name = arguments.join("-").replace("---json", ".json");
+            bundle.add(&format!("cluster/{name}"), &capture_output(command).await)?;
         }
         let mut journal = Command::new("journalctl");
         journal.args(["--unit=cairn-*", "--no-pager", "--output=short-iso-precise", "--lines", JOURNAL_LINES]);
-        bundle.add("journal.log", &said(journal).await)?;
-        bundle.add_folder(Path::new(CONFIG_DIR), "config", "toml")?;
-        bundle.add_folder(&self.dir.join("config"), "dev/config", "toml")?;
-        bundle.add_folder(&self.dir.join("log"), "dev/log", "log")
+        bundle.add("journal.log", &capture_output(journal).await)?;
+        bundle.add_directory(Path::new(CONFIG_DIR), "config", "toml")?;
+        bundle.add_directory(&self.dir.join("config"), "dev/config", "toml")?;
+        bundle.add_directory(&self.dir.join("log"), "dev/log", "log")
     }
 }
 
 impl Bundle {
-    /// Adds a text file, without any private key that was pasted into a configuration or logged.
+    /// Adds a text file to the archive, with any private keys redacted.
     fn add(&mut self, name: &str, contents: &[u8]) -> io::Result<()> {
         let contents = redact(&String::from_utf8_lossy(contents));
         let mut header = tar::Header::new_gnu();
@@ -107,34 +109,34 @@ impl Bundle {
         self.archive.append_data(&mut header, format!("cairn-debug/{name}"), contents.as_bytes())
     }
 
-    /// Adds the ends of all files with an extension. A folder that is not there has none.
-    fn add_folder(&mut self, folder: &Path, name: &str, extension: &str) -> io::Result<()> {
-        for entry in fs::read_dir(folder).into_iter().flatten() {
+    /// Adds the tail of each file in `directory` that has the given extension. Skips a missing directory.
+    fn add_directory(&mut self, directory: &Path, name: &str, extension: &str) -> io::Result<()> {
+        for entry in fs::read_dir(directory).into_iter().flatten() {
             let path = entry?.path();
             if path.extension().is_none_or(|found| found != extension) {
                 continue;
             }
             let file_name = path.file_name().unwrap_or_default().to_string_lossy();
             let end = end_of_file(&path, 0, LOG_LIMIT_BYTES);
-            let contents = end.unwrap_or_else(|error| format!("cannot be read: {error}").into_bytes());
+            let contents = end.unwrap_or_else(|error| format!("cannot read the file: {error}").into_bytes());
             self.add(&format!("{name}/{file_name}"), &contents)?;
         }
         Ok(())
     }
 }
 
-/// All that a program says, and what becomes of it.
-async fn said(mut command: Command) -> Vec<u8> {
+/// Runs `command` and returns its stdout and stderr, or an error message if it cannot start or times out.
+async fn capture_output(mut command: Command) -> Vec<u8> {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    match timeout(ANSWER_LIMIT, command.output()).await {
+    match timeout(COMMAND_TIMEOUT, command.output()).await {
         Ok(Ok(output)) => [output.stdout, output.stderr].concat(),
         Ok(Err(error)) => error.to_string().into_bytes(),
-        Err(_) => format!("no answer within {ANSWER_LIMIT:?}").into_bytes(),
+        Err(_) => format!("timed out after {COMMAND_TIMEOUT:?}").into_bytes(),
     }
 }
 
 impl ClusterArguments {
-    /// As they were given, for another command.
+    /// Converts the options back to command-line arguments for a child process.
     fn to_arguments(&self) -> Vec<OsString> {
         let mut arguments = Vec::new();
         let masters = self.named_masters();
@@ -158,14 +160,14 @@ mod tests {
     use super::Bundle;
 
     #[test]
-    fn a_bundle_has_the_files_of_a_folder_with_one_extension() {
+    fn add_directory_filters_by_extension() {
         let dir = tempfile::tempdir().unwrap();
         let archive = dir.path().join("b.tar");
         std::fs::write(dir.path().join("a.toml"), "id = 1").unwrap();
         std::fs::write(dir.path().join("a.key"), "secret").unwrap();
         let mut bundle = Bundle { archive: tar::Builder::new(File::create(&archive).unwrap()), seconds: 1, bytes: 0 };
-        bundle.add_folder(dir.path(), "config", "toml").unwrap();
-        bundle.add_folder(&dir.path().join("missing"), "config", "toml").unwrap();
+        bundle.add_directory(dir.path(), "config", "toml").unwrap();
+        bundle.add_directory(&dir.path().join("missing"), "config", "toml").unwrap();
         bundle.archive.finish().unwrap();
         let mut read = tar::Archive::new(File::open(&archive).unwrap());
         let names: Vec<_> = read.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned()).collect();

@@ -8,16 +8,16 @@ use crate::cli::output::{ExitStatus, Failure, Progress, console};
 use crate::client::{Client, ClientError};
 use report::Report;
 
-/// Attempts, if another master is elected in the middle.
-const ATTEMPTS: usize = 3;
+/// Maximum number of attempts. An election interrupts the check.
+const MAX_ATTEMPTS: usize = 3;
 
-/// `cairn fsck`: compares the masters' records with one another and with what nodes keep, and prints what does not
-/// agree.
+/// Arguments of `cairn fsck`, which checks the metadata for consistency and compares it with the chunks on the nodes.
 ///
-/// Ends with 0 when all agrees, with 5 when something does not or could not be looked at.
+/// Exits with 0 if no problem is found, and with 5 if something is inconsistent or could not be checked.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn fsck\n  cairn fsck --deep --json")]
 pub(crate) struct FsckArguments {
-    /// Also read every cell of every blob, and compare it with the digests on record
+    /// Also read every cell of every blob and verify it against the recorded digests
     #[arg(long)]
     deep: bool,
 
@@ -31,44 +31,44 @@ pub(crate) struct FsckArguments {
 
 impl FsckArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let report = self.cluster.with_client("fsck", async |client| self.look(client).await).await?;
+        let report = self.cluster.with_client("fsck", async |client| self.check(client).await).await?;
         console::answer(self.json, &report, || report.text())?;
         Ok(if report.ok() { ExitStatus::Done } else { ExitStatus::NotReady })
     }
 
-    async fn look(&self, client: &Client) -> Result<Report, Failure> {
-        let mut report = inspect(client).await?;
+    async fn check(&self, client: &Client) -> Result<Report, Failure> {
+        let mut report = check_metadata(client).await?;
         if self.deep {
-            deep::read_everything(client, &mut report).await?;
+            deep::verify_all_blobs(client, &mut report).await?;
         }
         Ok(report)
     }
 }
 
-/// The elected master's look at everything, from the beginning again if another one is elected meanwhile.
-async fn inspect(client: &Client) -> Result<Report, Failure> {
-    for _ in 1..ATTEMPTS {
-        match inspect_once(client).await {
+/// Runs the elected master's consistency check, and restarts it if an election interrupts it.
+async fn check_metadata(client: &Client) -> Result<Report, Failure> {
+    for _ in 1..MAX_ATTEMPTS {
+        match check_metadata_once(client).await {
             Err(error @ ClientError::Unavailable { .. }) => {
-                console::message(format_args!("cairn: fsck: {error}; beginning again"));
+                console::message(format_args!("cairn: fsck: {error}; restarting the check"));
             }
             other => return Ok(other?),
         }
     }
-    Ok(inspect_once(client).await?)
+    Ok(check_metadata_once(client).await?)
 }
 
-async fn inspect_once(client: &Client) -> Result<Report, ClientError> {
+async fn check_metadata_once(client: &Client) -> Result<Report, ClientError> {
     let mut report = Report::default();
     let mut inspection = client.inspect().await?;
     let mut progress = Progress::counting("chunks compared");
     while let Some(message) = inspection.next().await? {
         let finished = message.progress.is_some_and(|progress| progress.finished);
         progress.set(message.progress.map_or(0, |progress| progress.chunks));
-        report.take(message);
+        report.merge(message);
         if finished {
             return Ok(report);
         }
     }
-    Err(ClientError::Unavailable { what: "compare records with nodes", why: "the answer broke off".to_owned() })
+    Err(ClientError::Unavailable { what: "compare the metadata with the nodes", why: "the response ended early".to_owned() })
 }

@@ -1,4 +1,4 @@
-//! `cairn heal`: what is missing of blobs, and its rebuilding.
+//! `cairn heal`: shows and starts the repair of missing chunks.
 
 use bytesize::ByteSize;
 use cairn_proto::ids::SegmentId;
@@ -7,12 +7,14 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
+use crate::cli::admin::plural;
 use crate::cli::cluster::{QueryArguments, active_and_needed_nodes};
 use crate::cli::output::{ExitStatus, Failure, duration, number, plain_table};
 use crate::client::{Client, ClientError};
 
-/// `cairn heal`: what is missing of blobs, and its rebuilding.
+/// Arguments of `cairn heal`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn heal status\n  cairn heal start")]
 pub(crate) struct HealArguments {
     #[command(subcommand)]
     command: HealCommand,
@@ -20,9 +22,11 @@ pub(crate) struct HealArguments {
 
 #[derive(Debug, Subcommand)]
 enum HealCommand {
-    /// Show what waits to be rebuilt, how fast it goes and how long it takes
+    /// Show pending repairs, the repair rate and the estimated time remaining
+    #[command(after_help = "Example:\n  cairn heal status --json")]
     Status(QueryArguments),
-    /// Look for all that is missing and rebuild it now, what was put off as well
+    /// Scan for missing chunks and repair them now, including postponed repairs
+    #[command(after_help = "Example:\n  cairn heal start")]
     Start(QueryArguments),
 }
 
@@ -37,7 +41,7 @@ impl HealArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let purpose = self.subject();
         match self.command {
-            HealCommand::Status(query) => query.answer(purpose, look, HealStatus::text).await,
+            HealCommand::Status(query) => query.answer(purpose, fetch_status, HealStatus::text).await,
             HealCommand::Start(query) => {
                 query.answer(purpose, async |client| client.start_healing().await, Started::text).await
             }
@@ -45,48 +49,48 @@ impl HealArguments {
     }
 }
 
-/// What is being rebuilt, and what that waits for if nothing is.
-async fn look(client: &Client) -> Result<(GetHealStatusResponse, Option<String>), ClientError> {
+/// Fetches the repair status and, if repairs are stalled for lack of nodes, a message that says so.
+async fn fetch_status(client: &Client) -> Result<(GetHealStatusResponse, Option<String>), ClientError> {
     let heal = client.heal_status().await?;
-    let blocked = if stands_still(&heal) { missing_nodes(&client.status().await?) } else { None };
+    let blocked = if is_stalled(&heal) { missing_nodes(&client.status().await?) } else { None };
     Ok((heal, blocked))
 }
 
-/// Something is due, and nothing is being rebuilt.
-fn stands_still(heal: &GetHealStatusResponse) -> bool {
+/// Returns whether repairs are due but none is running.
+fn is_stalled(heal: &GetHealStatusResponse) -> bool {
     heal.items.is_empty() && heal.pending > heal.awaited
 }
 
 fn missing_nodes(status: &GetStatusResponse) -> Option<String> {
     let (active, needed) = active_and_needed_nodes(status);
     (active < needed).then(|| {
-        format!("{active} of {needed} nodes that the layout needs are active; start or add {}", needed - active)
+        format!("the layout needs {needed} active nodes but the cluster has {active}; start or add {}", needed - active)
     })
 }
 
-/// `heal status --json`.
+/// JSON output of `cairn heal status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct HealStatus {
-    /// Segments that miss a chunk.
+    /// Number of segments with a missing chunk.
     pending: u64,
     pending_bytes: u64,
     rate_bytes_per_s: u64,
-    /// Absent while nothing is being rebuilt.
+    /// Estimated seconds remaining; null while no repair is running.
     eta_s: Option<u64>,
     rebuilt_chunks: u64,
     rebuilt_bytes: u64,
     read_bytes: u64,
-    /// Segments that miss nothing and have a chunk on a node that is to be emptied.
+    /// Number of complete segments that have a chunk on a draining node.
     moving: u64,
     moving_bytes: u64,
     moved_chunks: u64,
-    /// Of the pending: segments that miss only chunks of nodes that may come back.
+    /// Number of pending segments whose missing chunks are all on nodes that may still return.
     awaited: u64,
-    /// Time until the first of those nodes is given up, and its chunks are rebuilt.
+    /// Seconds until the first awaited node's grace period ends and its chunks are rebuilt.
     awaited_s: Option<u64>,
-    /// Of the pending: segments with too few chunks left to make the others.
+    /// Number of pending segments with too few chunks left to rebuild the rest.
     unreadable: u64,
-    /// Why nothing is being rebuilt although something is due.
+    /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
     items: Vec<Item>,
@@ -100,11 +104,12 @@ struct Item {
     cells: u64,
     total_cells: u64,
     spare_chunks: i64,
-    /// `missing`, `corrupt` where it is, or `moved` from a node that is to be emptied.
+    /// Reason for the rebuild: `missing`, `corrupt` (repair in place) or `moved` (off a draining node).
     reason: &'static str,
 }
 
-/// Unknown while nothing is being rebuilt: segments may be waiting for nodes to come back.
+/// Estimates the remaining repair time in seconds. Returns `None` while no repair is running, because segments may be
+/// waiting for nodes to return.
 fn eta_s(answer: &GetHealStatusResponse) -> Option<u64> {
     let left_bytes = answer.pending_bytes + answer.moving_bytes;
     left_bytes.checked_div(answer.rate_bytes_per_s).filter(|_| !answer.items.is_empty())
@@ -151,43 +156,45 @@ impl From<HealItem> for Item {
 }
 
 impl HealStatus {
-    /// With the status of the same moment.
+    /// Combines the repair status with a cluster status fetched at the same time.
     pub(crate) fn new(heal: GetHealStatusResponse, status: &GetStatusResponse) -> Self {
-        let blocked = if stands_still(&heal) { missing_nodes(status) } else { None };
+        let blocked = if is_stalled(&heal) { missing_nodes(status) } else { None };
         Self::from((heal, blocked))
     }
 
     fn text(&self) -> String {
-        let eta = self.eta_s.map_or_else(|| "not known".to_owned(), duration);
+        let eta = self.eta_s.map_or_else(|| "unknown".to_owned(), duration);
         let mut lines = vec![if self.pending == 0 {
-            "Nothing is missing".to_owned()
+            "No chunks are missing".to_owned()
         } else {
             let (missing, rate) = (ByteSize::b(self.pending_bytes), ByteSize::b(self.rate_bytes_per_s));
             let progress = match &self.blocked {
-                Some(why) => format!("not rebuilt: {why}"),
-                None if self.unreadable == self.pending => "not rebuilt".to_owned(),
-                None => format!("rebuilt at {rate}/s   time left {eta}"),
+                Some(why) => format!("repair blocked: {why}"),
+                None if self.unreadable == self.pending => "cannot be repaired".to_owned(),
+                None => format!("repairing at {rate}/s   time left {eta}"),
             };
-            format!("Missing   {} segments, {missing}   {progress}", self.pending)
+            format!("Missing   {}, {missing}   {progress}", plural(self.pending, "segment"))
         }];
         if self.awaited > 0 {
-            let when = self.awaited_s.map(|seconds| format!(" in {}", duration(seconds))).unwrap_or_default();
+            let when = self.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
+let when = when.as_deref().unwrap_or("later");
             lines.push(format!(
-                "Waiting   {} of them, for a node that may come back; rebuilt{when}, or now: cairn node drain NODE --yes",
-                self.awaited
+                "Waiting   {} for a node that may return; repair starts {when}, or immediately with cairn node drain NODE --yes",
+                plural(self.awaited, "segment")
             ));
         }
         if self.unreadable > 0 {
             lines.push(format!(
-                "Lost      {} of them, with too few chunks left; cairn fsck names their files and nodes",
-                self.unreadable
+                "Lost      {} with too few chunks left; cairn fsck lists the affected files and nodes",
+                plural(self.unreadable, "segment")
             ));
         }
         let (bytes, read) = (ByteSize::b(self.rebuilt_bytes), ByteSize::b(self.read_bytes));
-        lines.push(format!("Rebuilt   {} chunks, {bytes}, for {read} read", self.rebuilt_chunks));
+        lines.push(format!("Rebuilt   {}, {bytes} written, {read} read", plural(self.rebuilt_chunks, "chunk")));
         if self.moving > 0 || self.moved_chunks > 0 {
             let left = ByteSize::b(self.moving_bytes);
-            lines.push(format!("Moving    {} segments, {left}   moved {} chunks", self.moving, self.moved_chunks));
+            let (segments, chunks) = (plural(self.moving, "segment"), plural(self.moved_chunks, "chunk"));
+            lines.push(format!("Moving    {segments}, {left}   moved {chunks}"));
         }
         if !self.items.is_empty() {
             lines.push(String::new());
@@ -197,7 +204,7 @@ impl HealStatus {
     }
 
     fn table(&self) -> String {
-        let mut rows = plain_table(&["SEGMENT", "CHUNK", "ON", "CELLS", "OF", "SPARE", "REASON"]);
+        let mut rows = plain_table(&["SEGMENT", "CHUNK", "NODE", "CELLS", "TOTAL", "SPARE", "REASON"]);
         for item in &self.items {
             let mut row = vec![Cell::new(&item.segment), number(item.chunk), Cell::new(&item.node)];
             row.extend([number(item.cells), number(item.total_cells), number(item.spare_chunks)]);
@@ -208,7 +215,7 @@ impl HealStatus {
     }
 }
 
-/// `heal start --json`.
+/// JSON output of `cairn heal start`.
 #[derive(Debug, Serialize)]
 struct Started {
     pending: u64,
@@ -224,11 +231,11 @@ impl From<StartHealingResponse> for Started {
 impl Started {
     fn text(&self) -> String {
         let found = if self.pending == 0 {
-            "Nothing is missing by the records".to_owned()
+            "The metadata shows no missing chunks".to_owned()
         } else {
-            format!("Missing   {} segments, {}", self.pending, ByteSize::b(self.pending_bytes))
+            format!("Missing   {}, {}", plural(self.pending, "segment"), ByteSize::b(self.pending_bytes))
         };
-        format!("{found}; what nodes keep is compared with the records now\nProgress  cairn heal status")
+        format!("{found}; now comparing the nodes' chunks with the metadata\nProgress  cairn heal status")
     }
 }
 
@@ -288,9 +295,9 @@ mod tests {
             "time left 3s",
             "node-7",
             "moved 4 chunks",
-            "rebuilt in 1m 30s",
+            "repair starts in 1m 30s",
             "corrupt",
-            "1 of them, with too few chunks left",
+            "1 segment with too few chunks left",
         ] {
             assert!(shown.contains(part), "{part} is not in {shown}");
         }
@@ -300,16 +307,16 @@ mod tests {
             rate_bytes_per_s: 1,
             ..GetHealStatusResponse::default()
         };
-        assert!(HealStatus::from((waiting, None)).text().contains("time left not known"));
+        assert!(HealStatus::from((waiting, None)).text().contains("time left unknown"));
         let lost = GetHealStatusResponse { pending: 2, unreadable: 2, ..GetHealStatusResponse::default() };
         let lost = HealStatus::from((lost, None)).text();
-        assert!(lost.contains("not rebuilt\nLost      2 of them"), "{lost}");
+        assert!(lost.contains("cannot be repaired\nLost      2 segments"), "{lost}");
         let idle = HealStatus::from((GetHealStatusResponse::default(), None)).text();
-        assert!(idle.starts_with("Nothing is missing"), "{idle}");
+        assert!(idle.starts_with("No chunks are missing"), "{idle}");
     }
 
     #[test]
-    fn too_few_nodes_are_named_as_what_a_repair_waits_for() {
+    fn text_reports_repair_blocked_by_too_few_nodes() {
         let node = |state: NodeState| NodeInfo { state: state.into(), ..NodeInfo::default() };
         let status = GetStatusResponse {
             default_layout: Some(Layout { data: 4, code: 2, cell_size_bytes: 65_536, stripe_size_bytes: 1 << 26 }),
@@ -319,17 +326,17 @@ mod tests {
         let blocked = missing_nodes(&status);
         let waiting = GetHealStatusResponse { pending: 7, ..GetHealStatusResponse::default() };
         let shown = HealStatus::from((waiting, blocked)).text();
-        let why = "not rebuilt: 5 of 6 nodes that the layout needs are active; start or add 1";
+        let why = "repair blocked: the layout needs 6 active nodes but the cluster has 5; start or add 1";
         assert!(shown.contains(why) && !shown.contains("time left"), "{shown}");
         let whole = GetStatusResponse { nodes: vec![node(NodeState::Active); 6], ..status };
         assert_eq!(missing_nodes(&whole), None);
     }
 
     #[test]
-    fn start_reports_what_is_missing() {
+    fn start_reports_pending_segments() {
         let started = Started { pending: 3, pending_bytes: 300 << 20 };
         assert!(started.text().starts_with("Missing   3 segments, 300.0 MiB; "), "{}", started.text());
         assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"pending":3,"pending_bytes":314572800}"#);
-        assert!(Started { pending: 0, pending_bytes: 0 }.text().starts_with("Nothing is missing by the records"));
+        assert!(Started { pending: 0, pending_bytes: 0 }.text().starts_with("The metadata shows no missing chunks"));
     }
 }

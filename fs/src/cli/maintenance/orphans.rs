@@ -14,8 +14,9 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// The arguments of `cairn orphans`.
+/// Arguments of `cairn orphans`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn orphans list\n  cairn orphans adopt --all")]
 pub(crate) struct OrphansArguments {
     #[command(subcommand)]
     command: OrphansCommand,
@@ -23,19 +24,21 @@ pub(crate) struct OrphansArguments {
 
 #[derive(Debug, Subcommand)]
 enum OrphansCommand {
-    /// List the files that nodes have and the metadata lacks
+    /// List files that exist on the nodes but are missing from the metadata
     List(ListArguments),
-    /// Recover orphaned files under the keys that they were written to
+    /// Recover orphaned files under their original keys
     ///
-    /// If two files claim one key, the newer gets the key and the older is kept as KEY.recovered-ID.
+    /// If two files have the same key, the newer file gets the key and the older is kept as KEY.recovered-ID.
     Adopt(AdoptArguments),
     /// Permanently delete orphaned data and accept the restored metadata
+    #[command(after_help = "Examples:\n  cairn orphans delete\n  cairn orphans delete --yes")]
     Delete(DeletionArguments),
 }
 
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn orphans list")]
 struct ListArguments {
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -74,7 +77,7 @@ impl ListArguments {
         if self.json {
             listing.orphans.iter().try_for_each(console::json)?;
         } else if listing.orphans.is_empty() {
-            console::line("The responding nodes have no orphaned files.")?;
+            console::line("No orphaned files were found on the reachable nodes.")?;
         } else {
             console::line(listing.table())?;
         }

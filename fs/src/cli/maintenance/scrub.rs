@@ -1,4 +1,4 @@
-//! `cairn scrub`: whether what nodes keep is still what was written.
+//! `cairn scrub`: shows and starts the verification of stored chunks against their checksums.
 
 use bytesize::ByteSize;
 use cairn_proto::ids::NodeId;
@@ -12,8 +12,9 @@ use crate::cli::cluster::{ClusterArguments, QueryArguments};
 use crate::cli::output::{ExitStatus, Failure, by_name, console, duration, number, plain_table};
 use crate::client::Client;
 
-/// `cairn scrub`: whether what nodes keep is still what was written.
+/// Arguments of `cairn scrub`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn scrub status\n  cairn scrub start")]
 pub(crate) struct ScrubArguments {
     #[command(subcommand)]
     command: ScrubCommand,
@@ -21,9 +22,10 @@ pub(crate) struct ScrubArguments {
 
 #[derive(Debug, Subcommand)]
 enum ScrubCommand {
-    /// Show how each node verifies what it keeps, and what it found
+    /// Show each node's scrub progress and the damage found
+    #[command(after_help = "Example:\n  cairn scrub status --json")]
     Status(QueryArguments),
-    /// Have nodes verify all that they keep, at once
+    /// Start a scrub of all stored chunks now
     Start(StartArguments),
 }
 
@@ -46,7 +48,7 @@ impl ScrubArguments {
     }
 }
 
-/// `scrub status --json`.
+/// JSON output of `cairn scrub status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct ScrubStatus {
     nodes: Vec<NodeLine>,
@@ -56,18 +58,19 @@ struct ScrubStatus {
 struct NodeLine {
     name: String,
     id: String,
-    /// `ordered`, `scheduled`, `waiting` between passes, or `unknown` of a node that was not heard yet.
+    /// Scrub state: `ordered` (manual pass), `scheduled` (periodic pass), `waiting` (between passes), or `unknown` (the
+    /// node has not reported yet).
     state: &'static str,
     verified_chunks: u64,
     verified_bytes: u64,
     rate_bytes_per_s: u64,
     full_passes: u64,
-    /// Absent before the first full pass of the node's process.
+    /// Seconds since the last full pass; null if none has finished since the node started.
     since_full_pass_s: Option<u64>,
     found_chunks: u64,
     repaired_chunks: u64,
     unrepaired_chunks: u64,
-    /// Empty when nothing is wrong with the node's own records.
+    /// Description of any damage to the node's local metadata; empty if there is none.
     damaged_records: String,
 }
 
@@ -105,7 +108,7 @@ impl From<NodeScrub> for NodeLine {
 
 impl ScrubStatus {
     fn text(&self) -> String {
-        let titles = ["NODE", "PASS", "VERIFIED", "BYTES", "RATE", "LAST FULL PASS", "FOUND", "REPAIRED", "LEFT"];
+        let titles = ["NODE", "PASS", "VERIFIED", "BYTES", "RATE", "LAST FULL PASS", "DAMAGED", "REPAIRED", "UNREPAIRED"];
         let mut rows = plain_table(&titles);
         for node in &self.nodes {
             let mut row = vec![Cell::new(&node.name), Cell::new(node.state), number(node.verified_chunks)];
@@ -132,14 +135,17 @@ impl NodeLine {
     }
 }
 
-/// `cairn scrub start`: verifies all at once.
+/// Arguments of `cairn scrub start`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn scrub start\n  \
+    cairn scrub start node-1 node-2 --rate 50MiB")]
 pub(crate) struct StartArguments {
-    /// Names or ids of nodes; all that serve when none is named
+    /// Names or ids of the nodes to scrub [default: all running nodes]
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 
-    /// How much each may read in a second; as much as goes when not named
+    /// Maximum bytes per second that each node reads [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = values::bandwidth)]
     rate: Option<ByteSize>,
 
@@ -151,7 +157,7 @@ pub(crate) struct StartArguments {
     cluster: ClusterArguments,
 }
 
-/// `scrub start --json`.
+/// JSON output of `cairn scrub start`.
 #[derive(Debug, Serialize)]
 struct Started {
     started: Vec<String>,

@@ -6,17 +6,20 @@ use crate::cli::maintenance::{DeletionArguments, OrphanReview};
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn master accept-older-state`: `cairn orphans delete`, but only if a decision is pending.
+/// Arguments of `cairn master accept-older-state`, which acts like `cairn orphans delete` but only during a recovery.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn master accept-older-state\n  \
+    cairn master accept-older-state --yes")]
 pub(crate) struct AcceptOlderStateArguments {
     #[command(flatten)]
     deletion: DeletionArguments,
 }
 
-/// What `master accept-older-state --json` prints.
+/// JSON output of `cairn master accept-older-state`.
 #[derive(Debug, Serialize)]
 struct Decision<R> {
-    /// Absent if the state is not older.
+    /// Evidence that the metadata is outdated; null if it is current.
     older_state: Option<OlderStateLine>,
     #[serde(flatten)]
     review: R,
@@ -32,7 +35,7 @@ impl AcceptOlderStateArguments {
         let review = OrphanReview::read(client).await?;
         let older_state = review.status.older_state.clone().map(OlderStateLine::from);
         if !review.awaits_decision() {
-            let text = || "The masters' data is current: there is nothing to accept.";
+            let text = || "The metadata is current; there is nothing to accept.";
             return console::answer(json, &Decision { older_state, review: review.report(false) }, text);
         }
         if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {

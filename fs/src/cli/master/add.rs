@@ -9,21 +9,22 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// How often it is asked whether the new master votes.
+/// Interval between checks of whether the new master has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// `cairn master add`: takes a master that waits to join into the group.
+/// Arguments of `cairn master add`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master add 10.0.0.4:7001")]
 pub(crate) struct AddArguments {
-    /// Where the new master waits: host:port
+    /// Address of the new master, as HOST:PORT
     #[arg(value_parser = values::address)]
     address: String,
 
-    /// Do not wait until it votes
+    /// Do not wait for the new master to become a voter
     #[arg(long)]
     no_wait: bool,
 
-    /// How long to wait until it votes
+    /// Maximum time to wait for the new master to become a voter
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::duration)]
     timeout: Duration,
 
@@ -43,7 +44,7 @@ impl AddArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let add = async |client: &Client| self.add(client).await;
         let added = self.cluster.with_client("master add", add).await?;
-        let words = || format!("master {} ({}) is a {} now", added.id, added.name, added.role);
+        let words = || format!("master {} ({}) is now a {}", added.id, added.name, added.role);
         console::answer(self.json, &added, words)
     }
 
@@ -56,7 +57,7 @@ impl AddArguments {
             match added {
                 Some(line) if self.no_wait || line.role == "voter" => return Ok(line),
                 _ if Instant::now() >= deadline => {
-                    let why = format!("master {id} is still catching up; it will vote by itself");
+                    let why = format!("master {id} is still catching up, and will become a voter automatically");
                     return Err(Failure::NotReady(why));
                 }
                 _ => sleep(POLL_INTERVAL).await,

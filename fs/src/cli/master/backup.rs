@@ -14,11 +14,12 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, Progress, console, size};
 use crate::client::Client;
 
-/// `cairn master backup`: writes a verified backup of the masters' state.
+/// Arguments of `cairn master backup`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master backup /srv/backup/masters")]
 pub(crate) struct BackupArguments {
-    /// File to write; an existing one is replaced only after the new backup is verified, and never if it is another
-    /// cluster's backup
+    /// File to write. An existing file is replaced only after the new backup is verified, and never if it is a backup
+    /// of another cluster
     file: PathBuf,
 
     /// Print one JSON object
@@ -29,12 +30,12 @@ pub(crate) struct BackupArguments {
     cluster: ClusterArguments,
 }
 
-/// What `master backup --json` prints.
+/// JSON output of `cairn master backup`.
 #[derive(Debug, Serialize)]
 struct Written {
     file: PathBuf,
     bytes: u64,
-    /// Milliseconds since 1970.
+    /// Creation time, in milliseconds since the Unix epoch.
     made_at_ms: u64,
 }
 
@@ -61,7 +62,7 @@ async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
         bytes += written as u64;
         progress.advance(written);
     }
-    // Masters of earlier versions send their state unverified, and only this check covers the file itself.
+    // Format 2 masters send their state unverified, and only this check covers the written file.
     let if_damaged = "try again; if the damage recurs, elect another master (cairn master transfer-leader)";
     let contents = verify(path, if_damaged, || file.read_back()).await.map_err(|failure| match failure {
         // The file at `path` is untouched, so the error must not blame it.
@@ -75,17 +76,17 @@ async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
     Ok(Written { file: path.to_owned(), bytes, made_at_ms })
 }
 
-/// Fails if `path` holds a valid backup that `new` does not supersede. After a disaster, a scheduled run would otherwise
-/// replace the only good backup with one of an empty or half-recovered cluster.
+/// Fails if `path` holds a valid backup that `new` does not supersede. After a disaster, a scheduled run would
+/// otherwise replace the only good backup with a backup of an empty or half-recovered cluster.
 async fn check_replaceable(client: &Client, path: &Path, new: &BackupContents) -> Result<(), Failure> {
     let Ok(existing) = verify(path, "", || BackupReader::open(path)).await else { return Ok(()) };
     if let Some(cluster) = existing.cluster.filter(|cluster| Some(*cluster) != new.cluster) {
-        let why = format!("it is a backup of another cluster, {cluster}; write to another file, or remove this one");
+        let why = format!("the existing file is a backup of another cluster ({cluster}); write to another file, or remove this one");
         return Err(Failure::Backup { path: path.to_owned(), why });
     }
     if client.status().await?.older_state.is_some() {
-        let why = "the masters have an older state, and the file may hold a newer one; write to another file, or finish \
-                   the recovery";
+        let why = "the metadata is outdated, and the existing backup may be newer; write to another file, or finish the \
+         recovery";
         return Err(Failure::NotReady(why.to_owned()));
     }
     Ok(())

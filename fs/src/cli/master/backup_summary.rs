@@ -3,12 +3,12 @@ use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::AccessKey;
 use serde::Serialize;
 
-/// The contents of a backup, as `master verify` and `master restore` print them.
+/// Summary of a backup, printed by `master verify` and `master restore`.
 #[derive(Debug, Serialize)]
 pub(super) struct BackupSummary {
     #[serde(skip)]
     made_at: String,
-    /// Milliseconds since 1970.
+    /// Creation time, in milliseconds since the Unix epoch.
     made_at_ms: u64,
     cluster: Option<String>,
     files: u64,
@@ -40,16 +40,16 @@ impl From<BackupContents> for BackupSummary {
 }
 
 impl BackupSummary {
-    /// Returns the date, cluster and number of files as a phrase.
+    /// Returns a one-line description with the backup's date, cluster id and number of files.
     pub(super) fn description(&self) -> String {
-        let cluster = self.cluster.as_deref().unwrap_or("without an id");
+        let cluster = self.cluster.as_deref().unwrap_or("unknown");
         format!("backup of {} (cluster {cluster}, files: {})", self.made_at, self.files)
     }
 
-    /// Returns a warning that lists the access keys which a restore enables.
+    /// Returns a warning that lists the access keys that restoring this backup enables.
     pub(super) fn access_key_warning(&self) -> String {
         if self.enabled_access_keys.is_empty() {
-            return "No access key is enabled in the backup. Access keys created since must be created again."
+            return "No access key is enabled in the backup. Recreate any access keys that were created after the backup."
                 .to_owned();
         }
         let lines = self.enabled_access_keys.iter().map(|key| {
@@ -57,7 +57,7 @@ impl BackupSummary {
         });
         format!(
             "Access keys that were disabled since the backup are enabled again, with the rights they had then.\n\
-             These are enabled in the backup:\n{}\n\
+             Access keys enabled in the backup:\n{}\n\
              Disable the revoked ones as soon as the master runs: cairn key disable ID. Access keys created since must \
              be created again.",
             lines.collect::<Vec<_>>().join("\n")

@@ -7,8 +7,9 @@ use serde::Serialize;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn master leader`: says which master is elected.
+/// Arguments of `cairn master leader`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master leader")]
 pub(crate) struct LeaderArguments {
     /// Print one JSON object
     #[arg(long)]
@@ -18,7 +19,7 @@ pub(crate) struct LeaderArguments {
     cluster: ClusterArguments,
 }
 
-/// What `master leader --json` prints.
+/// JSON output of `cairn master leader`.
 #[derive(Debug, Serialize)]
 struct Leader {
     address: String,
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_election_gives_no_leader() {
+    fn leader_is_none_without_election() {
         assert!(leader(GetLeaderResponse::default()).is_none());
         let answer = GetLeaderResponse { lease: Some(LeaderLease::default()), address: String::new() };
         assert!(leader(answer).is_none());

@@ -7,8 +7,10 @@ use serde::Serialize;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, master_state, number, plain_table};
 
-/// `cairn master list`: the masters as the one that leads Raft sees the group, or another if none leads.
+/// Arguments of `cairn master list`, which shows the Raft leader's view of the group, or another master's view if there
+/// is no leader.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master list")]
 pub(crate) struct ListArguments {
     /// Print one JSON array
     #[arg(long)]
@@ -18,7 +20,7 @@ pub(crate) struct ListArguments {
     cluster: ClusterArguments,
 }
 
-/// One master as `master list --json` prints it.
+/// A master in the output of `cairn master list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct MasterLine {
     pub(crate) id: u64,
@@ -61,8 +63,8 @@ fn text(lines: &[MasterLine]) -> String {
     for line in lines {
         let marks = match (line.elected, line.raft_leader) {
             (true, true) => "elected",
-            (true, false) => "elected, does not lead Raft",
-            (false, true) => "leads Raft",
+            (true, false) => "elected, not Raft leader",
+            (false, true) => "Raft leader",
             (false, false) => "",
         };
         let words = [&line.name, &line.address, line.state, line.role, marks];
@@ -103,9 +105,9 @@ mod tests {
 
     #[test]
     fn unknown_values_are_null() {
-        let unheard =
+        let unreported =
             MasterStatus { state: MasterState::Unknown.into(), applied_index: None, ..MasterStatus::default() };
-        let shown = serde_json::to_string(&MasterLine::from(unheard)).unwrap();
+        let shown = serde_json::to_string(&MasterLine::from(unreported)).unwrap();
         assert!(shown.contains(r#""state":"unknown""#) && shown.contains(r#""applied_index":null"#), "{shown}");
     }
 

@@ -8,14 +8,18 @@ use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::become_directory_owner;
 
-/// `cairn master recover`: permanently excludes all other masters, after a majority is lost.
+/// Arguments of `cairn master recover`, which permanently excludes all other masters after quorum is lost.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn master recover --config /etc/cairn/master-1.toml\n  \
+    cairn master recover --config /etc/cairn/master-1.toml --yes")]
 pub(crate) struct RecoverArguments {
-    /// Configuration file of the master that is left; it must not run
+    /// Configuration file of the surviving master, which must be stopped
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 
-    /// Exclude the other masters and discard the changes that only they have; otherwise only list them
+    /// Permanently exclude the other masters and discard changes that only they have; without this option they are only
+    /// listed
     #[arg(long)]
     yes: bool,
 
@@ -24,14 +28,14 @@ pub(crate) struct RecoverArguments {
     json: bool,
 }
 
-/// What `master recover --json` prints.
+/// JSON output of `cairn master recover`.
 #[derive(Debug, Serialize)]
 struct Recovery {
-    /// The master that is left.
+    /// Name of the surviving master.
     master: String,
-    /// Those that are out of the group for ever.
+    /// Names of the permanently excluded masters.
     removed: Vec<String>,
-    /// The same masters in detail.
+    /// Id, address and state of each excluded master.
     excluded: Vec<Excluded>,
     recovered: bool,
 }
@@ -44,8 +48,8 @@ struct Excluded {
     running: bool,
 }
 
-/// The limit of an exclusion, which the preview and the result both state.
-const UNINFORMED_MASTERS: &str = "An excluded master stops permanently once it reaches this one. If a majority of the old \
+/// Warning that excluded masters can still form their own quorum. Printed in both the preview and the result.
+const SPLIT_BRAIN_WARNING: &str = "An excluded master stops permanently once it contacts this one. If a majority of the old \
     group starts before that, it elects a master and acknowledges changes that will be lost. Disable the excluded masters \
     or empty their directories before their hosts return.";
 
@@ -80,22 +84,22 @@ impl Recovery {
         let (master, exclusion) = (&self.master, self.exclusion());
         if self.recovered {
             return format!(
-                "{master} is the only master now. {exclusion}\n\
-                 Start {master}. It may lack the latest changes: files can be read, and nothing is written to nodes or \
-                 deleted there before you have looked: cairn orphans list, cairn orphans adopt --all, cairn orphans \
+                "{master} is now the only master. {exclusion}\n\
+                 Start {master}. It may lack the latest changes, so writes and deletions on the nodes are suspended until \
+                 you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans \
                  delete --yes.\n\
-                 Then add new masters: cairn master add"
+                 Then add new masters with cairn master add"
             );
         }
         format!(
-            "{master} would continue alone with its own log and state. {exclusion}\n\
-             Do this only if too few masters are left to elect one. Nothing is changed yet; do it with --yes"
+            "{master} would become the only master, with its own log and state. {exclusion}\n\
+             Do this only if quorum is permanently lost. Nothing was changed; repeat this command with --yes to continue"
         )
     }
 
     fn exclusion(&self) -> String {
         if self.excluded.is_empty() {
-            return "Its group has no other member.".to_owned();
+            return "The group has no other members.".to_owned();
         }
         let lines = self.excluded.iter().map(|Excluded { id, name, address, running }| {
             format!("  {name} (id {id}, {address}): {}", if *running { "running" } else { "no response" })
@@ -103,7 +107,7 @@ impl Recovery {
         let verb = if self.recovered { "are" } else { "would be" };
         format!(
             "These masters {verb} excluded permanently, and changes that only they have {verb} lost:\n{}\n\
-             {UNINFORMED_MASTERS}",
+             {SPLIT_BRAIN_WARNING}",
             lines.collect::<Vec<_>>().join("\n")
         )
     }
@@ -121,7 +125,7 @@ mod tests {
             let excluded = vec![Member { id: 2, name: "b".to_owned(), address: "host:1".to_owned() }];
             Recovery::new("a".to_owned(), RecoveryPlan { excluded, running: [2].into() }, recovered).text()
         };
-        for (recovered, step) in [(false, "Nothing is changed yet"), (true, "cairn orphans list")] {
+        for (recovered, step) in [(false, "Nothing was changed"), (true, "cairn orphans list")] {
             let text = text(recovered);
             assert!(text.contains("b (id 2, host:1): running") && text.contains(step), "{text}");
             assert!(text.contains("Disable the excluded masters"), "{text}");

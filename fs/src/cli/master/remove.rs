@@ -4,10 +4,11 @@ use serde::Serialize;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn master remove`: takes a master out of the group for ever.
+/// Arguments of `cairn master remove`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master remove 3")]
 pub(crate) struct RemoveArguments {
-    /// Its id, as `cairn master list` shows it; never used again
+    /// Id of the master, as shown by `cairn master list`; the id cannot be reused
     #[arg(value_name = "ID")]
     master: u64,
 
@@ -19,7 +20,7 @@ pub(crate) struct RemoveArguments {
     cluster: ClusterArguments,
 }
 
-/// What `master remove --json` prints.
+/// JSON output of `cairn master remove`.
 #[derive(Debug, Serialize)]
 struct Removed {
     id: u64,
@@ -34,6 +35,6 @@ impl RemoveArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let id = self.master;
         self.cluster.with_client("master remove", async |client| client.remove_master(id).await).await?;
-        console::answer(self.json, &Removed { id, removed: true }, || format!("master {id} is removed for ever"))
+        console::answer(self.json, &Removed { id, removed: true }, || format!("master {id} was permanently removed"))
     }
 }

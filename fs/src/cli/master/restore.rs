@@ -10,14 +10,16 @@ use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::become_directory_owner;
 
-/// `cairn master restore`: creates a group of one master from a backup.
+/// Arguments of `cairn master restore`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+    cairn master restore --config /etc/cairn/master-1.toml /srv/backup/masters")]
 pub(crate) struct RestoreArguments {
-    /// Configuration file of the master that is to begin; its folder must be empty
+    /// Configuration file of the master to restore; its data directory must be empty
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
 
-    /// What `cairn master backup` wrote
+    /// Backup file written by `cairn master backup`
     backup: PathBuf,
 
     /// Print one JSON object
@@ -25,7 +27,7 @@ pub(crate) struct RestoreArguments {
     json: bool,
 }
 
-/// What `master restore --json` prints.
+/// JSON output of `cairn master restore`.
 #[derive(Debug, Serialize)]
 struct Restored {
     master: String,
@@ -40,7 +42,7 @@ impl RestoreArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
-        // Opened first: the backup may be readable only by root.
+        // Open the backup before dropping privileges: it may be readable only by root.
         let backup = BackupReader::open(&self.backup).map_err(|error| unreadable(&self.backup, error))?;
         become_directory_owner(&config.dir)?;
         let contents = cairn_master::restore(&config, backup).await?;
@@ -56,7 +58,7 @@ impl Restored {
     fn text(&self) -> String {
         let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
         format!(
-            "{master} has the state of the {backup}, and is the only master of the group.\n\
+            "{master} was restored from the {backup}, and is the only master of the group.\n\
              Start it and every node, including those that joined after the backup. Newer files are still on the nodes:\n\
              list them with cairn orphans list, and recover them with cairn orphans adopt --all.\n\
              Then accept the metadata with cairn orphans delete --yes, and add new masters: cairn master add\n\n{keys}"

@@ -9,15 +9,16 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// How often it is asked who is elected.
+/// Interval between checks of which master is elected.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the new master may take to be elected once the old one has given up.
-const ELECTION_LIMIT: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the target's election after the previous master has stepped down.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// `cairn master transfer-leader`: has another master be elected.
+/// Arguments of `cairn master transfer-leader`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master transfer-leader 2")]
 pub(crate) struct TransferLeaderArguments {
-    /// Id of the master that is to be elected, as `cairn master list` shows it
+    /// Id of the master to elect, as shown by `cairn master list`
     #[arg(value_name = "ID")]
     master: u64,
 
@@ -29,7 +30,7 @@ pub(crate) struct TransferLeaderArguments {
     cluster: ClusterArguments,
 }
 
-/// What `master transfer-leader --json` prints.
+/// JSON output of `cairn master transfer-leader`.
 #[derive(Debug, Serialize)]
 struct Elected {
     id: u64,
@@ -46,18 +47,18 @@ impl TransferLeaderArguments {
         let transfer = async |client: &Client| self.transfer(client).await;
         let lease = self.cluster.with_client("master transfer-leader", transfer).await?;
         let elected = Elected { id: lease.master, address: lease.address, epoch: lease.epoch };
-        let words = || format!("master {} at {} is elected now", elected.id, elected.address);
+        let words = || format!("master {} at {} is now the elected master", elected.id, elected.address);
         console::answer(self.json, &elected, words)
     }
 
     async fn transfer(&self, client: &Client) -> Result<LeaderLease, Failure> {
         client.transfer_elected(self.master).await?;
-        let deadline = Instant::now() + ELECTION_LIMIT;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         loop {
             match client.leader().await?.lease {
                 Some(lease) if lease.master == self.master => return Ok(lease),
                 _ if Instant::now() >= deadline => {
-                    return Err(Failure::NotReady(format!("master {} is not elected yet", self.master)));
+                    return Err(Failure::NotReady(format!("master {} is not elected yet; check with cairn master leader", self.master)));
                 }
                 _ => sleep(POLL_INTERVAL).await,
             }

@@ -12,10 +12,12 @@ use tokio_util::sync::CancellationToken;
 use super::backup_summary::BackupSummary;
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn master verify`: checks that a backup of the masters restores.
+/// Arguments of `cairn master verify`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn master verify /srv/backup/masters")]
 pub(crate) struct VerifyArguments {
-    /// The backup. It is unpacked temporarily in TMPDIR, or beside itself if that fails; no cluster is needed
+    /// Backup file to check. It is unpacked temporarily in TMPDIR, or next to the file if that fails; no cluster is
+    /// needed
     file: PathBuf,
 
     /// Print one JSON object
@@ -23,7 +25,7 @@ pub(crate) struct VerifyArguments {
     json: bool,
 }
 
-/// What `master verify --json` prints.
+/// JSON output of `cairn master verify`.
 #[derive(Debug, Serialize)]
 struct Verified {
     file: PathBuf,
@@ -45,8 +47,8 @@ impl VerifyArguments {
     }
 }
 
-/// Verifies the backup that `open` reads from its start. Unpacks it in the temporary directory, or beside `path` if that
-/// directory is too small or not writable. `if_damaged` is the next step that an error about damage names.
+/// Verifies the backup that `open` returns by unpacking it in the temporary directory, or next to `path` if that
+/// directory is too small or not writable. `if_damaged` is the advice appended to a corruption error.
 pub(super) async fn verify(
     path: &Path,
     if_damaged: &str,
@@ -64,7 +66,7 @@ pub(super) async fn verify(
         Err(first @ UnpackError::Scratch { .. }) => match attempt(parent_of(path).to_owned()).await? {
             Ok(contents) => return Ok(contents),
             Err(second @ UnpackError::Scratch { .. }) => {
-                format!("{first}; {second}; set TMPDIR to a directory that can hold it")
+                format!("{first}; {second}; set TMPDIR to a writable directory with enough free space")
             }
             Err(error) => format!("{error}; {if_damaged}"),
         },
@@ -73,7 +75,7 @@ pub(super) async fn verify(
     Err(Failure::Backup { path: path.to_owned(), why })
 }
 
-/// Converts a failure to open the backup at `path`.
+/// Converts an error from opening the backup at `path` into a `Failure`.
 pub(super) fn unreadable(path: &Path, error: BackupFileError) -> Failure {
     match error {
         BackupFileError::File(source) => Failure::file("read", path)(source),

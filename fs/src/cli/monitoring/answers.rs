@@ -17,18 +17,18 @@ use super::readiness::readiness;
 use crate::cli::admin::Health;
 use crate::cli::service::{change_log_levels, log_levels};
 
-/// The levels of the log: to read, and to change by `PUT`.
+/// Path that returns the log levels on `GET` and changes them on `PUT`.
 pub(super) const LOG_PATH: &str = "/log";
-/// Bytes that the levels may have.
-const LEVELS_LIMIT_BYTES: usize = 4 << 10;
+/// Maximum body size of a `PUT /log` request.
+const MAX_LOG_FILTER_BYTES: usize = 4 << 10;
 const TEXT: &str = "text/plain; charset=utf-8";
-/// A page is one file: it loads nothing, and asks only the daemon that it came from.
+/// Content security policy: a page loads no external assets and connects only to the daemon that served it.
 const PAGE_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 
-/// What a daemon says of itself.
+/// A daemon that reports its readiness and metrics over HTTP.
 pub(crate) trait Monitored: Send + Sync + 'static {
-    /// Whether it does its work, in words; an error says why not.
+    /// Returns a description of the daemon's state if it is ready, or the reason why it is not.
     fn readiness(&self) -> impl Future<Output = Result<String, String>> + Send;
 
     /// Returns the health of the cluster, or `None` if this kind of daemon does not know it.
@@ -36,16 +36,16 @@ pub(crate) trait Monitored: Send + Sync + 'static {
         ready(None)
     }
 
-    /// Its metrics of this moment, besides those that are counted in the process's registry.
+    /// Collects the daemon's current metrics, except those in the process-wide Prometheus registry.
     fn measure(&self) -> impl Future<Output = Reading> + Send;
 
-    /// What else it has to show.
+    /// Returns the daemon-specific page at `path`, if there is one.
     fn page(&self, _path: &str) -> impl Future<Output = Option<HttpPage>> + Send {
         ready(None)
     }
 }
 
-/// Something to show besides what every daemon has.
+/// A daemon-specific HTTP page, such as the status page.
 #[derive(Debug, Clone)]
 pub(crate) struct HttpPage {
     pub(super) content_type: &'static str,
@@ -60,17 +60,17 @@ where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let levels = match Limited::new(body, LEVELS_LIMIT_BYTES).collect().await {
+    let levels = match Limited::new(body, MAX_LOG_FILTER_BYTES).collect().await {
         Ok(levels) => levels.to_bytes(),
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),
     };
     if !caller.authorize("PUT /log").await {
-        let refusal = "changing the log levels needs an administrator; send this request directly from the daemon's host, \
-                       as root or as the daemon's user, to its IP address or localhost";
+        let refusal = "only an administrator can change the log levels; send this request directly from the daemon's host, \
+         as root or as the daemon's user, to its IP address or localhost";
         return text(StatusCode::FORBIDDEN, refusal);
     }
     let levels = String::from_utf8_lossy(&levels);
-    if !is_deliberate(&levels) {
+    if !is_valid_log_filter(&levels) {
         return text(StatusCode::BAD_REQUEST, "expected a level or MODULE=LEVEL, such as info,cairn_master=debug");
     }
     match change_log_levels(levels.trim()) {
@@ -79,15 +79,15 @@ where
     }
 }
 
-/// Whether `levels` names any, and only levels and modules. `RUST_LOG` takes any other word for a module, so an empty
-/// body or a typo would switch the log off.
-fn is_deliberate(levels: &str) -> bool {
+/// Returns whether `levels` is non-empty and contains only levels and Cairn modules. The `RUST_LOG` syntax treats any
+/// other word as a module name, so an empty body or a typo would disable logging.
+fn is_valid_log_filter(levels: &str) -> bool {
     let is_known = |word: &str| word.contains('=') || word.starts_with("cairn") || word.parse::<LevelFilter>().is_ok();
     let mut words = levels.split(',').map(str::trim).filter(|word| !word.is_empty()).peekable();
     words.peek().is_some() && words.all(is_known)
 }
 
-/// Answers a request; there is no daemon yet while it starts.
+/// Handles an HTTP request other than `PUT /log`. `daemon` is `None` during startup.
 pub(super) async fn answer<D: Monitored>(
     daemon: Option<&D>,
     caller: HttpCaller,
@@ -95,7 +95,7 @@ pub(super) async fn answer<D: Monitored>(
     uri: &Uri,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     if ![Method::GET, Method::HEAD].contains(method) {
-        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "there is only something to read here");
+        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Ok(refused);
     }
@@ -103,7 +103,7 @@ pub(super) async fn answer<D: Monitored>(
     Ok(match (path, daemon) {
         ("/livez", _) => text(StatusCode::OK, "alive"),
         (LOG_PATH, _) => text(StatusCode::OK, &log_levels().unwrap_or_default()),
-        ("/readyz", None) => text(StatusCode::SERVICE_UNAVAILABLE, "starting: its data is being opened"),
+        ("/readyz", None) => text(StatusCode::SERVICE_UNAVAILABLE, "starting: opening the data directory"),
         ("/readyz", Some(daemon)) => {
             let (status, lines) = readiness(daemon, uri.query()).await;
             text(status, &lines)
@@ -117,7 +117,7 @@ pub(super) async fn answer<D: Monitored>(
             };
             match page {
                 Some(page) => page_response(page, caller).await,
-                None => text(StatusCode::NOT_FOUND, "nothing is here; there are /livez, /readyz and /metrics"),
+                None => text(StatusCode::NOT_FOUND, "not found; try /livez, /readyz or /metrics"),
             }
         }
     })
@@ -167,9 +167,9 @@ mod tests {
     use super::{HttpCaller, Monitored, Reading, answer, change_log};
 
     #[test]
-    fn an_empty_body_or_a_typo_is_no_set_of_levels() {
-        assert!(["debug", "OFF", "info,cairn_master=debug", "cairn_node"].into_iter().all(super::is_deliberate));
-        assert!(!["", " ,", "garbage", "info,debgu"].into_iter().any(super::is_deliberate));
+    fn empty_or_misspelled_log_filter_is_invalid() {
+        assert!(["debug", "OFF", "info,cairn_master=debug", "cairn_node"].into_iter().all(super::is_valid_log_filter));
+        assert!(!["", " ,", "garbage", "info,debgu"].into_iter().any(super::is_valid_log_filter));
     }
 
     fn remote_caller(has_credentials: bool) -> HttpCaller {
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    async fn ask(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
+    async fn request(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
         let response = answer(daemon, remote_caller(true), &method, &path.parse().unwrap()).await.unwrap();
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
@@ -199,23 +199,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readiness_is_told_with_its_reason() {
-        let ready = ask(Some(&Daemon(Ok("elected"))), Method::GET, "/readyz").await;
+    async fn readyz_includes_reason() {
+        let ready = request(Some(&Daemon(Ok("elected"))), Method::GET, "/readyz").await;
         assert_eq!(ready, (StatusCode::OK, "elected\n".to_owned()));
-        let waiting = ask(Some(&Daemon(Err("no majority"))), Method::GET, "/readyz").await;
+        let waiting = request(Some(&Daemon(Err("no majority"))), Method::GET, "/readyz").await;
         assert_eq!(waiting, (StatusCode::SERVICE_UNAVAILABLE, "no majority\n".to_owned()));
     }
 
     #[tokio::test]
-    async fn a_daemon_that_starts_is_alive_and_not_ready() {
-        assert_eq!(ask(None, Method::GET, "/livez").await.0, StatusCode::OK);
-        assert_eq!(ask(None, Method::GET, "/readyz").await.0, StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(ask(None, Method::GET, "/metrics").await.0, StatusCode::OK);
+    async fn starting_daemon_is_live_but_not_ready() {
+        assert_eq!(request(None, Method::GET, "/livez").await.0, StatusCode::OK);
+        assert_eq!(request(None, Method::GET, "/readyz").await.0, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(request(None, Method::GET, "/metrics").await.0, StatusCode::OK);
     }
 
     #[tokio::test]
-    async fn metrics_of_daemon_and_process_are_one_text() {
-        let (_, text) = ask(Some(&Daemon(Ok(""))), Method::GET, "/metrics").await;
+    async fn metrics_include_daemon_and_process() {
+        let (_, text) = request(Some(&Daemon(Ok(""))), Method::GET, "/metrics").await;
         assert!(
             text.contains("# HELP test_files Files of the test\n# TYPE test_files gauge\ntest_files 7\n"),
             "{text}"
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn levels_of_the_log_are_checked_before_they_change() {
+    async fn invalid_log_levels_are_rejected() {
         let put = async |levels: &str| {
             change_log(remote_caller(false), Full::<Bytes>::from(levels.to_owned())).await.status()
         };
@@ -234,21 +234,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn another_host_cannot_change_the_log_of_a_daemon_with_credentials() {
+    async fn remote_caller_cannot_change_log_levels_of_secured_daemon() {
         let response = change_log(remote_caller(true), Full::<Bytes>::from("off")).await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }
 
     #[tokio::test]
     async fn only_masters_accept_a_requirement() {
-        let (status, _) = ask(Some(&Daemon(Ok("serves"))), Method::GET, "/readyz?require=writes").await;
+        let (status, _) = request(Some(&Daemon(Ok("serves"))), Method::GET, "/readyz?require=writes").await;
         assert_eq!(status, StatusCode::BAD_REQUEST);
     }
 
     #[tokio::test]
     async fn other_paths_and_methods_are_refused() {
         let daemon = Daemon(Ok(""));
-        assert_eq!(ask(Some(&daemon), Method::GET, "/favicon.ico").await.0, StatusCode::NOT_FOUND);
-        assert_eq!(ask(Some(&daemon), Method::POST, "/metrics").await.0, StatusCode::METHOD_NOT_ALLOWED);
+        assert_eq!(request(Some(&daemon), Method::GET, "/favicon.ico").await.0, StatusCode::NOT_FOUND);
+        assert_eq!(request(Some(&daemon), Method::POST, "/metrics").await.0, StatusCode::METHOD_NOT_ALLOWED);
     }
 }

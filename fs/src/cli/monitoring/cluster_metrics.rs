@@ -4,7 +4,7 @@ use super::Reading;
 use crate::cli::admin::{Health, Level, ProblemKind};
 use crate::cli::output::{master_state, node_state};
 
-/// Every state is told, also of no node, so that an alert has something to compare.
+/// Node states that are always exported, even with a count of zero, so that alerts have a series to compare.
 const NODE_STATES: [NodeState; 6] = [
     NodeState::Active,
     NodeState::Suspect,
@@ -15,23 +15,23 @@ const NODE_STATES: [NodeState; 6] = [
 ];
 const MASTER_STATES: [MasterState; 3] = [MasterState::Active, MasterState::Unreachable, MasterState::Unknown];
 
-/// The cluster as its elected master sees it.
+/// Adds the cluster-wide metrics, which only the elected master exports.
 pub(super) fn measure_cluster(reading: &Reading, status: &GetStatusResponse, heal: &GetHealStatusResponse) {
     measure_health(reading, &Health::of(status));
     measure_blobs(reading, status);
     measure_repairs(reading, heal);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
-    reading.gauges("cairn_nodes", "Storage nodes by state", "state", of_nodes.chain(nodes));
+    reading.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
     let of_masters = MASTER_STATES.map(|state| (master_state(state), 0)).into_iter();
     let masters = status.masters.iter().map(|master| (master_state(master.state()), 1));
-    reading.gauges("cairn_masters", "Masters by state", "state", of_masters.chain(masters));
-    reading.gauge("cairn_sessions", "Clients that are registered", status.sessions);
-    reading.gauge("cairn_open_transactions", "Files that are being written", status.open_transactions);
+    reading.gauges("cairn_masters", "Number of masters by state", "state", of_masters.chain(masters));
+    reading.gauge("cairn_sessions", "Number of client sessions", status.sessions);
+    reading.gauge("cairn_open_transactions", "Number of files open for writing", status.open_transactions);
     let is_short = u64::from(!status.shortage.is_empty());
-    reading.gauge("cairn_masters_full", "1 while the masters take nothing new, for want of disk space", is_short);
+    reading.gauge("cairn_masters_full", "1 while the masters refuse new data because their disks are full", is_short);
     let is_older = u64::from(status.older_state.is_some());
-    let older = "1 while it is to be decided whether the masters' data, an older copy, counts";
+    let older = "1 while outdated metadata is waiting for an administrator to accept or replace it";
     reading.gauge("cairn_older_state", older, is_older);
 }
 
@@ -41,7 +41,7 @@ fn measure_health(reading: &Reading, health: &Health) {
     let problems = ProblemKind::ALL.map(|kind| (kind.name(), level(kind) as u64));
     reading.gauges(
         "cairn_health_problem",
-        "Each possible problem: 0 absent, 1 degraded, 2 critical",
+        "Severity of each kind of problem: 0 absent, 1 degraded, 2 critical",
         "problem",
         problems,
     );
@@ -51,23 +51,23 @@ fn measure_blobs(reading: &Reading, status: &GetStatusResponse) {
     let most = status.default_layout.map_or(0, |layout| layout.code);
     let none = (0..=most).map(|spare| (spare.to_string(), 0));
     let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
-    let help = "Blobs by how many chunks of a segment they can still lose";
+    let help = "Number of blobs by how many more chunks of a segment they can lose";
     reading.gauges("cairn_blobs", help, "spare_chunks", none.chain(counts));
-    reading.gauge("cairn_lost_blobs", "Blobs that cannot be read", status.lost_blobs);
-    reading.gauge("cairn_keys", "Keys", status.keys);
-    reading.gauge("cairn_stored_bytes", "What users stored", status.stored_bytes);
-    reading.gauge("cairn_free_bytes", "What users can still store in the default layout", status.free_bytes);
-    reading.gauge("cairn_capacity_bytes", "What users could store in an empty cluster", status.total_bytes);
+    reading.gauge("cairn_lost_blobs", "Number of unreadable blobs", status.lost_blobs);
+    reading.gauge("cairn_keys", "Number of keys", status.keys);
+    reading.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
+    reading.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
+    reading.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
 }
 
 fn measure_repairs(reading: &Reading, heal: &GetHealStatusResponse) {
-    reading.gauge("cairn_repair_pending_segments", "Segments that miss a chunk", heal.pending);
-    reading.gauge("cairn_repair_pending_bytes", "What is missing of them", heal.pending_bytes);
-    let awaited = "Of the pending: segments that wait for a node that may come back";
+    reading.gauge("cairn_repair_pending_segments", "Number of segments with a missing chunk", heal.pending);
+    reading.gauge("cairn_repair_pending_bytes", "Bytes of missing chunks that are waiting for repair", heal.pending_bytes);
+    let awaited = "Number of pending segments that are waiting for a node to return";
     reading.gauge("cairn_repair_awaited_segments", awaited, heal.awaited);
-    reading.counter("cairn_repaired_chunks_total", "Chunks rebuilt since the election", heal.rebuilt_chunks);
-    reading.counter("cairn_repaired_bytes_total", "Bytes rebuilt since the election", heal.rebuilt_bytes);
-    reading.counter("cairn_repair_read_bytes_total", "Read from nodes for that", heal.read_bytes);
-    reading.gauge("cairn_moving_segments", "Segments with a chunk on a node that is to be emptied", heal.moving);
-    reading.counter("cairn_moved_chunks_total", "Chunks moved since the election", heal.moved_chunks);
+    reading.counter("cairn_repaired_chunks_total", "Chunks rebuilt since the last election", heal.rebuilt_chunks);
+    reading.counter("cairn_repaired_bytes_total", "Bytes rebuilt since the last election", heal.rebuilt_bytes);
+    reading.counter("cairn_repair_read_bytes_total", "Bytes read from nodes for repairs since the last election", heal.read_bytes);
+    reading.gauge("cairn_moving_segments", "Number of segments with a chunk on a draining node", heal.moving);
+    reading.counter("cairn_moved_chunks_total", "Chunks moved since the last election", heal.moved_chunks);
 }

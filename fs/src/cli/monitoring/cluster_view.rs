@@ -11,42 +11,42 @@ use crate::cli::node::Event;
 use crate::cli::output::by_name;
 use crate::client::ClientError;
 
-/// What a master knows by itself.
+/// Group state that a master knows locally, without contacting the elected master.
 pub(super) struct Seen<'a> {
-    /// Its name.
-    pub(super) by: &'a str,
+    /// Name of the local master.
+    pub(super) name: &'a str,
     pub(super) masters: Vec<MasterStatus>,
     pub(super) lease: Option<LeaderLease>,
     pub(super) term: u64,
 }
 
-/// What the elected master says.
+/// Status, repair progress and node events fetched from the elected master.
 pub(super) struct ClusterNews {
     pub(super) status: GetStatusResponse,
     pub(super) heal: GetHealStatusResponse,
     pub(super) events: Vec<NamedNodeEvent>,
 }
 
-/// What the status page shows. Its parts are those that the commands print with `--json`.
+/// Data for the status page, served at `/status`. Its parts have the same format as the commands' `--json` output.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterView {
-    /// Milliseconds since 1970, by the clock of the master that was asked.
+    /// Time of this view by the serving master's clock, in milliseconds since the Unix epoch.
     at_ms: u64,
-    /// The master that was asked.
+    /// Name of the master that served the request.
     master: String,
     version: &'static str,
-    /// Why the elected master says nothing.
+    /// Error from the request to the elected master, if it failed.
     trouble: Option<String>,
-    /// Present even if `cluster` is not.
+    /// Cluster health; present even if `cluster` is null.
     health: Health,
     masters: Vec<MasterLine>,
     lease: Option<Lease>,
     cluster: Option<ClusterStatus>,
     heal: Option<HealStatus>,
-    /// The latest first.
+    /// Recent node events, newest first.
     events: Vec<NodeEvent>,
     point_interval_s: u64,
-    /// The oldest first.
+    /// Throughput history, oldest first.
     throughput: Vec<Option<Point>>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct ClusterView {
 #[derive(Debug, Clone)]
 pub(super) struct ViewJson {
     pub(super) full: Bytes,
-    /// Without key names.
+    /// The view without key names, for non-administrators.
     pub(super) public: Bytes,
 }
 
@@ -73,13 +73,13 @@ struct NodeEvent {
 }
 
 impl ClusterView {
-    pub(super) fn new(seen: Seen<'_>, news: Result<ClusterNews, ClientError>, throughput: &Throughput) -> Self {
-        let (trouble, news) = match news {
-            Ok(news) => (None, Some(news)),
+    pub(super) fn new(local: Seen<'_>, report: Result<ClusterNews, ClientError>, throughput: &Throughput) -> Self {
+        let (trouble, report) = match report {
+            Ok(report) => (None, Some(report)),
             Err(error) => (Some(error.to_string()), None),
         };
-        let masters = news.as_ref().map_or(seen.masters, |news| news.status.masters.clone());
-        let (cluster, heal, events) = match news {
+        let masters = report.as_ref().map_or(local.masters, |report| report.status.masters.clone());
+        let (cluster, heal, events) = match report {
             Some(ClusterNews { status, heal, events }) => {
                 let heal = HealStatus::new(heal, &status);
                 (Some(ClusterStatus::from(status)), Some(heal), events)
@@ -93,11 +93,11 @@ impl ClusterView {
         Self {
             health,
             at_ms: SystemClock.unix_ms(),
-            master: seen.by.to_owned(),
+            master: local.name.to_owned(),
             version: VERSION,
             trouble,
             masters: by_name(masters.into_iter().map(MasterLine::from), MasterLine::name),
-            lease: seen.lease.map(|lease| Lease { epoch: lease.epoch, term: seen.term, since_ms: lease.start_at_ms }),
+            lease: local.lease.map(|lease| Lease { epoch: lease.epoch, term: local.term, since_ms: lease.start_at_ms }),
             cluster,
             heal,
             events: events.into_iter().filter_map(NodeEvent::of).collect(),
@@ -108,7 +108,7 @@ impl ClusterView {
 
     /// Serializes the view with and without key names.
     pub(super) fn into_json(mut self) -> ViewJson {
-        let json = |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a view has only text and numbers"));
+        let json = |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a cluster view always serializes to JSON"));
         let full = json(&self);
         if let Some(cluster) = &mut self.cluster {
             cluster.hide_key_names();

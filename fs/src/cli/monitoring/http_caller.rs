@@ -1,7 +1,7 @@
-//! Decides who is an administrator on the HTTP port.
+//! Authorization of administrators on the HTTP port.
 //!
-//! HTTP is not encrypted, so it accepts no secret. An administrator is a process on the daemon's host that runs as root or
-//! as the daemon's user: both can read the daemon's credentials anyway.
+//! HTTP is not encrypted, so it accepts no secret. An administrator is a process on the daemon's host that runs as root
+//! or as the daemon's user: both can read the daemon's credentials anyway.
 
 use std::mem::take;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::socket_owner::socket_owner;
 
-/// A proxy on this host adds one of these to the requests that it relays for others.
+/// Headers that mark a request as relayed by a proxy.
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
 /// Minimum time between two logged refusals.
 const REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,14 +31,14 @@ static REFUSALS: Mutex<(Option<Instant>, u64)> = Mutex::new((None, 0));
 pub(super) struct HttpCaller {
     client: SocketAddr,
     server: SocketAddr,
-    /// Without credentials, every caller is an administrator.
+    /// Whether the daemon has credentials. If it has none, every caller is an administrator.
     has_credentials: bool,
     is_proxied: bool,
 }
 
 impl HttpCaller {
     pub(super) fn new(client: SocketAddr, server: SocketAddr, has_credentials: bool, headers: &HeaderMap) -> Self {
-        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name)) || names_other_host(headers);
+        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name)) || has_foreign_host_header(headers);
         Self { client, server, has_credentials, is_proxied }
     }
 
@@ -74,16 +74,16 @@ impl HttpCaller {
             *unlogged += 1;
         } else {
             *logged_at = Some(Instant::now());
-            let (why, suppressed) = ("the caller is no administrator of this host", take(unlogged));
+            let (why, suppressed) = ("the caller is not an administrator of this host", take(unlogged));
             tracing::info!(target: AUDIT_TARGET, identity = "anonymous", address, call = command, why, suppressed, "a request was refused");
         }
         false
     }
 }
 
-/// Whether the request was addressed to a DNS name other than `localhost`. A web page can point such a name at this host,
-/// and so make a local browser send requests for it.
-fn names_other_host(headers: &HeaderMap) -> bool {
+/// Returns whether the `Host` header is a DNS name other than `localhost`. This guards against DNS rebinding, in which
+/// a web page makes a local browser send requests to this host.
+fn has_foreign_host_header(headers: &HeaderMap) -> bool {
     let is_literal = |host: &str| host == "localhost" || host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
     headers
         .get(HOST)
@@ -91,8 +91,8 @@ fn names_other_host(headers: &HeaderMap) -> bool {
 }
 
 #[test]
-fn only_an_address_or_localhost_names_this_host() {
-    let is_other = |host: &str| names_other_host(&HeaderMap::from_iter([(HOST, host.parse().unwrap())]));
+fn host_header_must_be_ip_address_or_localhost() {
+    let is_other = |host: &str| has_foreign_host_header(&HeaderMap::from_iter([(HOST, host.parse().unwrap())]));
     assert!(!["10.0.0.1:7091", "[::1]:7091", "localhost"].into_iter().any(is_other));
     assert!(["rebound.example:7091", "127.0.0.1.example", ""].into_iter().all(is_other));
 }

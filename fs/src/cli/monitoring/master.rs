@@ -19,22 +19,22 @@ use crate::cli::output::Failure;
 use crate::client::{Client, ClientOptions};
 
 const STATUS_PAGE: &str = include_str!("status_page.html");
-/// How long the elected master has to answer what is asked for a page or a scrape.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// All who look at the page within this time see the same.
-const VIEW_LIFETIME: Duration = Duration::from_secs(1);
-/// Events of nodes that the page shows.
+/// Timeout for requests to the elected master while serving a page or a scrape.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which the status page's data is cached.
+const VIEW_CACHE_TTL: Duration = Duration::from_secs(1);
+/// Number of node events on the status page.
 const SHOWN_EVENTS: u32 = 12;
 
-/// A master as it sees itself, and the cluster as the elected one sees it.
+/// Source of a master's readiness, metrics and status page.
 pub(crate) struct MasterMonitor {
     name: String,
     id: u64,
     store: Arc<ReplicatedStore>,
-    /// All zero without rotating backups.
+    /// Status of the rotating backups; all zero if they are not configured.
     backups: Arc<BackupStatus>,
     backup_interval: Duration,
-    /// Asks the elected master, whether that is this one or another.
+    /// Client for requests to the elected master, which may be this master.
     client: Client,
     throughput: Arc<Mutex<Throughput>>,
     view: tokio::sync::Mutex<Option<(Instant, ViewJson)>>,
@@ -42,7 +42,7 @@ pub(crate) struct MasterMonitor {
 }
 
 impl MasterMonitor {
-    /// Of a master that is open.
+    /// Creates the monitor for a running master and starts sampling throughput.
     pub(crate) async fn start(
         config: &Config,
         store: Arc<ReplicatedStore>,
@@ -51,14 +51,14 @@ impl MasterMonitor {
         let own = config.address.clone().unwrap_or_else(|| config.listen.clone());
         let others = config.members.iter().map(|member| member.address.clone()).chain(config.join.iter().cloned());
         let options = ClientOptions {
-            deadline: ANSWER_LIMIT,
-            unanswered_limit: ANSWER_LIMIT,
+            deadline: REQUEST_TIMEOUT,
+            unanswered_limit: REQUEST_TIMEOUT,
             protection: config.protection()?,
             ..ClientOptions::new(std::iter::once(own).chain(others).collect(), format!("monitoring of {}", config.name))
         };
         let client = Client::open(options).await?;
         let throughput = Arc::new(Mutex::new(Throughput::default()));
-        let sampling = tokio::spawn(sample(client.clone(), Arc::clone(&store), Arc::clone(&throughput)));
+        let sampling = tokio::spawn(sample_throughput(client.clone(), Arc::clone(&store), Arc::clone(&throughput)));
         Ok(Self {
             name: config.name.clone(),
             id: config.id,
@@ -81,25 +81,25 @@ impl MasterMonitor {
         reading.gauge("cairn_master_backup_interval_seconds", interval, self.backup_interval.as_secs());
         let latest = "Time of the latest rotating backup that this master wrote or found while elected; 0 if none";
         reading.gauge("cairn_master_backup_timestamp_seconds", latest, self.backups.latest_unix_seconds());
-        reading.counter("cairn_master_backup_failures_total", "Failed rotating backups", self.backups.failures());
+        reading.counter("cairn_master_backup_failures_total", "Number of failed rotating backups", self.backups.failures());
     }
 
-    /// What the status page shows, as JSON.
+    /// Returns the status page's data as JSON, from the cache if it is recent.
     async fn view(&self) -> ViewJson {
         let mut view = self.view.lock().await;
-        if let Some((_, view)) = view.as_ref().filter(|(taken, _)| taken.elapsed() < VIEW_LIFETIME) {
+        if let Some((_, view)) = view.as_ref().filter(|(taken, _)| taken.elapsed() < VIEW_CACHE_TTL) {
             return view.clone();
         }
         let (status, heal) = (self.client.status(), self.client.heal_status());
-        let news = try_join3(status, heal, self.client.activity(SHOWN_EVENTS)).await;
-        let seen = Seen {
-            by: &self.name,
+        let report = try_join3(status, heal, self.client.activity(SHOWN_EVENTS)).await;
+        let local = Seen {
+            name: &self.name,
             masters: self.store.members_status().into_iter().map(wire::MasterStatus::from).collect(),
             lease: self.store.lease(),
             term: self.store.raft_progress().term,
         };
-        let news = news.map(|(status, heal, activity)| ClusterNews { status, heal, events: activity.events });
-        let json = ClusterView::new(seen, news, &self.throughput.lock()).into_json();
+        let report = report.map(|(status, heal, activity)| ClusterNews { status, heal, events: activity.events });
+        let json = ClusterView::new(local, report, &self.throughput.lock()).into_json();
         *view = Some((Instant::now(), json.clone()));
         json
     }
@@ -108,13 +108,13 @@ impl MasterMonitor {
 impl Monitored for MasterMonitor {
     async fn readiness(&self) -> Result<String, String> {
         match self.elected() {
-            // It is asked as others ask it: it may be elected and still reading the state.
+            // Send a real request: a master can be elected and still be loading its state.
             Some(elected) if elected.member.id == self.id => match self.client.cluster_settings().await {
                 Ok(_) => Ok("elected".to_owned()),
                 Err(error) => Err(format!("elected, but {error}")),
             },
-            Some(elected) => Ok(format!("follows {}, which is elected", elected.member.name)),
-            None => Err("no master is elected: that takes a majority of them, which reach one another".to_owned()),
+            Some(elected) => Ok(format!("following the elected master {}", elected.member.name)),
+            None => Err("no master is elected; a majority of the masters must be running and able to reach each other".to_owned()),
         }
     }
 
@@ -129,26 +129,26 @@ impl Monitored for MasterMonitor {
         let reading = Reading::default();
         reading.program("master");
         let progress = self.store.raft_progress();
-        reading.gauge("cairn_raft_term", "Term of the Raft group", progress.term);
-        reading.gauge("cairn_raft_last_log_index", "Last entry of this master's log", progress.last_index);
-        reading.gauge("cairn_raft_applied_index", "Last entry that this master has applied", progress.applied_index);
+        reading.gauge("cairn_raft_term", "Current Raft term", progress.term);
+        reading.gauge("cairn_raft_last_log_index", "Index of the last entry in this master's Raft log", progress.last_index);
+        reading.gauge("cairn_raft_applied_index", "Index of the last Raft entry that this master has applied", progress.applied_index);
         let own = self.store.members_status().into_iter().find(|status| status.member.id == self.id);
         let (leads, is_elected) = own.as_ref().map_or((false, false), |own| (own.raft_leader, own.elected));
-        reading.gauge("cairn_raft_leader", "1 on the master that leads the Raft group", leads.into());
+        reading.gauge("cairn_raft_leader", "1 if this master is the Raft leader", leads.into());
         if let Some(room) = own.and_then(|own| own.room) {
-            reading.gauge("cairn_master_disk_free_bytes", "Free on the disk of the master's data", room.free_bytes);
-            let floor = "With less free, the masters take nothing new";
+            reading.gauge("cairn_master_disk_free_bytes", "Free space on the master's data disk", room.free_bytes);
+            let floor = "Minimum free disk space that the master needs to accept new data";
             reading.gauge("cairn_master_disk_floor_bytes", floor, room.floor_bytes);
         }
         let epoch = self.store.lease().map_or(0, |lease| lease.epoch);
-        reading.gauge("cairn_lease_epoch", "Number of times that the leader lease was taken", epoch);
-        reading.gauge("cairn_master_elected", "1 on the master that is elected", is_elected.into());
+        reading.gauge("cairn_lease_epoch", "Number of times that the leader lease was acquired", epoch);
+        reading.gauge("cairn_master_elected", "1 if this master is the elected master", is_elected.into());
         self.measure_backups(&reading);
-        // Of the cluster the elected master alone speaks: what all say would be counted several times.
+        // Only the elected master exports cluster metrics, so that sums over masters count them once.
         if is_elected {
             match try_join(self.client.status(), self.client.heal_status()).await {
                 Ok((status, heal)) => measure_cluster(&reading, &status, &heal),
-                Err(error) => tracing::warn!(%error, "no metrics of the cluster"),
+                Err(error) => tracing::warn!(%error, "cannot collect cluster metrics"),
             }
         }
         reading
@@ -171,8 +171,8 @@ impl Monitored for MasterMonitor {
     }
 }
 
-/// Notes how much is read and written. Every master does, so that an election costs nobody the last hour.
-async fn sample(client: Client, store: Arc<ReplicatedStore>, throughput: Arc<Mutex<Throughput>>) {
+/// Samples the cluster's throughput periodically. Every master samples, so that the history survives an election.
+async fn sample_throughput(client: Client, store: Arc<ReplicatedStore>, throughput: Arc<Mutex<Throughput>>) {
     let mut ticks = interval(POINT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -180,7 +180,7 @@ async fn sample(client: Client, store: Arc<ReplicatedStore>, throughput: Arc<Mut
         let sample = match client.activity(0).await {
             Ok(activity) => Some(Sample::new(Instant::now(), activity.traffic, store.raft_progress().applied_index)),
             Err(error) => {
-                tracing::debug!(%error, "no point for the plots");
+                tracing::debug!(%error, "cannot sample throughput");
                 None
             }
         };

@@ -5,10 +5,10 @@ use tokio::time::timeout;
 use super::{Monitored, Reading};
 use crate::client::Client;
 
-/// How long the masters have to say who is elected.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// Timeout for looking up the elected master.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A mount as it sees itself. What programs ask of it is counted where it is answered.
+/// Source of a mount's readiness and metrics. The FUSE layer records request metrics itself.
 pub(crate) struct MountMonitor {
     client: Client,
 }
@@ -21,12 +21,12 @@ impl MountMonitor {
 
 impl Monitored for MountMonitor {
     async fn readiness(&self) -> Result<String, String> {
-        let leader = timeout(ANSWER_LIMIT, self.client.leader()).await;
+        let leader = timeout(REQUEST_TIMEOUT, self.client.leader()).await;
         match leader {
             Ok(Ok(leader)) if leader.address.is_empty() => Err("mounted, but no master is elected".to_owned()),
             Ok(Ok(leader)) => Ok(format!("mounted; the elected master is at {}", leader.address)),
             Ok(Err(error)) => Err(format!("mounted, but {error}")),
-            Err(_) => Err(format!("mounted, but no master answers within {} s", ANSWER_LIMIT.as_secs())),
+            Err(_) => Err(format!("mounted, but no master responded within {} s", REQUEST_TIMEOUT.as_secs())),
         }
     }
 

@@ -3,7 +3,7 @@ use cairn_proto::wire::{Device, GetStatsResponse};
 
 use super::{Monitored, Reading};
 
-/// A storage node as it sees itself.
+/// Source of a storage node's readiness and metrics.
 pub(crate) struct NodeMonitor {
     vitals: NodeVitals,
 }
@@ -15,15 +15,16 @@ impl NodeMonitor {
 }
 
 impl Monitored for NodeMonitor {
-    /// A node is asked for itself alone: if the masters are away, no other node would do better.
+    /// Reports readiness regardless of whether the masters are reachable, because their outage affects all nodes
+    /// equally.
     async fn readiness(&self) -> Result<String, String> {
         if !self.vitals.has_cluster() {
-            return Err("no master has taken this node in yet".to_owned());
+            return Err("this node has not joined a cluster yet".to_owned());
         }
         let stats = self.vitals.take().map_err(|error| error.to_string())?.stats;
         Ok(match stats.refusing_writes {
-            why if why.is_empty() => "serves".to_owned(),
-            why => format!("serves reads, and refuses writes: {why}"),
+            why if why.is_empty() => "serving".to_owned(),
+            why => format!("serving reads, but refusing writes: {why}"),
         })
     }
 
@@ -32,7 +33,7 @@ impl Monitored for NodeMonitor {
         reading.program("node");
         match self.vitals.take() {
             Ok(vitals) => measure(&reading, &vitals),
-            Err(error) => tracing::warn!(%error, "cannot tell how this node is"),
+            Err(error) => tracing::warn!(%error, "cannot collect node metrics"),
         }
         reading
     }
@@ -44,30 +45,30 @@ fn measure(reading: &Reading, vitals: &Vitals) {
     let of_devices = |name, help, bytes: fn(&Device) -> u64| {
         reading.gauges(name, help, "device", devices.iter().map(|device| (&device.name, bytes(device))));
     };
-    of_devices("cairn_device_used_bytes", "What the node keeps on a device", |device| device.used_bytes);
-    of_devices("cairn_device_limit_bytes", "What the node may keep on a device", |device| device.limit_bytes);
-    reading.gauge("cairn_node_chunks", "Sealed chunks, needed or not", *sealed_chunks);
-    reading.gauge("cairn_node_open_segments", "Segments that are being written here", *open_segments);
+    of_devices("cairn_device_used_bytes", "Bytes stored on the device", |device| device.used_bytes);
+    of_devices("cairn_device_limit_bytes", "Maximum bytes that the node may store on the device", |device| device.limit_bytes);
+    reading.gauge("cairn_node_chunks", "Number of sealed chunks, including garbage", *sealed_chunks);
+    reading.gauge("cairn_node_open_segments", "Number of segments open for writing on this node", *open_segments);
     let refuses = u64::from(!refusing_writes.is_empty());
-    reading.gauge("cairn_node_refuses_writes", "1 while the node refuses writes; /readyz says why", refuses);
+    reading.gauge("cairn_node_refuses_writes", "1 while the node refuses writes; /readyz gives the reason", refuses);
     let unasked = vitals.unasked.as_secs();
-    reading.gauge("cairn_node_master_silence_seconds", "Time since the elected master last asked", unasked);
+    reading.gauge("cairn_node_master_silence_seconds", "Time since the elected master last polled this node", unasked);
     let (reads, rebuilds) = (vitals.free_read_streams as u64, vitals.free_rebuilds as u64);
-    reading.gauge("cairn_node_free_read_streams", "Reads that may begin without waiting", reads);
-    reading.gauge("cairn_node_free_rebuilds", "Rebuilds that may begin without waiting", rebuilds);
+    reading.gauge("cairn_node_free_read_streams", "Number of reads that can start without queueing", reads);
+    reading.gauge("cairn_node_free_rebuilds", "Number of rebuilds that can start without queueing", rebuilds);
     let traffic = traffic.unwrap_or_default();
-    reading.counter("cairn_node_read_bytes_total", "Bytes of cells that clients read here", traffic.read_bytes);
-    reading.counter("cairn_node_written_bytes_total", "Bytes of cells that clients wrote here", traffic.written_bytes);
+    reading.counter("cairn_node_read_bytes_total", "Bytes of cells that clients read from this node", traffic.read_bytes);
+    reading.counter("cairn_node_written_bytes_total", "Bytes of cells that clients wrote to this node", traffic.written_bytes);
 
     let scrub = scrub.clone().unwrap_or_default();
-    reading.gauge("cairn_scrub_running", "1 while the node verifies what it keeps", scrub.running.into());
-    reading.gauge("cairn_scrub_verified_bytes", "Verified in this pass, or in the last one", scrub.verified_bytes);
-    reading.counter("cairn_scrub_passes_total", "Full passes over all that the node keeps", scrub.full_passes);
+    reading.gauge("cairn_scrub_running", "1 while a scrub is running", scrub.running.into());
+    reading.gauge("cairn_scrub_verified_bytes", "Bytes verified in the current or last scrub pass", scrub.verified_bytes);
+    reading.counter("cairn_scrub_passes_total", "Number of completed scrub passes", scrub.full_passes);
     if let Some(age) = scrub.since_full_pass_s {
-        reading.gauge("cairn_scrub_last_pass_age_seconds", "Time since the last full pass ended", age);
+        reading.gauge("cairn_scrub_last_pass_age_seconds", "Time since the last full scrub pass ended", age);
     }
-    reading.counter("cairn_scrub_damaged_chunks_total", "Chunks that were found damaged", scrub.found_chunks);
-    reading.gauge("cairn_node_damaged_chunks", "Damaged chunks that wait for repair", scrub.unrepaired_chunks);
+    reading.counter("cairn_scrub_damaged_chunks_total", "Number of damaged chunks found", scrub.found_chunks);
+    reading.gauge("cairn_node_damaged_chunks", "Number of damaged chunks awaiting repair", scrub.unrepaired_chunks);
     let damaged_records = u64::from(!scrub.damaged_records.is_empty());
-    reading.gauge("cairn_node_records_damaged", "1 if the node's own records are damaged", damaged_records);
+    reading.gauge("cairn_node_records_damaged", "1 if the node's local metadata is damaged", damaged_records);
 }

@@ -8,7 +8,8 @@ use tokio::time::timeout;
 use super::Monitored;
 use crate::cli::admin::{Health, Level, Requirement};
 
-/// A plain probe waits at most so long for the cluster's health, since load balancers often time out after a second.
+/// Maximum time that a probe without `require` waits for the cluster's health. Load balancers often time out after one
+/// second.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Returns the status and text of `/readyz`.
@@ -41,7 +42,7 @@ pub(super) async fn readiness(daemon: &impl Monitored, query: Option<&str>) -> (
     let Some(health) = daemon.cluster_health().await else {
         return (
             StatusCode::BAD_REQUEST,
-            "only masters know the cluster's health; send this request to one".to_owned(),
+            "only masters know the cluster's health; send this request to a master".to_owned(),
         );
     };
     match health.blocker(requirement) {
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn plain_probe_does_not_wait_for_a_silent_elected_master() {
+    async fn plain_probe_does_not_wait_for_unresponsive_master() {
         let (status, text) = readiness(&Follower, Some("verbose")).await;
         assert_eq!(status, StatusCode::OK);
         assert!(text.starts_with("follows m1\nthe cluster's health is unknown"), "{text}");

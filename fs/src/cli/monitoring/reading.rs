@@ -5,21 +5,21 @@ use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
-const FIXED_NAMES: &str = "names are constants, and each is used once";
+const VALID_NAMES: &str = "metric names are valid and unique";
 
-/// Metrics of one moment. They are made anew for each answer, so that what is gone leaves no label behind.
+/// A snapshot of metrics. Each scrape builds a new snapshot, so that stale label values disappear.
 #[derive(Debug, Default)]
 pub(crate) struct Reading(Registry);
 
 impl Reading {
-    /// What may rise and fall.
+    /// Adds a gauge.
     pub(super) fn gauge(&self, name: &str, help: &str, value: u64) {
-        let gauge = IntGauge::new(name, help).expect(FIXED_NAMES);
-        gauge.set(signed(value));
+        let gauge = IntGauge::new(name, help).expect(VALID_NAMES);
+        gauge.set(saturating_i64(value));
         self.add(gauge);
     }
 
-    /// The same for each value of a label.
+    /// Adds a gauge with one series per value of `label`. Values with the same label are summed.
     pub(super) fn gauges<L: AsRef<str>>(
         &self,
         name: &str,
@@ -27,31 +27,31 @@ impl Reading {
         label: &str,
         values: impl IntoIterator<Item = (L, u64)>,
     ) {
-        let gauges = IntGaugeVec::new(Opts::new(name, help), &[label]).expect(FIXED_NAMES);
+        let gauges = IntGaugeVec::new(Opts::new(name, help), &[label]).expect(VALID_NAMES);
         for (of, value) in values {
-            gauges.with_label_values(&[of.as_ref()]).add(signed(value));
+            gauges.with_label_values(&[of.as_ref()]).add(saturating_i64(value));
         }
         self.add(gauges);
     }
 
-    /// What only rises, until its daemon begins anew.
+    /// Adds a counter, which only increases until the daemon restarts.
     pub(super) fn counter(&self, name: &str, help: &str, value: u64) {
-        let counter = IntCounter::new(name, help).expect(FIXED_NAMES);
+        let counter = IntCounter::new(name, help).expect(VALID_NAMES);
         counter.inc_by(value);
         self.add(counter);
     }
 
-    /// The same for a time, which is told in seconds.
+    /// Adds a counter of seconds, given in milliseconds.
     pub(super) fn seconds_counter(&self, name: &str, help: &str, milliseconds: i64) {
-        let counter = Counter::new(name, help).expect(FIXED_NAMES);
+        let counter = Counter::new(name, help).expect(VALID_NAMES);
         counter.inc_by(Duration::from_millis(milliseconds.unsigned_abs()).as_secs_f64());
         self.add(counter);
     }
 
-    /// Which program tells all this.
-    pub(super) fn program(&self, daemon: &str) {
-        let name = Opts::new("cairn_build_info", "Version of the program, and what it runs as");
-        let info = IntGaugeVec::new(name, &["version", "daemon"]).expect(FIXED_NAMES);
+    /// Adds `cairn_build_info` with the version and the kind of daemon.
+    pub(super) fn build_info(&self, daemon: &str) {
+        let name = Opts::new("cairn_build_info", "Always 1; the labels give the version and the kind of daemon");
+        let info = IntGaugeVec::new(name, &["version", "daemon"]).expect(VALID_NAMES);
         info.with_label_values(&[VERSION, daemon]).set(1);
         self.add(info);
     }
@@ -61,10 +61,10 @@ impl Reading {
     }
 
     fn add(&self, metric: impl Collector + 'static) {
-        self.0.register(Box::new(metric)).expect(FIXED_NAMES);
+        self.0.register(Box::new(metric)).expect(VALID_NAMES);
     }
 }
 
-fn signed(value: u64) -> i64 {
+fn saturating_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -16,40 +16,41 @@ use super::Monitored;
 use super::answers::{LOG_PATH, answer, change_log};
 use super::http_caller::HttpCaller;
 
-/// Connections that are served at a time; further ones wait.
-const CONNECTIONS_LIMIT: usize = 64;
-/// A connection that asks for nothing for so long is closed, so that it takes nobody's place.
-const IDLE_LIMIT: Duration = Duration::from_secs(20);
-/// Pause after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of concurrent connections. Further connections wait.
+const MAX_CONNECTIONS: usize = 64;
+/// Time after which an idle connection is closed to free its slot.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Delay before retrying after `accept` fails.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Why a daemon cannot be asked by HTTP.
+/// An error from starting the HTTP server.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HttpError {
-    /// As for all ports: who reaches it is not asked who he is.
+    /// The address is not a loopback address, and `public_http` is not set.
     #[error(
-        "http = {0} is reachable from other machines, and tells anybody there about this cluster; \
-             use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o public_http)"
+        "http = {0} is reachable from other machines and would expose cluster information without \
+         authentication; use 127.0.0.1, or allow it with public_http = true (--public-http, mount -o \
+         public_http)"
     )]
     NotLoopback(String),
-    /// It cannot be listened at.
-    #[error("cannot listen at http = {http}: {source}")]
+    /// The address cannot be resolved or bound.
+    #[error("cannot listen on http = {http}: {source}")]
     Listen {
-        /// The address.
+        /// The configured address.
         http: String,
-        /// What the system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// Serves what a daemon of type `D` says of itself, for as long as it is kept.
+/// HTTP server for the monitoring endpoints of a daemon of type `D`. Stops accepting connections when dropped.
 pub(crate) struct HttpServer<D> {
     daemon: Arc<OnceLock<D>>,
     _serving: AbortOnDropHandle<()>,
 }
 
 impl<D: Monitored> HttpServer<D> {
-    /// Serves from now on, at first without a daemon. Nowhere if no address is named.
+    /// Starts the server without a daemon attached. Returns `None` if no address is configured.
     ///
     /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
     pub(crate) async fn start(
@@ -61,15 +62,15 @@ impl<D: Monitored> HttpServer<D> {
         let failed = |source| HttpError::Listen { http: http.to_owned(), source };
         let addresses = http_addresses(http, is_public).await?;
         let listener = TcpListener::bind(addresses.as_slice()).await.map_err(failed)?;
-        tracing::info!(http, "serves metrics and health");
+        tracing::info!(http, "serving metrics and health checks");
         let daemon = Arc::new(OnceLock::new());
         let serving = tokio::spawn(serve(listener, Arc::clone(&daemon), has_credentials));
         Ok(Some(Self { daemon, _serving: AbortOnDropHandle::new(serving) }))
     }
 
-    /// The daemon has started.
+    /// Attaches the daemon once it has started. Panics if called twice.
     pub(crate) fn started(&self, daemon: D) {
-        assert!(self.daemon.set(daemon).is_ok(), "a daemon starts once");
+        assert!(self.daemon.set(daemon).is_ok(), "the daemon is attached only once");
     }
 }
 
@@ -84,22 +85,22 @@ pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<So
 }
 
 async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_LIMIT));
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let place = Arc::clone(&places).acquire_owned().await.expect("it is never closed");
+        let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((stream, _)) => {
                 let daemon = Arc::clone(&daemon);
                 tokio::spawn(async move {
                     if let Err(error) = serve_connection(stream, daemon, has_credentials).await {
-                        tracing::debug!(%error, "an HTTP connection broke");
+                        tracing::debug!(%error, "HTTP connection failed");
                     }
                     drop(place);
                 });
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -122,7 +123,7 @@ async fn serve_connection<D: Monitored>(
         }
     });
     let mut connections = http1::Builder::new();
-    connections.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
+    connections.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     connections.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
 }
 
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_outside_loopback_have_to_be_allowed() {
+    async fn non_loopback_address_requires_public_http() {
         let refused = HttpServer::<Nothing>::start(Some("0.0.0.0:0"), false, false).await;
         assert!(matches!(refused, Err(HttpError::NotLoopback(_))));
         assert!(HttpServer::<Nothing>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());

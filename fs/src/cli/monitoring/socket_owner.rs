@@ -1,4 +1,4 @@
-//! Finds the local user at the other end of a TCP connection, in the kernel's socket table.
+//! Lookup of the local user at the other end of a TCP connection, using the kernel's socket table.
 
 use std::fmt::Write;
 use std::fs;
@@ -63,7 +63,7 @@ mod tests {
     use super::{find_owner, socket_owner, table_address};
 
     #[test]
-    fn open_socket_has_an_owner_and_a_closed_one_has_none() {
+    fn only_open_socket_has_owner() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_clients_live_socket_counts() {
+    fn find_owner_matches_only_established_client_socket() {
         let (client, server) = ("[::1]:5000".parse().unwrap(), "[::1]:7091".parse().unwrap());
         let row = |from, to, state: &str, user: u32, inode: u32| {
             format!("0: {} {} {state} 0:0 0:0 0 {user} 0 {inode} 1\n", table_address(from), table_address(to))

@@ -6,22 +6,22 @@ use cairn_proto::wire::{NodeTraffic, Traffic};
 use serde::Serialize;
 use tokio::time::Instant;
 
-/// Time from one point to the next.
+/// Interval between throughput samples.
 pub(super) const POINT_INTERVAL: Duration = Duration::from_secs(10);
-/// Points of an hour.
-const POINTS_LIMIT: usize = 360;
+/// Number of points kept, which covers one hour.
+const MAX_POINTS: usize = 360;
 
-/// How much was read and written in the last hour.
+/// Read, write and metadata throughput of the cluster over the last hour.
 #[derive(Debug, Default)]
 pub(super) struct Throughput {
     last: Option<(Instant, u64)>,
-    /// What each node said last. A node that is away for a while goes on from there.
+    /// Last traffic counters of each node. They are kept while a node is down, as the baseline for its return.
     nodes: HashMap<Bytes, Traffic>,
-    /// The oldest first; none where the cluster did not answer.
+    /// Rates per interval, oldest first; `None` where sampling failed.
     points: VecDeque<Option<Point>>,
 }
 
-/// Sums as they are at one moment.
+/// Cumulative traffic counters and log index at one instant.
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     at: Instant,
@@ -29,14 +29,14 @@ pub(super) struct Sample {
     log_index: u64,
 }
 
-/// What happened in a second, over one interval.
+/// Average rates per second over one sampling interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) struct Point {
-    /// Bytes that clients read from nodes.
+    /// Bytes per second that clients read from nodes.
     read: u64,
-    /// Bytes that they wrote to nodes, code chunks among them.
+    /// Bytes per second that clients wrote to nodes, including code chunks.
     written: u64,
-    /// Changes of the metadata.
+    /// Metadata changes per second.
     changes: u64,
 }
 
@@ -47,11 +47,11 @@ impl Sample {
 }
 
 impl Throughput {
-    /// Takes note of what has passed since the last sample; `None`: nobody knows.
+    /// Appends the rates since the previous sample, or a gap if `sample` is `None`.
     pub(super) fn add(&mut self, sample: Option<Sample>) {
         let point = sample.and_then(|sample| self.advance(sample));
         self.points.push_back(point);
-        if self.points.len() > POINTS_LIMIT {
+        if self.points.len() > MAX_POINTS {
             self.points.pop_front();
         }
     }
@@ -64,10 +64,10 @@ impl Throughput {
         let mut sum = Traffic::default();
         for NodeTraffic { node, traffic } in sample.traffic {
             let now = traffic.unwrap_or_default();
-            // Of a node that is seen for the first time, nobody knows when it read and wrote that.
+            // A node's first sample only sets its baseline, because the time span of its counters is unknown.
             let before = self.nodes.insert(node, now).unwrap_or(now);
-            sum.read_bytes += grown(before.read_bytes, now.read_bytes);
-            sum.written_bytes += grown(before.written_bytes, now.written_bytes);
+            sum.read_bytes += counter_delta(before.read_bytes, now.read_bytes);
+            sum.written_bytes += counter_delta(before.written_bytes, now.written_bytes);
         }
         let (since, log_index) = self.last.replace((sample.at, sample.log_index))?;
         let elapsed_ms = u64::try_from(sample.at.duration_since(since).as_millis()).unwrap_or(u64::MAX).max(1);
@@ -80,8 +80,8 @@ impl Throughput {
     }
 }
 
-/// A sum that is smaller than before began anew.
-fn grown(before: u64, now: u64) -> u64 {
+/// Returns the increase of a counter. A decrease means that the counter was reset.
+fn counter_delta(before: u64, now: u64) -> u64 {
     if now < before { now } else { now - before }
 }
 
@@ -92,14 +92,14 @@ mod tests {
     use cairn_proto::wire::{NodeTraffic, Traffic};
     use tokio::time::Instant;
 
-    use super::{POINT_INTERVAL, POINTS_LIMIT, Point, Sample, Throughput};
+    use super::{POINT_INTERVAL, MAX_POINTS, Point, Sample, Throughput};
 
     fn traffic(node: u8, read_bytes: u64, written_bytes: u64) -> NodeTraffic {
         NodeTraffic { node: vec![node].into(), traffic: Some(Traffic { read_bytes, written_bytes }) }
     }
 
     #[test]
-    fn rates_go_on_when_nodes_restart_or_the_cluster_is_silent() {
+    fn rates_survive_node_restarts_and_failed_samples() {
         let (start, mut throughput) = (Instant::now(), Throughput::default());
         let at = |seconds| start + Duration::from_secs(seconds);
         throughput.add(Some(Sample::new(at(0), vec![traffic(1, 5_000, 100)], 7)));
@@ -112,9 +112,9 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_kept() {
+    fn history_covers_one_hour() {
         let mut throughput = Throughput::default();
-        for _ in 0..POINTS_LIMIT + 10 {
+        for _ in 0..MAX_POINTS + 10 {
             throughput.add(None);
         }
         assert_eq!(throughput.points().count() as u64 * POINT_INTERVAL.as_secs(), 3_600);

@@ -2,7 +2,7 @@ use serde::Serialize;
 
 use super::choice::ChosenNode;
 
-/// What a command that changed a node prints with `--json`.
+/// JSON output of the commands that change a node's intended state.
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeChange {
     name: String,
@@ -11,7 +11,7 @@ pub(crate) struct NodeChange {
 }
 
 impl NodeChange {
-    /// A node that is to be so from now on.
+    /// Creates the output for `node` and its new intended state.
     pub(crate) fn new(node: &ChosenNode, intended: &'static str) -> Self {
         Self { name: node.name.clone(), id: node.id.to_string(), intended }
     }

@@ -5,18 +5,18 @@ use clap::Args;
 use crate::cli::output::{Failure, UnknownNode};
 use crate::client::Client;
 
-/// Shortest beginning of an id that names a node.
-const PREFIX_LENGTH: usize = 4;
+/// Minimum length of an id prefix that selects a node.
+const MIN_ID_PREFIX_LENGTH: usize = 4;
 
-/// The node that a command is about.
+/// The `NODE` argument of a command.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NodeChoice {
-    /// Name of the node, its id, or enough of the id's beginning, as `cairn node list` shows them
+    /// Node name, id or unique id prefix, as shown by `cairn node list`
     #[arg(value_name = "NODE")]
     node: String,
 }
 
-/// A node that was found.
+/// The id and name of the node that a `NODE` argument refers to.
 #[derive(Debug, Clone)]
 pub(crate) struct ChosenNode {
     pub(crate) id: NodeId,
@@ -24,29 +24,29 @@ pub(crate) struct ChosenNode {
 }
 
 impl NodeChoice {
-    /// What was asked for.
+    /// Returns the argument as the user typed it.
     pub(crate) fn text(&self) -> &str {
         &self.node
     }
 
-    /// The node, among those there are.
+    /// Resolves the argument against the cluster's nodes. Fails if it matches no node or several.
     pub(crate) async fn find(&self, client: &Client) -> Result<ChosenNode, Failure> {
         let nodes = client.nodes().await?;
-        let known: Vec<ChosenNode> = nodes.iter().filter_map(chosen).collect();
-        Ok(choose(&self.node, &known)?.clone())
+        let known: Vec<ChosenNode> = nodes.iter().filter_map(node_from_status).collect();
+        Ok(select_node(&self.node, &known)?.clone())
     }
 }
 
-fn chosen(status: &NodeStatus) -> Option<ChosenNode> {
+fn node_from_status(status: &NodeStatus) -> Option<ChosenNode> {
     let node = status.node.as_ref()?;
     Some(ChosenNode { id: NodeId::from_wire(&node.id).ok()?, name: node.name.clone() })
 }
 
-/// Finds the node of this name, or else the one whose id starts with it.
-fn choose<'a>(text: &str, known: &'a [ChosenNode]) -> Result<&'a ChosenNode, UnknownNode> {
-    let called_so: Vec<&ChosenNode> = known.iter().filter(|node| node.name == text).collect();
-    let begins_so = |node: &&ChosenNode| text.len() >= PREFIX_LENGTH && node.id.to_string().starts_with(text);
-    let found = if called_so.is_empty() { known.iter().filter(begins_so).collect() } else { called_so };
+/// Finds the node named `text`, or else the node whose id starts with `text`.
+fn select_node<'a>(text: &str, known: &'a [ChosenNode]) -> Result<&'a ChosenNode, UnknownNode> {
+    let with_name: Vec<&ChosenNode> = known.iter().filter(|node| node.name == text).collect();
+    let has_id_prefix = |node: &&ChosenNode| text.len() >= MIN_ID_PREFIX_LENGTH && node.id.to_string().starts_with(text);
+    let found = if with_name.is_empty() { known.iter().filter(has_id_prefix).collect() } else { with_name };
     match found.as_slice() {
         [node] => Ok(node),
         [] => {
@@ -72,11 +72,11 @@ mod tests {
     #[test]
     fn node_is_found_by_name_or_id_prefix() {
         let known = [node("node-1", 0x11), node("node-2", 0x12), node("node-2", 0x21)];
-        assert_eq!(choose("node-1", &known).unwrap().id, known[0].id);
-        assert_eq!(choose("12121212-12", &known).unwrap().id, known[1].id);
-        assert!(matches!(choose("node-2", &known), Err(UnknownNode::Several { ids, .. }) if ids.contains("2121")));
-        assert!(matches!(choose("1", &known), Err(UnknownNode::None { .. })), "too short");
-        let unknown = choose("node-9", &known).unwrap_err().to_string();
+        assert_eq!(select_node("node-1", &known).unwrap().id, known[0].id);
+        assert_eq!(select_node("12121212-12", &known).unwrap().id, known[1].id);
+        assert!(matches!(select_node("node-2", &known), Err(UnknownNode::Several { ids, .. }) if ids.contains("2121")));
+        assert!(matches!(select_node("1", &known), Err(UnknownNode::None { .. })), "too short");
+        let unknown = select_node("node-9", &known).unwrap_err().to_string();
         assert!(unknown.contains("node-9") && unknown.contains("node-1, node-2"), "{unknown}");
     }
 }

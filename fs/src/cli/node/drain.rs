@@ -5,17 +5,19 @@ use clap::Args;
 use serde::Serialize;
 
 use super::choice::NodeChoice;
+use crate::cli::admin::plural;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, size};
 use crate::client::{Client, ClientError};
 
-/// `cairn node drain`: moves every chunk of a node to others.
+/// Arguments of `cairn node drain`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node drain node-3\n  cairn node drain node-3 --yes")]
 pub(crate) struct DrainArguments {
     #[command(flatten)]
     node: NodeChoice,
 
-    /// Do it; otherwise only what it would take is shown
+    /// Start the drain; without this option only the plan is shown
     #[arg(long)]
     yes: bool,
 
@@ -27,7 +29,7 @@ pub(crate) struct DrainArguments {
     cluster: ClusterArguments,
 }
 
-/// What `node drain --json` prints.
+/// JSON output of `cairn node drain`.
 #[derive(Debug, Serialize)]
 struct Drain {
     name: String,
@@ -36,7 +38,7 @@ struct Drain {
     bytes: u64,
     free_bytes: u64,
     targets: Vec<TargetLine>,
-    /// Why it is refused.
+    /// Reason why the node cannot be drained, if any.
     hindrance: Option<String>,
     started: bool,
 }
@@ -100,9 +102,9 @@ impl Drain {
     fn text(&self) -> String {
         let (name, bytes, free) = (&self.name, size(self.bytes), size(self.free_bytes));
         let mut lines =
-            vec![format!("{name} has {} chunks, {bytes}, to move; the others have {free} free", self.chunks)];
+            vec![format!("{name} has {} ({bytes}) to move; the other nodes have {free} free", plural(self.chunks, "chunk"))];
         if !self.targets.is_empty() {
-            let mut table = plain_table(&["TO ABOUT", "CHUNKS", "BYTES", "FREE NOW"]);
+            let mut table = plain_table(&["LIKELY TARGET", "CHUNKS", "BYTES", "FREE NOW"]);
             for target in &self.targets {
                 let (bytes, free) = (number(size(target.bytes)), number(size(target.free_bytes)));
                 table.add_row([target.name.as_str().into(), number(target.chunks), bytes, free]);
@@ -110,9 +112,9 @@ impl Drain {
             lines.push(table.trim_fmt());
         }
         lines.push(if self.started {
-            format!("{name} is being drained; see how far it is: cairn node list")
+            format!("{name} is being drained; follow the progress with cairn node list")
         } else {
-            format!("nothing is changed yet; do it: cairn node drain {name} --yes")
+            format!("nothing was changed; to start the drain, run cairn node drain {name} --yes")
         });
         lines.join("\n")
     }

@@ -10,8 +10,9 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 use crate::client::Client;
 
-/// `cairn node events`: what happened to a node.
+/// Arguments of `cairn node events`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn node events node-3")]
 pub(crate) struct EventsArguments {
     #[command(flatten)]
     node: NodeChoice,
@@ -24,10 +25,10 @@ pub(crate) struct EventsArguments {
     cluster: ClusterArguments,
 }
 
-/// One event as `node events --json` prints it.
+/// An event in the output of `cairn node events --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Event {
-    /// Milliseconds since 1970 on the clock of the master that was elected then.
+    /// Time of the event by the elected master's clock, in milliseconds since the Unix epoch.
     at_ms: u64,
     what: String,
     detail: String,
@@ -40,7 +41,7 @@ impl EventsArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let ask = async |client: &Client| {
-            // Events outlive their node, which is no longer listed once it is removed.
+            // Accept a full id without a lookup: a removed node is no longer listed, but its events remain.
             let id = match self.node.text().parse::<NodeId>() {
                 Ok(id) => id,
                 Err(_) => self.node.find(client).await?.id,
@@ -55,18 +56,19 @@ impl EventsArguments {
 
 impl From<NodeEvent> for Event {
     fn from(event: NodeEvent) -> Self {
-        Self { at_ms: event.at_ms, what: word(&event), detail: event.detail }
+        Self { at_ms: event.at_ms, what: kind_name(&event), detail: event.detail }
     }
 }
 
-/// The kind of an event for people and programs; one that a newer master knows is `unspecified`.
-fn word(event: &NodeEvent) -> String {
+/// Returns the name of the event's kind in text and JSON output, or `unspecified` for a kind that this version does not
+/// know.
+fn kind_name(event: &NodeEvent) -> String {
     let name = event.kind().as_str_name();
     name.trim_start_matches("NODE_EVENT_KIND_").to_lowercase().replace('_', "-")
 }
 
 fn text(events: &[Event]) -> String {
-    let mut table = plain_table(&["WHEN", "WHAT", "DETAIL"]);
+    let mut table = plain_table(&["TIME", "EVENT", "DETAIL"]);
     for event in events {
         let at = UNIX_EPOCH + Duration::from_millis(event.at_ms);
         table.add_row([humantime::format_rfc3339_seconds(at).to_string(), event.what.clone(), event.detail.clone()]);
@@ -94,7 +96,7 @@ mod tests {
     fn text_lists_oldest_events_first_with_their_time() {
         let shown = text(&[event(0, NodeEventKind::Joined, "at a:1"), event(60_000, NodeEventKind::Missed, "")]);
         let lines: Vec<&str> = shown.lines().collect();
-        assert!(lines[0].contains("WHEN") && lines[1].contains("1970-01-01T00:00:00Z"), "{shown}");
+        assert!(lines[0].contains("TIME") && lines[1].contains("1970-01-01T00:00:00Z"), "{shown}");
         assert!(lines[1].contains("joined") && lines[1].contains("at a:1") && lines[2].contains("missed"), "{shown}");
     }
 }

@@ -11,11 +11,12 @@ use crate::cli::output::{
     ExitStatus, Failure, by_name, console, duration, locality, node_state, number, plain_table, size,
 };
 
-/// Shortest beginning of an id that is shown to people.
+/// Minimum length of an abbreviated node id in the text output.
 const SHORT_ID_LENGTH: usize = 8;
 
-/// `cairn node list`: the nodes, and what lies on each.
+/// Arguments of `cairn node list`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn node list")]
 pub(crate) struct ListArguments {
     /// Print one JSON array
     #[arg(long)]
@@ -25,7 +26,7 @@ pub(crate) struct ListArguments {
     cluster: ClusterArguments,
 }
 
-/// One node as `node list --json` prints it.
+/// A node in the output of `cairn node list --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct NodeLine {
     name: String,
@@ -36,27 +37,27 @@ struct NodeLine {
     used_bytes: u64,
     limit_bytes: u64,
     reserved_bytes: u64,
-    /// What the three above are the sums of.
+    /// Per-device breakdown of `used_bytes`, `limit_bytes` and `reserved_bytes`.
     devices: Vec<DeviceLine>,
-    /// Chunks that count there.
+    /// Number of chunks that the metadata places on the node.
     chunks: u64,
     chunk_bytes: u64,
-    /// Chunks that the node itself counts.
+    /// Number of chunks that the node reports storing.
     stored_chunks: u64,
     open_writes: u64,
     locality: String,
-    /// How much of what was to be moved is; only while it is draining.
+    /// Drain progress; null unless the node is draining.
     drained_percent: Option<u64>,
     eta_s: Option<u64>,
-    /// Milliseconds since 1970; only while it is in maintenance.
+    /// End of the maintenance window, in milliseconds since the Unix epoch; null unless the node is in maintenance.
     maintenance_until_ms: Option<u64>,
-    /// Version of its program, once it has answered.
+    /// Software version; empty until the node has responded.
     version: String,
-    /// Why nothing new is placed on it; absent while something is.
+    /// Reason why no new chunks are placed on the node; null if the node is writable.
     unwritable: Option<String>,
 }
 
-/// One disk of a node.
+/// A storage device of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct DeviceLine {
     name: String,
@@ -109,15 +110,15 @@ impl NodeLine {
         })
     }
 
-    /// What people have to wait for.
-    fn waits_for(&self) -> String {
+    /// Returns the text of the PROGRESS column: the drain progress or the end of maintenance.
+    fn progress_text(&self) -> String {
         if let Some(percent) = self.drained_percent {
             if self.state == "drained" {
-                return "to be removed".to_owned();
+                return "ready to be removed".to_owned();
             }
             let left = self.eta_s.map(|seconds| format!(", {} left", duration(seconds))).unwrap_or_default();
-            let writes = if self.chunks == 0 { ", open writes" } else { "" };
-            return format!("drained to {percent} %{left}{writes}");
+            let writes = if self.chunks == 0 { ", waiting for open writes" } else { "" };
+            return format!("{percent} % drained{left}{writes}");
         }
         self.maintenance_until_ms.map_or_else(String::new, |until_ms| {
             let until = UNIX_EPOCH + Duration::from_millis(until_ms);
@@ -126,14 +127,14 @@ impl NodeLine {
     }
 }
 
-/// Progress of a drain in percent; at most 99 until the masters confirm its end.
+/// Returns the drain progress in percent, capped at 99 until the masters confirm completion.
 fn percent(left_bytes: u64, from_bytes: u64) -> u64 {
     let moved = u128::from(from_bytes.saturating_sub(left_bytes));
     u64::try_from((100 * moved).checked_div(u128::from(from_bytes)).unwrap_or(0)).unwrap_or(0).min(99)
 }
 
 fn text(lines: &[NodeLine]) -> String {
-    let titles = ["NAME", "ID", "STATE", "ADDRESS", "USED", "LIMIT", "CHUNKS", "LOCALITY", "WAITS FOR"];
+    let titles = ["NAME", "ID", "STATE", "ADDRESS", "USED", "LIMIT", "CHUNKS", "LOCALITY", "PROGRESS"];
     let length = short_id_length(lines);
     let mut table = plain_table(&titles);
     for line in lines {
@@ -148,22 +149,22 @@ fn text(lines: &[NodeLine]) -> String {
             number(size(line.limit_bytes)),
             number(line.chunks),
             line.locality.as_str().into(),
-            line.waits_for().into(),
+            line.progress_text().into(),
         ]);
-        // The node's own line is enough for a single device.
+        // List devices only if there are several; the node's row already describes a single device.
         for device in line.devices.iter().filter(|_| line.devices.len() > 1) {
             let mut row = vec![Cell::new(format!("  {}", device.name)), Cell::new(""), Cell::new(""), Cell::new("")];
             row.extend([number(size(device.used_bytes)), number(size(device.limit_bytes))]);
             table.add_row(row);
         }
     }
-    // A state that says so is in its column.
+    // Explain only active nodes: for the others, the STATE column gives the reason.
     let refuses = |line: &&NodeLine| line.state == "active";
     let refusals = lines.iter().filter(refuses).filter_map(|line| Some((&line.name, line.unwritable.as_ref()?)));
-    refusals.fold(table.trim_fmt(), |text, (name, why)| format!("{text}\n{name} takes no writes: {why}"))
+    refusals.fold(table.trim_fmt(), |text, (name, why)| format!("{text}\n{name} is not writable: {why}"))
 }
 
-/// The shortest length at which all ids differ.
+/// Returns the shortest prefix length, at least `SHORT_ID_LENGTH`, that keeps all node ids distinct.
 fn short_id_length(lines: &[NodeLine]) -> usize {
     let longest = lines.iter().map(|line| line.id.len()).max().unwrap_or(0);
     let are_distinct = |length: &usize| {
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn text_shows_what_a_node_waits_for() {
+    fn text_shows_drain_and_maintenance_progress() {
         let mut draining = status("node-1", NodeState::Draining);
         draining.eta_s = Some(90);
         let mut away = status("node-2", NodeState::Maintenance);
@@ -228,14 +229,14 @@ mod tests {
         let drained = NodeStatus { drained: true, ..status("node-3", NodeState::Draining) };
         let lines = [draining, away, drained].map(|status| NodeLine::of(status).unwrap());
         let shown = text(&lines);
-        for part in ["drained to 75 %, 1m 30s left", "maintenance until 1970-01-01T00:00:00Z", "to be removed"] {
+        for part in ["75 % drained, 1m 30s left", "maintenance until 1970-01-01T00:00:00Z", "to be removed"] {
             assert!(shown.contains(part), "{part} is not in {shown}");
         }
         assert_eq!((lines[2].state, lines[2].drained_percent), ("drained", Some(100)));
     }
 
     #[test]
-    fn text_lists_devices_of_nodes_with_several() {
+    fn text_lists_devices_of_multi_device_nodes() {
         let one = status("node-1", NodeState::Active);
         let mut several = status("node-2", NodeState::Active);
         let devices = &mut several.node.as_mut().unwrap().devices;

@@ -10,13 +10,14 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn node maintenance`: announces that a node may be away.
+/// Arguments of `cairn node maintenance`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn node maintenance node-3 --for 2h")]
 pub(crate) struct MaintenanceArguments {
     #[command(flatten)]
     node: NodeChoice,
 
-    /// How long from now on
+    /// Length of the maintenance window, starting now
     #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
 
@@ -42,7 +43,7 @@ impl MaintenanceArguments {
         let node = self.cluster.with_client("node maintenance", announce).await?;
         let words = || {
             let (name, duration) = (&node.name, humantime::format_duration(self.duration));
-            format!("{name} is not missed for {duration}; earlier back in service: cairn node undrain {name}")
+            format!("{name} is in maintenance for {duration}; to end it early, run cairn node undrain {name}")
         };
         console::answer(self.json, &NodeChange::new(&node, "maintenance"), words)
     }

@@ -1,14 +1,16 @@
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
+use crate::cli::admin::plural;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn node rebalance`: how chunks move from fuller nodes to emptier ones.
+/// Arguments of `cairn node rebalance`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node rebalance\n  cairn node rebalance stop")]
 pub(crate) struct RebalanceArguments {
-    /// What to do
+    /// Action to perform
     #[arg(value_enum, default_value = "status", ignore_case = true)]
     action: Action,
 
@@ -22,15 +24,15 @@ pub(crate) struct RebalanceArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Show how it goes
+    /// Show the state of rebalancing
     Status,
-    /// Let it go on
+    /// Resume rebalancing
     Start,
-    /// Stop it
+    /// Pause rebalancing
     Stop,
 }
 
-/// What `node rebalance --json` prints.
+/// JSON output of `cairn node rebalance`.
 #[derive(Debug, Serialize)]
 struct Rebalance {
     stopped: bool,
@@ -50,11 +52,11 @@ impl RebalanceArguments {
         let (stopped, running, moved_chunks) = (answer.stopped, answer.running, answer.moved_chunks);
         let words = || {
             let how = match (stopped, running) {
-                (true, _) => "stopped; let it go on: cairn node rebalance start",
-                (false, true) => "chunks move from fuller nodes to emptier ones",
-                (false, false) => "the nodes are about equally full, or nothing more can be moved",
+                (true, _) => "rebalancing is stopped; resume it with cairn node rebalance start",
+                (false, true) => "moving chunks from fuller to emptier nodes",
+                (false, false) => "the nodes are balanced, or no more chunks can be moved",
             };
-            format!("{how}; {moved_chunks} chunks moved since the election")
+            format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
         console::answer(self.json, &Rebalance { stopped, running, moved_chunks }, words)
     }

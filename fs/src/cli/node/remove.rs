@@ -3,21 +3,24 @@ use clap::Args;
 use serde::Serialize;
 
 use super::choice::NodeChoice;
+use crate::cli::admin::plural;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError};
 
-/// `cairn node remove`: takes a node out of the cluster for ever.
+/// Arguments of `cairn node remove`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn node remove node-3\n  cairn node remove node-3 --yes")]
 pub(crate) struct RemoveArguments {
     #[command(flatten)]
     node: NodeChoice,
 
-    /// Do it; otherwise only what it would cost is shown
+    /// Permanently remove the node; without this option only the impact is shown
     #[arg(long)]
     yes: bool,
 
-    /// Give up the chunks of a dead node, even if files are lost or restored metadata may lack some
+    /// Discard the chunks of a dead node, even if that permanently loses files, including files missing from restored
+    /// metadata
     #[arg(long)]
     force: bool,
 
@@ -29,21 +32,21 @@ pub(crate) struct RemoveArguments {
     cluster: ClusterArguments,
 }
 
-/// What `node remove --json` prints.
+/// JSON output of `cairn node remove`.
 #[derive(Debug, Serialize)]
 struct Removal {
     name: String,
     id: String,
-    /// Chunks that count there.
+    /// Number of chunks that the metadata places on the node.
     chunks: u64,
-    /// Blobs that lose redundancy.
+    /// Number of blobs that lose redundancy.
     blobs: u64,
-    /// Blobs that are lost for ever.
+    /// Number of blobs that become permanently unreadable.
     lost_blobs: u64,
-    /// Why it is refused.
+    /// Reason why the node cannot be removed, if any.
     hindrance: Option<String>,
     removed: bool,
-    /// Consequences that the counts do not show, during a recovery of the masters.
+    /// Warnings about data loss that the counts do not cover during a metadata recovery.
     warnings: Vec<String>,
 }
 
@@ -88,13 +91,13 @@ impl RemoveArguments {
     }
 }
 
-/// Returns what removing the node `name` means while restored metadata is incomplete.
+/// Returns warnings about removing the node `name` while restored metadata is incomplete.
 fn recovery_warnings(status: &GetStatusResponse, name: &str) -> Vec<String> {
     let is_unreviewed = status.unreviewed_nodes.iter().any(|node| node == name);
     let uncounted = (is_unreviewed || status.older_state.is_some()).then(|| {
         format!(
-            "the metadata was restored, so the counts may be wrong: removal also gives up newer files' chunks on {name}, \
-             and files counted as lost may have moved to nodes that are not started yet"
+            "the metadata was restored, so the counts may be wrong: removal also discards newer files' chunks \
+             on {name}, and files counted as lost may have moved to nodes that are not started yet"
         )
     });
     let last = (is_unreviewed && status.unreviewed_nodes.len() == 1).then(|| {
@@ -109,12 +112,14 @@ impl Removal {
         let cost = if chunks == 0 {
             String::new()
         } else {
-            format!(", with {chunks} chunks: {blobs} blobs lose redundancy, {lost} of them are lost for ever")
+            let (chunks, blobs) = (plural(chunks, "chunk"), plural(blobs, "blob"));
+            format!(" with {chunks} (reduced redundancy: {blobs}, of which permanently lost: {lost})")
         };
         if self.removed {
-            return format!("{name} is removed for ever{cost}");
+            return format!("{name} was permanently removed{cost}");
         }
         let force = if force { " --force" } else { "" };
-        format!("{name} can be removed{cost}; nothing is changed yet; do it: cairn node remove {name} --yes{force}")
+        format!("{name} can be removed{cost}; nothing was changed; to remove it, run cairn node remove {name} \
+         --yes{force}")
     }
 }

@@ -9,8 +9,9 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// `cairn node undrain`: returns a node to service.
+/// Arguments of `cairn node undrain`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn node undrain node-3")]
 pub(crate) struct UndrainArguments {
     #[command(flatten)]
     node: NodeChoice,

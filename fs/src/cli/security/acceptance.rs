@@ -1,4 +1,4 @@
-//! Tests new credentials against the masters, before an access key is recorded.
+//! Check that the masters accept new credentials, run before an access key is registered.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::cli::output::Failure;
 use crate::client::{ClientError, ClientOptions};
 
 /// Fails unless a master completes a TLS handshake with `pem`, which `authority` signed. Also succeeds on a cluster
-/// without TLS, whose access keys may be made in advance.
+/// without TLS, so that access keys can be created in advance.
 pub(super) async fn check_accepted(options: &ClientOptions, pem: &str, authority: &Path) -> Result<(), Failure> {
     let protection = Protection::new(&Credentials::of_variable("the new access key", pem)?, false)?;
     let connector = Protection::over(Some(&protection), Arc::clone(&options.connector), Peer::Master);
@@ -25,8 +25,8 @@ pub(super) async fn check_accepted(options: &ClientOptions, pem: &str, authority
     match rejection {
         Some(Rejection::OutOfDate) => Err(Failure::Security(Rejection::OutOfDate.to_string())),
         Some(_) => Err(Failure::Security(format!(
-            "{} is not the authority of this cluster, so no access key was made; name the right file with --authority, \
-             or first change the masters to this authority",
+            "{} is not the authority of this cluster, so no access key was created; pass the right file with \
+             --authority, or first switch the masters to this authority",
             authority.display()
         ))),
         None if options.protection.is_none() => Ok(()),

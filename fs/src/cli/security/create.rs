@@ -12,10 +12,10 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::{Client, ClientError, ClientOptions};
 
-/// Where the secret comes from, and where it goes.
+/// Options for signing and saving a new access key.
 #[derive(Debug, Args)]
 struct SecretArguments {
-    /// The cluster's authority, from `cairn security init`
+    /// Certificate authority file, written by `cairn security init`
     #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
     authority: PathBuf,
 
@@ -23,8 +23,8 @@ struct SecretArguments {
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
 
-    /// Refuse the access key after a duration (90d) or from a date in UTC (2031-05-01), or never [default: never; a
-    /// rotated key keeps its date]
+    /// Expiry of the access key: a duration (90d), a date in UTC (2031-05-01), or never [default: never; rotation keeps
+    /// the old expiry]
     #[arg(long, value_name = "WHEN")]
     expires: Option<Expiry>,
 
@@ -32,10 +32,13 @@ struct SecretArguments {
     cluster: ClusterArguments,
 }
 
-/// `cairn key create`: makes an access key.
+/// Arguments of `cairn key create`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn key create web --read photos/ --list photos/\n  \
+    cairn key create alice --administrator --expires 90d")]
 pub(crate) struct CreateArguments {
-    /// Name of the access key, for people
+    /// Name of the new access key
     name: String,
 
     #[command(flatten)]
@@ -45,8 +48,9 @@ pub(crate) struct CreateArguments {
     secret: SecretArguments,
 }
 
-/// `cairn key rotate`: replaces the secret of an access key.
+/// Arguments of `cairn key rotate`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn key rotate web --output web-new.pem")]
 pub(crate) struct RotateArguments {
     /// Name or id of the access key
     name: String,
@@ -55,31 +59,31 @@ pub(crate) struct RotateArguments {
     secret: SecretArguments,
 }
 
-/// Each prefix stands for all keys that begin so; '' for every key.
+/// Permissions of a new access key. Each applies to all keys with the given prefix; `''` matches every key.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 struct RightsArguments {
-    /// Keys that may be read
+    /// Allow reading keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     read: Vec<String>,
 
-    /// Keys that may be created
+    /// Allow creating keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     write: Vec<String>,
 
-    /// Keys that may be deleted, and with --write written again
+    /// Allow deleting keys with this prefix, and together with --write overwriting them
     #[arg(long, value_name = "PREFIX")]
     delete: Vec<String>,
 
-    /// Keys that may be listed
+    /// Allow listing keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     list: Vec<String>,
 
-    /// All four
+    /// Allow reading, creating, deleting and listing keys with this prefix
     #[arg(long, value_name = "PREFIX")]
     all: Vec<String>,
 
-    /// Everything, and what administrators do
+    /// Allow full access to all keys, and administrative commands
     #[arg(long)]
     administrator: bool,
 }
@@ -128,7 +132,7 @@ impl RotateArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let like = async |client: &Client| {
+        let template = async |client: &Client| {
             let key = find(client, &self.name).await?;
             if key.id == Peer::ADMINISTRATOR_KEY.to_wire() {
                 let why =
@@ -137,40 +141,40 @@ impl RotateArguments {
             }
             Ok(key)
         };
-        self.secret.issue("key rotate", like).await
+        self.secret.issue("key rotate", template).await
     }
 }
 
 impl SecretArguments {
-    /// Makes a new access key with the name and rights that `like` returns.
+    /// Creates an access key with the name and permissions of the key that `template` returns.
     async fn issue(
         &self,
         purpose: &str,
-        like: impl AsyncFnOnce(&Client) -> Result<AccessKey, Failure>,
+        template: impl AsyncFnOnce(&Client) -> Result<AccessKey, Failure>,
     ) -> Result<ExitStatus, Failure> {
         let options = self.cluster.client_options(purpose)?;
         let client = ClusterArguments::connect_with(options.clone(), purpose).await?;
-        let outcome = async { self.record(&client, &options, like(&client).await?).await }.await;
+        let outcome = async { self.record(&client, &options, template(&client).await?).await }.await;
         client.close().await;
         outcome
     }
 
-    /// The secret is on disk before the masters know the access key.
-    async fn record(&self, client: &Client, options: &ClientOptions, like: AccessKey) -> Result<ExitStatus, Failure> {
+    /// Writes the secret to disk, then registers the access key with the masters.
+    async fn record(&self, client: &Client, options: &ClientOptions, template: AccessKey) -> Result<ExitStatus, Failure> {
         let id = AccessKeyId::generate();
         let secret = Authority::read(&self.authority)?.issue(Peer::Key(id))?;
         check_accepted(options, &secret, &self.authority).await?;
         let expires_at_ms = match self.expires {
             Some(expiry) => Some(expiry.resolve(client).await?),
-            None => like.expires_at_ms,
+            None => template.expires_at_ms,
         };
-        let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", like.name).into());
+        let path = self.output.clone().unwrap_or_else(|| format!("{}.pem", template.name).into());
         write_secret(&path, &secret).map_err(Failure::file("write", &path))?;
-        let was_disabled = like.disabled;
+        let was_disabled = template.disabled;
         let recorded =
-            client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..like }).await;
+            client.put_access_key(AccessKey { id: id.to_wire(), disabled: false, expires_at_ms, ..template }).await;
         if matches!(recorded, Err(ClientError::InvalidRequest { .. } | ClientError::AccessDenied { .. })) {
-            // The useless file would block the corrected command.
+            // Remove the unusable file, which would make a corrected command fail.
             std::fs::remove_file(&path).map_err(Failure::file("remove", &path))?;
         }
         recorded?;
@@ -192,7 +196,7 @@ mod tests {
     use super::RightsArguments;
 
     #[test]
-    fn rights_on_one_prefix_are_one_grant() {
+    fn rights_on_same_prefix_merge_into_one_grant() {
         let prefixes = |prefixes: &[&str]| prefixes.iter().map(|prefix| (*prefix).to_owned()).collect::<Vec<_>>();
         let rights = RightsArguments {
             read: prefixes(&["photos/", ""]),

@@ -4,7 +4,7 @@ use cairn_proto::security::{Authority, Peer, write_secret};
 
 use crate::cli::output::Failure;
 
-/// The files that secure one cluster.
+/// The directory that holds a cluster's certificate authority and initial credentials.
 #[derive(Debug, Clone)]
 pub(crate) struct CredentialsFolder(PathBuf);
 
@@ -13,7 +13,7 @@ impl CredentialsFolder {
         Self(folder.into())
     }
 
-    /// Signs whatever is let in.
+    /// Returns the path of the certificate authority, which signs all credentials.
     pub(crate) fn authority(&self) -> PathBuf {
         self.0.join("authority.pem")
     }
@@ -22,17 +22,17 @@ impl CredentialsFolder {
         self.0.join("administrator.pem")
     }
 
-    /// Of all masters.
+    /// Returns the path of the credentials shared by all masters.
     pub(crate) fn master(&self) -> PathBuf {
         self.0.join("master.pem")
     }
 
-    /// Of all storage nodes.
+    /// Returns the path of the credentials shared by all storage nodes.
     pub(crate) fn node(&self) -> PathBuf {
         self.0.join("node.pem")
     }
 
-    /// Makes all of them. Nothing that is there is written over.
+    /// Creates the authority and all credentials. Fails instead of overwriting an existing file.
     pub(crate) fn create(&self) -> Result<(), Failure> {
         std::fs::create_dir_all(&self.0).map_err(Failure::file("create", &self.0))?;
         let authority = Authority::create()?;

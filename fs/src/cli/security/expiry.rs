@@ -12,7 +12,7 @@ const EXPECTED: &str = "expected a duration (90d), a date or time in UTC (2031-0
 pub(super) enum Expiry {
     Never,
     After(Duration),
-    /// The time since 1970.
+    /// An absolute time, measured from the Unix epoch.
     At(Duration),
 }
 
@@ -49,7 +49,7 @@ impl Expiry {
         match self {
             Self::Never => 0,
             Self::After(duration) => now_ms.saturating_add(whole_ms(duration)),
-            // 0 would mean never.
+            // Use at least 1, because 0 means "never expires".
             Self::At(time) => whole_ms(time).max(1),
         }
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::Expiry;
 
     #[test]
-    fn expiry_is_a_duration_a_time_or_never() {
+    fn expiry_parses_duration_time_and_never() {
         let at = |text: &str| text.parse::<Expiry>().map(|expiry| expiry.unix_ms(5));
         assert_eq!([at("never"), at("Never"), at("90s"), at(" 1d ")], [Ok(0), Ok(0), Ok(90_005), Ok(86_400_005)]);
         assert_eq!(

@@ -9,10 +9,11 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 use crate::client::Client;
 
-/// `cairn key list`: lists access keys.
+/// Arguments of `cairn key list`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn key list")]
 pub(crate) struct ListArguments {
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 
@@ -20,7 +21,7 @@ pub(crate) struct ListArguments {
     cluster: ClusterArguments,
 }
 
-/// `cairn key disable` and `enable`.
+/// Arguments shared by `cairn key disable` and `cairn key enable`.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArguments {
     /// Name or id of the access key; administrator.cairn for the credentials in administrator.pem
@@ -30,27 +31,28 @@ pub(crate) struct ChangeArguments {
     cluster: ClusterArguments,
 }
 
-/// `cairn key enable`.
+/// Arguments of `cairn key enable`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  cairn key enable web\n  cairn key enable web --expires 90d")]
 pub(crate) struct EnableArguments {
     #[command(flatten)]
     key: ChangeArguments,
 
-    /// Refuse the access key after a duration (90d) or from a date in UTC (2031-05-01), or never [default: unchanged]
+    /// New expiry of the access key: a duration (90d), a date in UTC (2031-05-01), or never [default: unchanged]
     #[arg(long, value_name = "WHEN")]
     expires: Option<Expiry>,
 }
 
-/// What `key list --json` prints for each.
+/// An access key in the output of `cairn key list --json`.
 #[derive(Debug, Serialize)]
 struct KeyLine {
     id: String,
     name: String,
-    /// Rights and prefix: `read,list photos/`.
+    /// Permissions and prefix of each grant, such as `read,list photos/`.
     grants: Vec<String>,
     administrator: bool,
     disabled: bool,
-    /// Milliseconds since 1970; null if the key never expires.
+    /// Expiry in milliseconds since the Unix epoch; null if the access key never expires.
     expires_at_ms: Option<u64>,
     expired: bool,
 }
@@ -80,7 +82,7 @@ fn grant_text(grant: &Grant) -> String {
     format!("{} {prefix}", given.join(","))
 }
 
-/// Quotes the prefix in the text of a grant for a terminal.
+/// Quotes the prefix in a formatted grant for display on a terminal.
 fn quote_prefix(grant: &str) -> String {
     match grant.split_once(' ') {
         Some((rights, prefix)) if prefix != "every key" => format!("{rights} {}", console::name(prefix)),
@@ -96,7 +98,7 @@ impl ListArguments {
             lines.iter().try_for_each(console::json)?;
             return Ok(ExitStatus::Done);
         }
-        let mut table = plain_table(&["NAME", "MAY", "STATE", "ID", "EXPIRES"]);
+        let mut table = plain_table(&["NAME", "PERMISSIONS", "STATE", "ID", "EXPIRES"]);
         for line in lines {
             let may = if line.administrator {
                 "everything".to_owned()
@@ -152,7 +154,8 @@ impl EnableArguments {
     }
 }
 
-/// The access key of this name or id. Several may have a name: one that is enabled is meant then, if it is alone.
+/// Finds an access key by name or id, preferring enabled access keys if several share the name. Fails unless exactly
+/// one matches.
 pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failure> {
     let mut named = client.access_keys().await?;
     let initial = AccessKey::of_initial_administrator();
@@ -168,8 +171,8 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<AccessKey, Failu
         0 if name.starts_with("administrator") => Err(Failure::UnknownAccessKey(format!(
             "no access key {name:?}; the credentials in administrator.pem are called administrator.cairn"
         ))),
-        0 => Err(Failure::UnknownAccessKey(format!("no access key {name:?}; cairn key list shows them"))),
-        _ => Err(Failure::UnknownAccessKey(format!("several access keys are called {name:?}; name one by its id"))),
+        0 => Err(Failure::UnknownAccessKey(format!("no access key {name:?}; see cairn key list"))),
+        _ => Err(Failure::UnknownAccessKey(format!("several access keys are named {name:?}; specify the id instead"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The commands that replace a cluster's authority. None of them copies or prints the authority's private key.
+//! Commands for replacing a cluster's certificate authority. They never copy or print the authority's private key.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,11 @@ use serde::Serialize;
 
 use crate::cli::output::{ExitStatus, Failure, console};
 
-/// `cairn security certificate`: prints the public part of an authority.
+/// Arguments of `cairn security certificate`.
 #[derive(Debug, Args)]
+#[command(after_help = "Example:\n  cairn security certificate --authority new/authority.pem")]
 pub(super) struct CertificateArguments {
-    /// The authority's file, from `cairn security init`
+    /// Certificate authority file, written by `cairn security init`
     #[arg(long, value_name = "FILE", default_value = "./cairn-security/authority.pem")]
     authority: PathBuf,
 
@@ -20,30 +21,30 @@ pub(super) struct CertificateArguments {
     json: bool,
 }
 
-/// What `security certificate --json` prints.
+/// JSON output of `cairn security certificate`.
 #[derive(Debug, Serialize)]
-struct CertificateShown {
+struct CertificateOutput {
     id: String,
     certificate: String,
 }
 
-/// `cairn security trust` and `distrust`.
+/// Arguments shared by `cairn security trust` and `cairn security distrust`.
 #[derive(Debug, Args)]
 pub(super) struct TrustArguments {
-    /// The authority's file, or the output of `cairn security certificate`
+    /// Certificate authority file, or the output of `cairn security certificate`
     #[arg(long, value_name = "FILE")]
     authority: PathBuf,
 
-    /// Credentials of daemons, administrators or access keys, which are changed in place
+    /// Credentials files of daemons, administrators or access keys, to modify in place
     #[arg(required = true, value_name = "CREDENTIALS")]
     files: Vec<PathBuf>,
 
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// What `security trust --json` and `distrust --json` print for each file.
+/// A file in the JSON output of `cairn security trust` and `cairn security distrust`.
 #[derive(Debug, Serialize)]
 struct TrustLine {
     file: String,
@@ -54,13 +55,13 @@ struct TrustLine {
 impl CertificateArguments {
     pub(super) fn run(self) -> Result<ExitStatus, Failure> {
         let authority = AuthorityCertificate::read(&self.authority)?;
-        let shown = CertificateShown { id: authority.id(), certificate: authority.to_pem() };
+        let shown = CertificateOutput { id: authority.id(), certificate: authority.to_pem() };
         console::answer(self.json, &shown, || shown.certificate.trim_end())
     }
 }
 
 impl TrustArguments {
-    /// Adds or removes the authority. Checks all files before it changes the first.
+    /// Adds or removes the authority. Validates all files before modifying any.
     pub(super) fn run(self, is_trusted: bool) -> Result<ExitStatus, Failure> {
         let authority = AuthorityCertificate::read(&self.authority)?;
         let mut changed = Vec::new();

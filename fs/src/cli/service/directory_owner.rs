@@ -1,4 +1,5 @@
-//! Lets root run a command on a daemon's directory without leaving files that the daemon's user cannot open.
+//! Privilege drop that lets root run a command on a daemon's directory without leaving files that the daemon's user
+//! cannot open.
 
 use std::ffi::CString;
 use std::os::unix::fs::MetadataExt;
@@ -11,12 +12,14 @@ use nix::unistd::{
 
 use crate::cli::output::{Failure, console};
 
-/// Masters and nodes write this file into their directory.
+/// Name of the identity file that masters and nodes write into their data directory.
 const IDENTITY_FILE: &str = "identity.toml";
 
-/// Switches a root process permanently to the user who owns the daemon's data in `dir`: the owner of its identity file,
-/// or else of the nearest directory that exists. Does nothing for other users, or if the owner is root or cannot reach
-/// the path: then the daemon does not run as that owner either.
+/// Permanently switches a root process to the user who owns the daemon's data in `dir`: the owner of the identity file,
+/// or else of the nearest existing directory.
+///
+/// Does nothing if the process is not root. Also does nothing if the owner is root or cannot write to the path, because
+/// the daemon then cannot be running as a separate owner.
 pub(crate) fn become_directory_owner(dir: &Path) -> Result<(), Failure> {
     if !Uid::effective().is_root() {
         return Ok(());
@@ -30,7 +33,7 @@ pub(crate) fn become_directory_owner(dir: &Path) -> Result<(), Failure> {
     }
     let failed =
         |errno: Errno| Failure::System { action: "switch to the owner of the data directory", source: errno.into() };
-    // A container may have no user database at all; the ids of the file suffice then.
+    // A container may have no user database; fall back to the file's uid and gid.
     let user = User::from_uid(uid).unwrap_or_default();
     let gid = user.as_ref().map_or(Gid::from_raw(metadata.gid()), |user| user.gid);
     let name = user.map(|user| user.name);
@@ -49,7 +52,7 @@ fn switch_if_writable(path: &Path, uid: Uid, gid: Gid, name: Option<&str>) -> Re
         None => setgroups(&[gid])?,
     }
     setresgid(gid, gid, gid)?;
-    // The saved id stays root until access is known.
+    // Keep root as the saved uid until the access check passes, so that the switch can be undone.
     setresuid(uid, uid, uids.effective)?;
     if access(path, AccessFlags::W_OK).is_ok() {
         return setresuid(uid, uid, uid).map(|()| true);

@@ -7,7 +7,7 @@ use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
 use crate::cli::output::{escape, quote};
 
-/// Formats the fields of a text log so that users' text can neither forge a line nor control a terminal.
+/// Field formatter for text logs that escapes user input, so that it cannot forge a log line or control a terminal.
 ///
 /// The field `key` is quoted as GNU `ls` does. Fields that are logged as strings keep their double quotes.
 pub(super) struct EscapedFields;
@@ -43,7 +43,7 @@ mod tests {
     use super::EscapedFields;
 
     #[test]
-    fn hostile_text_stays_on_one_line() {
+    fn control_characters_are_escaped() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log =
             tracing_subscriber::fmt().fmt_fields(EscapedFields).with_ansi(false).with_writer(file.reopen().unwrap());

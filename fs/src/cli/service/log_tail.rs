@@ -2,20 +2,20 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// Lines of a log that are shown when its daemon failed.
+/// Number of log lines shown when a daemon fails.
 const SHOWN_LINES: usize = 10;
-/// Bytes read to find them.
+/// Number of bytes read from the end of the log to find its last lines.
 const READ_BYTES: u64 = 16 << 10;
 
-/// The last lines that were written to the log at `path` behind the first `from` bytes.
+/// Returns the last lines after offset `from` in the log at `path`, indented for display.
 pub(crate) fn log_tail(path: &Path, from: u64) -> String {
     match end_of_file(path, from, READ_BYTES) {
         Ok(end) => last_lines(&String::from_utf8_lossy(&end)),
-        Err(error) => format!("  (cannot read it: {error})"),
+        Err(error) => format!("  (cannot read the log: {error})"),
     }
 }
 
-/// The last bytes of a file, at most `limit_bytes`, and none of the first `from`.
+/// Reads at most `limit_bytes` from the end of a file, starting no earlier than offset `from`.
 pub(crate) fn end_of_file(path: &Path, from: u64, limit_bytes: u64) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -56,6 +56,6 @@ mod tests {
     fn empty_or_missing_log_is_reported() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(log_tail(file.path(), 0).contains("nothing was written"));
-        assert!(log_tail(&file.path().join("no"), 0).contains("cannot read it"));
+        assert!(log_tail(&file.path().join("cannot read the log"), 0).contains("cannot read it"));
     }
 }

@@ -10,90 +10,90 @@ use tracing_subscriber::reload::Handle;
 use super::log_fields::EscapedFields;
 use crate::cli::output::{Failure, InvalidLogFilter};
 
-/// Form of log lines.
+/// Output format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people.
+    /// Human-readable text
     Text,
-    /// One object a line.
+    /// One JSON object per line
     Json,
 }
 
-/// What daemons log unless they are told otherwise: openraft tells every heartbeat at `info`.
+/// Default log filter. `openraft` is limited to warnings because it logs every heartbeat at `info`.
 const DEFAULT_FILTER: &str = "info,openraft=warn";
 
-/// What this process logs, once it does.
-static LEVELS: OnceLock<Levels> = OnceLock::new();
+/// The current log filter of this process; set when logging is installed.
+static LOG_FILTER: OnceLock<ReloadableFilter> = OnceLock::new();
 
-struct Levels {
-    said: Mutex<String>,
+struct ReloadableFilter {
+    current: Mutex<String>,
     change: Box<dyn Fn(EnvFilter) -> bool + Send + Sync>,
 }
 
-/// Options of every daemon.
+/// Logging options shared by all daemons.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LogArguments {
-    /// Level, or levels by module: `info`, `cairn_node=debug,warn`
+    /// Log level, or levels by module: `info`, `cairn_node=debug,warn`
     #[arg(long, env = "CAIRN_LOG", value_name = "LEVEL", default_value = DEFAULT_FILTER)]
     pub(crate) log: String,
 
-    /// Form of log lines
+    /// Format of log lines
     #[arg(long, value_enum, ignore_case = true, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
 }
 
 impl LogArguments {
-    /// Sends the log of this process to standard error from now on.
+    /// Installs the global logger, which writes to standard error.
     pub(crate) fn install(&self) -> Result<(), Failure> {
-        let filter = parsed(&self.log)?;
-        // To standard error as well, where a second failure would be a panic.
+        let filter = parse_filter(&self.log)?;
+        // Do not report logging errors: they also go to standard error, where a second write failure would panic.
         let lines = tracing_subscriber::fmt().log_internal_errors(false);
         let lines = lines.with_writer(std::io::stderr).with_env_filter(filter);
         match self.log_format {
             LogFormat::Text => {
-                let lines = lines.fmt_fields(EscapedFields).with_ansi(colours()).with_filter_reloading();
-                self.keep(lines.reload_handle());
+                let lines = lines.fmt_fields(EscapedFields).with_ansi(use_color()).with_filter_reloading();
+                self.save_reload_handle(lines.reload_handle());
                 lines.init();
             }
             LogFormat::Json => {
                 let lines = lines.json().with_filter_reloading();
-                self.keep(lines.reload_handle());
+                self.save_reload_handle(lines.reload_handle());
                 lines.init();
             }
         }
         Ok(())
     }
 
-    fn keep<S: 'static>(&self, handle: Handle<EnvFilter, S>) {
+    fn save_reload_handle<S: 'static>(&self, handle: Handle<EnvFilter, S>) {
         let change = Box::new(move |filter| handle.reload(filter).is_ok());
-        LEVELS.get_or_init(|| Levels { said: Mutex::new(self.log.clone()), change });
+        LOG_FILTER.get_or_init(|| ReloadableFilter { current: Mutex::new(self.log.clone()), change });
     }
 }
 
-/// The levels that this process logs at.
+/// Returns the current log filter, or `None` if logging is not installed.
 pub(crate) fn log_levels() -> Option<String> {
-    LEVELS.get().map(|levels| levels.said.lock().clone())
+    LOG_FILTER.get().map(|levels| levels.current.lock().clone())
 }
 
 /// Changes the log levels until the process ends. The audit trail stays on.
 pub(crate) fn change_log_levels(text: &str) -> Result<(), InvalidLogFilter> {
     let audit = format!("{AUDIT_TARGET}=info").parse().expect("this is a valid directive");
-    let filter = parsed(text)?.add_directive(audit);
-    if let Some(levels) = LEVELS.get() {
-        let mut said = levels.said.lock();
+    let filter = parse_filter(text)?.add_directive(audit);
+    if let Some(levels) = LOG_FILTER.get() {
+        let mut current = levels.current.lock();
         if (levels.change)(filter) {
-            tracing::info!(target: AUDIT_TARGET, before = *said, now = text, "changed the log levels");
-            text.clone_into(&mut said);
+            tracing::info!(target: AUDIT_TARGET, before = *current, now = text, "changed the log levels");
+            text.clone_into(&mut current);
         }
     }
     Ok(())
 }
 
-fn parsed(text: &str) -> Result<EnvFilter, InvalidLogFilter> {
+fn parse_filter(text: &str) -> Result<EnvFilter, InvalidLogFilter> {
     EnvFilter::try_new(text).map_err(|source| InvalidLogFilter { filter: text.to_owned(), source })
 }
 
-/// For commands that are no daemons: logs to standard error if `CAIRN_LOG` is set, and not otherwise.
+/// Installs logging to standard error if `CAIRN_LOG` is set. Used by commands that are not daemons.
 pub(crate) fn install_if_asked() -> Result<(), Failure> {
     match std::env::var("CAIRN_LOG") {
         Ok(log) => LogArguments { log, log_format: LogFormat::Text }.install(),
@@ -101,6 +101,6 @@ pub(crate) fn install_if_asked() -> Result<(), Failure> {
     }
 }
 
-fn colours() -> bool {
+fn use_color() -> bool {
     std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }

@@ -4,10 +4,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::output::Failure;
 
-/// Exit code of a process that was told twice to stop.
-const STOPPED_TWICE: i32 = 130;
+/// Exit code after a second stop signal.
+const FORCED_EXIT_CODE: i32 = 130;
 
-/// The signals that ask a process to stop: interrupt, terminate, hang-up.
+/// Listener for the signals that stop a process: `SIGINT`, `SIGTERM` and `SIGHUP`.
 #[derive(Debug)]
 pub(crate) struct StopSignals {
     interrupt: Signal,
@@ -16,7 +16,7 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// From now on these signals no longer end the process by themselves.
+    /// Installs the signal handlers. From then on, these signals no longer terminate the process by default.
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = || -> io::Result<Self> {
             Ok(Self {
@@ -28,7 +28,7 @@ impl StopSignals {
         listen().map_err(|source| Failure::System { action: "listen for signals", source })
     }
 
-    /// Waits for the next of them.
+    /// Waits for the next stop signal.
     pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -37,25 +37,25 @@ impl StopSignals {
         }
     }
 
-    /// Waits for the first signal; the next one then ends the process at once.
+    /// Waits for the first stop signal. A second signal then exits the process immediately.
     pub(crate) async fn first(mut self) {
         self.next().await;
         self.exit_at_next();
     }
 
-    /// The next signal ends the process at once, whatever it is doing.
+    /// Spawns a task that exits the process immediately on the next stop signal.
     pub(crate) fn exit_at_next(mut self) {
         tokio::spawn(async move {
             self.next().await;
-            end_at_once(STOPPED_TWICE);
+            exit_immediately(FORCED_EXIT_CODE);
         });
     }
 }
 
-/// Ends the process with this code, and runs nothing of what is usually run at an exit: the destructors of `RocksDB`'s
-/// statics abort a process that still has an instance open.
-fn end_at_once(code: i32) -> ! {
-    // SAFETY: nothing of the process runs afterwards that could rely on what is left undone.
+/// Exits with `code` without running exit handlers, because the static destructors of `RocksDB` abort a process that
+/// still has a database open.
+fn exit_immediately(code: i32) -> ! {
+    // SAFETY: `_exit` does not return, so no code can observe the skipped cleanup.
     #[allow(unsafe_code)]
     unsafe {
         libc::_exit(code)

@@ -1,10 +1,10 @@
-//! What daemons tell systemd, or another service manager that gives them a `NOTIFY_SOCKET`.
+//! Readiness notification for systemd, or any service manager that sets `NOTIFY_SOCKET`.
 
 use sd_notify::NotifyState;
 
 /// Reports that this daemon is ready to serve. Does nothing without a service manager.
 pub(crate) fn tell_serving() {
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-        tracing::warn!(%error, "the service manager cannot be told that this daemon serves, and may end it");
+        tracing::warn!(%error, "cannot notify the service manager of readiness; it may stop this daemon");
     }
 }

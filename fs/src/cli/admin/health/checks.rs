@@ -1,73 +1,77 @@
-//! Finds the problems in a cluster's status.
+//! Health checks that derive a list of problems from a cluster's status.
 
 use cairn_proto::ids::NodeId;
 use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind};
+use crate::cli::admin::plural;
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
 use crate::cli::output::{by_name, size};
 
-/// A cluster is nearly full below this share of free space. `CairnFillsUp` uses the same limit.
+/// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
-/// A message names at most so many daemons.
-const NAMES_LIMIT: usize = 8;
+/// Maximum number of daemon names in one message.
+const MAX_LISTED_NAMES: usize = 8;
 
 pub(super) fn problems(status: &GetStatusResponse) -> Vec<Problem> {
     let recovery = recovery_warnings(status).map(|message| Problem::new(ProblemKind::RecoveryUnfinished, message));
-    let found = unreadable_files(status).into_iter().chain(writes(status)).chain(daemons(status));
-    found.chain(redundancy(status)).chain(recovery).chain(master_group(status)).collect()
+    let found = unreadable_files(status).into_iter().chain(write_problems(status)).chain(daemon_problems(status));
+    found.chain(redundancy_problems(status)).chain(recovery).chain(master_problems(status)).collect()
 }
 
-/// Returns a problem if `count` is not zero.
-fn counted(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
+/// Returns a problem whose message states `count`, or `None` if `count` is zero.
+fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str) -> Option<Problem> {
     (count > 0).then(|| Problem::new(kind, format!("{subject}: {count}; {advice}")))
 }
 
-/// Returns a problem if there are any `names`.
-fn named<'a>(kind: ProblemKind, names: impl Iterator<Item = &'a str>, subject: &str, advice: &str) -> Option<Problem> {
+/// Returns a problem whose message lists `names`, or `None` if there are no names.
+fn problem_with_names<'a>(kind: ProblemKind, names: impl Iterator<Item = &'a str>, subject: &str, advice: &str) -> Option<Problem> {
     let names = by_name(names, |name| name);
-    let (shown, rest) = names.split_at(names.len().min(NAMES_LIMIT));
+    let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
     (!shown.is_empty()).then(|| Problem::new(kind, format!("{subject}: {}{more}; {advice}", shown.join(", "))))
 }
 
 fn unreadable_files(status: &GetStatusResponse) -> Option<Problem> {
-    let advice = "start the missing nodes; cairn fsck names the files";
-    counted(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
+    let advice = "start the missing nodes; cairn fsck lists the files";
+    problem_with_count(ProblemKind::FilesLost, status.lost_blobs, "files that cannot be read", advice)
 }
 
-fn writes(status: &GetStatusResponse) -> Vec<Problem> {
+fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let masters_full = shortage(status).map(|message| Problem::new(ProblemKind::MastersFull, message));
     if status.older_state.is_some() {
-        // No node is writable in this state, whatever its condition.
+        // Skip the capacity checks: every node is unwritable until the older state is accepted.
         let message =
-            "the masters' data is an older copy; writes fail until you accept or replace it: cairn orphans list";
+            "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
         return [Problem::new(ProblemKind::OlderState, message.to_owned())].into_iter().chain(masters_full).collect();
     }
-    masters_full.into_iter().chain(node_capacity(status)).collect()
+    masters_full.into_iter().chain(capacity_problems(status)).collect()
 }
 
-fn node_capacity(status: &GetStatusResponse) -> Vec<Problem> {
+fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let WriteCapacity { writable, serving, minimum, chunks } = WriteCapacity::of(status);
     let unwritable = match status.unwritable_nodes.as_slice() {
         [] => String::new(),
-        nodes => format!("; not taking them: {}", nodes.join(", ")),
+        nodes => format!("; not writable: {}", nodes.join(", ")),
     };
     if serving < minimum {
-        let message = format!("{writable} nodes take writes, and the layout needs {minimum}{unwritable}");
+        let message = format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
         return vec![Problem::new(ProblemKind::TooFewNodes, message)];
     }
     if writable < minimum {
         let message = format!(
-            "the cluster is full: {writable} nodes have free space, and the layout needs {minimum}; delete files or add nodes"
+            "the cluster is full: free space is left on {}, and the layout needs {minimum}; delete files or \
+             add nodes",
+            plural(writable as u64, "node")
         );
         return vec![Problem::new(ProblemKind::NodesFull, message)];
     }
     let short = (writable < chunks).then(|| {
         let message = format!(
-            "{writable} of {chunks} nodes that the layout needs take writes, so new files get fewer code chunks{unwritable}"
+            "new files get fewer code chunks: {writable} of the {chunks} nodes that the layout needs are \
+             writable{unwritable}"
         );
         Problem::new(ProblemKind::NewFilesDegraded, message)
     });
@@ -79,8 +83,8 @@ fn node_capacity(status: &GetStatusResponse) -> Vec<Problem> {
     short.into_iter().chain(nearly_full).collect()
 }
 
-fn daemons(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
-    // A node that was wiped and started again shares its name with its former self.
+fn daemon_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+    // Add the id if the name is ambiguous: a node that was wiped and restarted has a new id but the same name.
     let label = |node: &NodeInfo| match NodeId::from_wire(&node.id) {
         Ok(id) if status.nodes.iter().any(|other| other.name == node.name && other.id != node.id) => {
             format!("{} with the id {id}", node.name)
@@ -94,64 +98,65 @@ fn daemons(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
         (in_state(&[NodeState::Dead, NodeState::Suspect]), in_state(&[NodeState::Maintenance]));
     let masters = status.masters.iter().filter(|master| master.state() == MasterState::Unreachable);
     [
-        named(
+        problem_with_names(
             ProblemKind::NodesDown,
             down.iter().map(String::as_str),
-            "nodes that do not respond",
-            "start them, and remove those that will never return",
+            "unreachable nodes",
+            "start them, or remove any that are permanently lost",
         ),
-        named(
+        problem_with_names(
             ProblemKind::NodesInMaintenance,
             in_maintenance.iter().map(String::as_str),
             "nodes in maintenance",
-            "start them, or use cairn node undrain",
+            "start them, or run cairn node undrain",
         ),
-        named(
+        problem_with_names(
             ProblemKind::MastersDown,
             masters.map(|master| master.name.as_str()),
-            "masters that do not respond",
-            "start or replace them before the majority is lost",
+            "unreachable masters",
+            "start or replace them before quorum is lost",
         ),
     ]
     .into_iter()
     .flatten()
 }
 
-/// A file with fewer spare chunks than the default layout may have a layout of its own, so only repairs count.
-fn redundancy(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+/// Returns the redundancy problems. Having fewer spare chunks than the default layout is not itself a problem, because
+/// a file may use its own layout.
+fn redundancy_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
     let unprotected = status.redundancy.iter().filter(|count| count.spare_chunks == 0).map(|count| count.blobs).sum();
     let (kind, advice) = match status.default_layout {
         Some(layout) if layout.code == 0 => {
-            (ProblemKind::NoCodeChunks, "the layout has no code chunks (cairn settings)")
+            (ProblemKind::NoCodeChunks, "the default layout has no code chunks; see cairn settings")
         }
-        _ => (ProblemKind::NoSpareChunk, "stop no node, and see cairn heal status"),
+        _ => (ProblemKind::NoSpareChunk, "do not stop any node; see cairn heal status"),
     };
     [
-        counted(kind, unprotected, "files that one more failed node would make unreadable", advice),
-        counted(
+        problem_with_count(kind, unprotected, "files that one more failed node would make unreadable", advice),
+        problem_with_count(
             ProblemKind::RepairsPending,
             status.pending_repairs,
-            "segments that lack a chunk",
+            "segments with a missing chunk",
             "see cairn heal status",
         ),
-        counted(
+        problem_with_count(
             ProblemKind::OpenFilesRestoring,
             status.restoring_writes,
-            "open files that are restoring a lost chunk",
+            "open files that are rebuilding a lost chunk",
             "wait before you stop another node",
         ),
-        counted(
+        problem_with_count(
             ProblemKind::OpenFilesDegraded,
             status.degraded_writes,
-            "open files that cannot restore a lost chunk",
-            "no node is free, or the writer is not responding",
+            "open files that cannot rebuild a lost chunk",
+            "no node is available, or the writer is not responding",
         ),
     ]
     .into_iter()
     .flatten()
 }
 
-fn master_group(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
+fn master_problems(status: &GetStatusResponse) -> impl Iterator<Item = Problem> {
     let low = low_disk_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterDiskLow, message));
     let outdated =
         outdated_master_warnings(&status.masters).map(|message| Problem::new(ProblemKind::MasterOutdated, message));

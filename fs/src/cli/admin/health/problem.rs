@@ -5,9 +5,9 @@ use serde::{Serialize, Serializer};
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
     Healthy = 0,
-    /// Reads and writes work, with less margin than intended.
+    /// Reads and writes work, but redundancy or free space is reduced.
     Degraded = 1,
-    /// Writes fail, or files are unreadable or one failure away from it.
+    /// Writes fail, or files are unreadable, or one more failure would make files unreadable.
     Critical = 2,
 }
 
@@ -21,14 +21,14 @@ impl Level {
     }
 }
 
-/// A condition that a caller waits for. Each includes those before it.
+/// A readiness condition. Each variant implies the preceding variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Requirement {
-    /// A write in the default layout is accepted.
+    /// The cluster accepts writes in the default layout.
     Writes,
-    /// Open files have restored every chunk that they can.
+    /// Open files have finished rebuilding every lost chunk that can be rebuilt.
     OpenFilesRestored,
-    /// Every daemon serves and no chunk is missing, so the next daemon may be stopped.
+    /// Every daemon is up and no chunk is missing, so it is safe to stop the next daemon.
     FullRedundancy,
 }
 
@@ -80,7 +80,7 @@ impl ProblemKind {
         Self::NoCodeChunks,
     ];
 
-    /// Returns the stable name in JSON and metrics, the severity, and the weakest requirement that is not met.
+    /// Returns the problem's stable name in JSON and metrics, its severity, and the weakest requirement that it blocks.
     fn properties(self) -> (&'static str, Level, Option<Requirement>) {
         use Level::{Critical, Degraded};
         use Requirement::{FullRedundancy, OpenFilesRestored, Writes};
@@ -91,7 +91,8 @@ impl ProblemKind {
             Self::NodesFull => ("nodes_full", Critical, Some(Writes)),
             Self::TooFewNodes => ("too_few_nodes", Critical, Some(Writes)),
             Self::FilesLost => ("files_lost", Critical, Some(FullRedundancy)),
-            // Missing chunks block as `NodesDown` or `RepairsPending`; a file's own layout must not block.
+            // Missing chunks already block as `NodesDown` or `RepairsPending`. A file whose own layout has no code
+            // chunks must not block readiness.
             Self::NoSpareChunk => ("no_spare_chunk", Critical, None),
             Self::NodesDown => ("nodes_down", Degraded, Some(FullRedundancy)),
             Self::NodesInMaintenance => ("nodes_in_maintenance", Degraded, Some(FullRedundancy)),
@@ -132,7 +133,7 @@ impl Serialize for ProblemKind {
 pub(super) struct Problem {
     pub(super) kind: ProblemKind,
     pub(super) level: Level,
-    /// The cause and the next step. Never names a key, since anyone may read it over HTTP.
+    /// The cause and the next step. Never contains a key name, because it is served over unauthenticated HTTP.
     pub(super) message: String,
 }
 

@@ -8,7 +8,7 @@ use super::{Health, Level, ProblemKind, Requirement};
 
 const GIB: u64 = 1 << 30;
 
-/// Three masters, six nodes and layout 4+2.
+/// Returns the status of a healthy cluster with three masters, six nodes and layout 4+2.
 fn healthy() -> GetStatusResponse {
     let master = |number| MasterStatus {
         name: format!("m{number}"),
@@ -42,7 +42,7 @@ fn stop_nodes(status: &mut GetStatusResponse, count: usize, state: NodeState) {
     }
 }
 
-fn leave_free(status: &mut GetStatusResponse, bytes: u64) {
+fn set_free_bytes(status: &mut GetStatusResponse, bytes: u64) {
     for node in &mut status.nodes {
         node.devices[0].used_bytes = GIB - bytes;
     }
@@ -67,12 +67,12 @@ fn check(level: Level, cases: &[Case]) {
 }
 
 #[test]
-fn healthy_states() {
+fn healthy_states_report_no_problem() {
     check(
         Level::Healthy,
         &[
             (|_| {}, &[], None),
-            // A master of an earlier version does not count writable nodes.
+            // A format 1 master does not report the number of writable nodes.
             (|status| status.writable_nodes = 0, &[], None),
             // Files that were written as 4+1.
             (|status| status.redundancy[0].spare_chunks = 1, &[], None),
@@ -101,7 +101,7 @@ fn degraded_states_accept_writes() {
             (|status| status.restoring_writes = 1, &["open_files_restoring"], Some(OpenFilesRestored)),
             (|status| status.degraded_writes = 1, &["open_files_degraded"], REDUNDANCY),
             (|status| status.unreviewed_nodes = vec!["n1".to_owned()], &["recovery_unfinished"], None),
-            (|status| leave_free(status, GIB / 20), &["nearly_full"], None),
+            (|status| set_free_bytes(status, GIB / 20), &["nearly_full"], None),
             (
                 |status| status.masters[0].room = Some(DiskRoom { warning_bytes: 1, ..DiskRoom::default() }),
                 &["master_disk_low"],
@@ -120,17 +120,17 @@ fn degraded_states_accept_writes() {
 }
 
 #[test]
-fn critical_states() {
+fn critical_states_report_their_problems() {
     check(
         Level::Critical,
         &[
             (|status| stop_nodes(status, 2, NodeState::Dead), &["too_few_nodes", "nodes_down"], Some(Writes)),
             // Less than a cell is free on each node.
-            (|status| leave_free(status, 1000), &["nodes_full"], Some(Writes)),
+            (|status| set_free_bytes(status, 1000), &["nodes_full"], Some(Writes)),
             // All nodes refuse writes although a few cells would fit.
             (
                 |status| {
-                    leave_free(status, 500_000);
+                    set_free_bytes(status, 500_000);
                     (status.writable_nodes, status.free_bytes) = (0, 0);
                 },
                 &["nodes_full"],
@@ -145,13 +145,13 @@ fn critical_states() {
 }
 
 #[test]
-fn blocker_names_the_cause_of_failing_writes_before_lost_files() {
+fn blocker_reports_write_failure_before_lost_files() {
     let mut status = GetStatusResponse { lost_blobs: 1, lost_keys: vec!["private".to_owned()], ..healthy() };
     stop_nodes(&mut status, 2, NodeState::Dead);
     let health = Health::of(&status);
     assert_eq!(
         health.blocker(FullRedundancy).unwrap(),
-        "4 nodes take writes, and the layout needs 5; not taking them: n1 (stopped), n2 (stopped)"
+        "too few writable nodes: 4 available, and the layout needs 5; not writable: n1 (stopped), n2 (stopped)"
     );
     assert!(health.messages().all(|message| !message.contains("private")));
 }
@@ -160,6 +160,6 @@ fn blocker_names_the_cause_of_failing_writes_before_lost_files() {
 fn json_fields_are_stable() {
     assert_eq!(
         serde_json::to_string(&Health::without_status("why")).unwrap(),
-        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"no elected master responds: why"}]}"#
+        r#"{"level":"critical","problems":[{"kind":"no_master","level":"critical","message":"the elected master is unavailable: why"}]}"#
     );
 }

@@ -4,13 +4,13 @@ use crate::cli::cluster::active_and_needed_nodes;
 
 /// Node counts that decide whether a write in the default layout is accepted.
 pub(super) struct WriteCapacity {
-    /// Nodes that accept a new chunk.
+    /// Number of nodes that accept a new chunk.
     pub(super) writable: usize,
-    /// Nodes that would accept one if they had free space.
+    /// Number of nodes that would accept a new chunk if they had free space.
     pub(super) serving: usize,
-    /// With fewer writable nodes, writes fail.
+    /// Minimum number of writable nodes for a write to succeed.
     pub(super) minimum: usize,
-    /// One node for each chunk.
+    /// Number of chunks in the default layout. Full redundancy needs one node per chunk.
     pub(super) chunks: usize,
 }
 
@@ -22,7 +22,8 @@ impl WriteCapacity {
             let fits = |device: &Device| free_bytes(device) >= u64::from(layout.cell_size_bytes);
             node.state() == NodeState::Active && (node.devices.is_empty() || node.devices.iter().any(fits))
         };
-        // Masters of earlier versions send neither field. In a full cluster both are empty too, but no byte is free.
+        // Format 1 masters send neither `writable_nodes` nor `unwritable_nodes`. Both are also empty in a full cluster,
+        // which has `free_bytes == 0`.
         let is_reported = status.writable_nodes > 0 || !status.unwritable_nodes.is_empty() || status.free_bytes == 0;
         let reported = if is_reported { usize::try_from(status.writable_nodes).unwrap_or(usize::MAX) } else { active };
         Self {

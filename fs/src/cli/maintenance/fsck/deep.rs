@@ -1,4 +1,4 @@
-//! Reads every chunk of every blob, and the blob to its end, as `cairn get` does.
+//! `cairn fsck --deep`: verifies every chunk of every blob, then reads the whole blob as `cairn get` does.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use super::report::{Problem, Report};
 use crate::cli::output::{Failure, Progress};
 use crate::client::{ChunkFault, Client, ClientError, FoundBlob};
 
-/// Keys that are listed at once.
+/// Number of keys per list request.
 const KEYS_PER_PAGE: u32 = 1_000;
 
-/// Reads what every key points at; what cannot be read, or is not what is on record, is told by key.
-pub(super) async fn read_everything(client: &Client, report: &mut Report) -> Result<(), Failure> {
+/// Reads every blob and adds each unreadable or corrupt blob or chunk to `report`.
+pub(super) async fn verify_all_blobs(client: &Client, report: &mut Report) -> Result<(), Failure> {
     let mut progress = Progress::new("read", None);
     let mut after: Option<Key> = None;
     loop {
         let page = client.list("", after.as_ref(), KEYS_PER_PAGE).await?;
         for (key, _) in &page.keys {
-            for problem in read(client, key, report, &mut progress).await? {
+            for problem in verify_blob(client, key, report, &mut progress).await? {
                 report.add(problem);
             }
         }
@@ -29,8 +29,8 @@ pub(super) async fn read_everything(client: &Client, report: &mut Report) -> Res
     }
 }
 
-/// Reads one blob. What was deleted or replaced meanwhile is no problem.
-async fn read(
+/// Verifies one blob and returns its problems. Returns none if the blob was deleted or replaced during the check.
+async fn verify_blob(
     client: &Client,
     key: &Key,
     report: &mut Report,
@@ -38,22 +38,22 @@ async fn read(
 ) -> Result<Vec<Problem>, Failure> {
     let Some(found) = client.look_up(key).await?.map(Arc::new) else { return Ok(Vec::new()) };
     let mut problems = Vec::new();
-    // Chunks first: damage that a reader meets may be repaired before anybody asks for it by name.
+    // Check the chunks first: reading the blob can trigger a repair, which would hide the damage from the report.
     for segment in found.segments() {
         for chunk in (0..segment.chunks.len()).filter(|chunk| segment.chunks[*chunk].place.is_some()) {
             match client.check_chunk(&found, segment, chunk).await? {
                 Ok(_) => {}
-                Err(fault) => problems.push(of_chunk(key, &found, segment, chunk, fault)),
+                Err(fault) => problems.push(chunk_problem(key, &found, segment, chunk, fault)),
             }
         }
     }
     match read_rows(client, &found, progress).await {
         Ok(()) => report.count_read(found.blob().size_bytes),
-        Err(error @ ClientError::Corrupt { .. }) => problems.push(of_blob("corrupt", key, &found, &error)),
-        Err(error @ ClientError::TooFewChunks { .. }) => problems.push(of_blob("unreadable", key, &found, &error)),
+        Err(error @ ClientError::Corrupt { .. }) => problems.push(blob_problem("corrupt", key, &found, &error)),
+        Err(error @ ClientError::TooFewChunks { .. }) => problems.push(blob_problem("unreadable", key, &found, &error)),
         Err(error) => return Err(error.into()),
     }
-    if problems.is_empty() || is_still_there(client, key, &found).await? { Ok(problems) } else { Ok(Vec::new()) }
+    if problems.is_empty() || is_unchanged(client, key, &found).await? { Ok(problems) } else { Ok(Vec::new()) }
 }
 
 async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progress) -> Result<(), ClientError> {
@@ -65,13 +65,13 @@ async fn read_rows(client: &Client, found: &Arc<FoundBlob>, progress: &mut Progr
     Ok(())
 }
 
-/// Whether the key points at the same blob, with its chunks where they were.
-async fn is_still_there(client: &Client, key: &Key, found: &FoundBlob) -> Result<bool, ClientError> {
+/// Returns whether `key` still refers to the same blob with the same chunk locations.
+async fn is_unchanged(client: &Client, key: &Key, found: &FoundBlob) -> Result<bool, ClientError> {
     let now = client.look_up(key).await?;
     Ok(now.is_some_and(|now| now.blob().id == found.blob().id && now.segments() == found.segments()))
 }
 
-fn of_blob(kind: &'static str, key: &Key, found: &FoundBlob, error: &ClientError) -> Problem {
+fn blob_problem(kind: &'static str, key: &Key, found: &FoundBlob, error: &ClientError) -> Problem {
     Problem {
         kind,
         key: Some(key.to_string()),
@@ -81,16 +81,16 @@ fn of_blob(kind: &'static str, key: &Key, found: &FoundBlob, error: &ClientError
         node: None,
         detail: error.to_string(),
         next_step: if kind == "corrupt" {
-            "write it again from its source"
+            "rewrite the file from its source"
         } else {
-            "start its nodes; if all run, use cairn backup restore or cairn rm"
+            "start the missing nodes; if all are up, run cairn backup restore or cairn rm"
         },
     }
 }
 
-fn of_chunk(key: &Key, found: &FoundBlob, segment: &Segment, chunk: usize, fault: ChunkFault) -> Problem {
+fn chunk_problem(key: &Key, found: &FoundBlob, segment: &Segment, chunk: usize, fault: ChunkFault) -> Problem {
     let (kind, detail, next_step) = match fault {
-        ChunkFault::Unreachable(why) => ("unreachable", why, "start the node again"),
+        ChunkFault::Unreachable(why) => ("unreachable", why, "restart the node"),
         ChunkFault::Absent(why) => ("missing", why, "cairn heal status"),
         ChunkFault::Damaged(why) => ("damaged", why, "cairn scrub start"),
     };

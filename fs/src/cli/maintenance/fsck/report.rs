@@ -3,39 +3,40 @@ use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse
 use comfy_table::Cell;
 use serde::Serialize;
 
+use crate::cli::admin::plural;
 use crate::cli::output::{console, number, plain_table};
 
-/// Problems that are kept; further ones are counted.
-const PROBLEMS_LIMIT: usize = 100_000;
-/// Problems that people are shown.
-const SHOWN_LIMIT: usize = 1_000;
+/// Maximum number of problems in a report. Further problems are only counted.
+const MAX_PROBLEMS: usize = 100_000;
+/// Maximum number of problems in the text output.
+const MAX_PRINTED_PROBLEMS: usize = 1_000;
 
-/// What `fsck` found: `fsck --json` prints it.
+/// Result of a consistency check, and the JSON output of `cairn fsck`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     ok: bool,
     problems: Vec<Problem>,
-    /// Found beyond those.
+    /// Number of problems left out of `problems` because of the size limit.
     problems_omitted: u64,
     keys: u64,
     blobs: u64,
     segments: u64,
-    /// Listed by nodes, and compared.
+    /// Number of chunks that the nodes listed and the master compared with the metadata.
     chunks: u64,
-    /// At nodes that do not answer.
+    /// Number of chunks that were not checked because their node is unreachable.
     unchecked_chunks: u64,
-    /// Deleted, and not dropped yet.
+    /// Number of deleted blobs awaiting garbage collection.
     deleted_blobs: u64,
-    /// Ordered to be deleted, and not known to be.
+    /// Number of chunks whose deletion a node has not confirmed yet.
     garbage_chunks: u64,
-    /// As in `heal status`.
+    /// Number of segments awaiting repair, as in `cairn heal status`.
     pending_repairs: u64,
-    /// By `--deep`.
+    /// Number of blobs that `--deep` read completely.
     read_blobs: u64,
     read_bytes: u64,
 }
 
-/// One contradiction. Fields that do not apply are null.
+/// An inconsistency found by `fsck`. Fields that do not apply are null.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Problem {
     pub(super) kind: &'static str,
@@ -49,8 +50,8 @@ pub(super) struct Problem {
 }
 
 impl Report {
-    /// Takes what the master says.
-    pub(super) fn take(&mut self, message: FsckResponse) {
+    /// Adds the problems and progress counters from one response of the master.
+    pub(super) fn merge(&mut self, message: FsckResponse) {
         for problem in message.problems {
             self.add(problem.into());
         }
@@ -60,19 +61,19 @@ impl Report {
         (self.chunks, self.unchecked_chunks) = (chunks, unchecked_chunks);
         (self.deleted_blobs, self.garbage_chunks) = (progress.deleted_blobs, progress.garbage_chunks);
         self.pending_repairs = progress.pending_repairs;
-        self.settle();
+        self.update_ok();
     }
 
     pub(super) fn add(&mut self, problem: Problem) {
-        if self.problems.len() < PROBLEMS_LIMIT {
+        if self.problems.len() < MAX_PROBLEMS {
             self.problems.push(problem);
         } else {
             self.problems_omitted += 1;
         }
-        self.settle();
+        self.update_ok();
     }
 
-    /// A blob that was read to its end.
+    /// Records that a blob of the given size was read completely.
     pub(super) fn count_read(&mut self, bytes: u64) {
         self.read_blobs += 1;
         self.read_bytes += bytes;
@@ -82,29 +83,29 @@ impl Report {
         self.ok
     }
 
-    fn settle(&mut self) {
+    fn update_ok(&mut self) {
         self.ok = self.problems.is_empty();
     }
 
     pub(super) fn text(&self) -> String {
         let mut lines = vec![format!(
-            "{} keys, {} blobs, {} segments, {} chunks compared, {} not looked at",
-            self.keys, self.blobs, self.segments, self.chunks, self.unchecked_chunks
+            "{}, {}, {}, {} compared, {} not checked",
+            plural(self.keys, "key"), plural(self.blobs, "blob"), plural(self.segments, "segment"), plural(self.chunks, "chunk"), self.unchecked_chunks
         )];
         if self.read_blobs > 0 {
-            lines.push(format!("{} blobs read, {}", self.read_blobs, bytesize::ByteSize::b(self.read_bytes)));
+            lines.push(format!("{} read, {}", plural(self.read_blobs, "blob"), bytesize::ByteSize::b(self.read_bytes)));
         }
         lines.push(format!(
-            "Waiting   {} deleted blobs to be dropped   {} chunks to be deleted   {} repairs",
-            self.deleted_blobs, self.garbage_chunks, self.pending_repairs
+            "Pending   {} to collect   {} to delete   {}",
+            plural(self.deleted_blobs, "deleted blob"), plural(self.garbage_chunks, "chunk"), plural(self.pending_repairs, "repair")
         ));
         if self.ok() {
-            lines.push("Everything agrees".to_owned());
+            lines.push("No problems found".to_owned());
         } else {
             lines.push(format!("Problems  {}", self.problems.len() as u64 + self.problems_omitted));
             lines.push(String::new());
             lines.push(self.table());
-            let hidden = self.problems.len().saturating_sub(SHOWN_LIMIT) as u64 + self.problems_omitted;
+            let hidden = self.problems.len().saturating_sub(MAX_PRINTED_PROBLEMS) as u64 + self.problems_omitted;
             if hidden > 0 {
                 lines.push(format!("... and {hidden} more"));
             }
@@ -113,8 +114,8 @@ impl Report {
     }
 
     fn table(&self) -> String {
-        let mut rows = plain_table(&["PROBLEM", "OF", "CHUNK", "NODE", "WHAT", "NEXT"]);
-        for problem in self.problems.iter().take(SHOWN_LIMIT) {
+        let mut rows = plain_table(&["PROBLEM", "OBJECT", "CHUNK", "NODE", "DETAIL", "NEXT STEP"]);
+        for problem in self.problems.iter().take(MAX_PRINTED_PROBLEMS) {
             let ids = [&problem.key, &problem.blob, &problem.segment];
             let subject = ids.into_iter().flatten().next().map(|subject| console::name(subject)).unwrap_or_default();
             rows.add_row(vec![
@@ -132,7 +133,7 @@ impl Report {
 
 impl From<FsckProblem> for Problem {
     fn from(problem: FsckProblem) -> Self {
-        let (kind, next_step) = named(problem.kind());
+        let (kind, next_step) = name_and_next_step(problem.kind());
         let text = |text: String| Some(text).filter(|text| !text.is_empty());
         Self {
             kind,
@@ -147,24 +148,24 @@ impl From<FsckProblem> for Problem {
     }
 }
 
-/// What a kind of problem is called, and what is done about it.
-fn named(kind: FsckProblemKind) -> (&'static str, &'static str) {
-    const REPORT: &str = "keep all data as it is and report it: no command makes this";
+/// Returns the display name of a problem kind and the recommended next step.
+fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
+    const REPORT_BUG: &str = "this should never happen; leave the data untouched and report a bug";
     match kind {
         FsckProblemKind::Unspecified => ("unknown", "use the same version of cairn as the masters"),
         FsckProblemKind::MissingChunk => ("missing", "cairn heal status"),
         FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
         FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
-        FsckProblemKind::UnreachableNode => ("unreachable", "start the node again"),
-        FsckProblemKind::LostSegment => ("lost", "start its nodes; if all run, use cairn backup restore or cairn rm"),
+        FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
+        FsckProblemKind::LostSegment => ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm"),
         FsckProblemKind::Hole => ("hole", "cairn heal status"),
-        FsckProblemKind::WrongUses => ("uses", REPORT),
-        FsckProblemKind::KeyWithoutBlob => ("key-without-blob", REPORT),
-        FsckProblemKind::BlobWithoutKey => ("blob-without-key", REPORT),
-        FsckProblemKind::BlobWithoutSegment => ("blob-without-segment", REPORT),
-        FsckProblemKind::WrongExtents => ("extents", REPORT),
-        FsckProblemKind::Garbage => ("garbage", "start the node again, or remove it"),
-        FsckProblemKind::DamagedRecord => ("damaged-record", REPORT),
+        FsckProblemKind::WrongUses => ("uses", REPORT_BUG),
+        FsckProblemKind::KeyWithoutBlob => ("key-without-blob", REPORT_BUG),
+        FsckProblemKind::BlobWithoutKey => ("blob-without-key", REPORT_BUG),
+        FsckProblemKind::BlobWithoutSegment => ("blob-without-segment", REPORT_BUG),
+        FsckProblemKind::WrongExtents => ("extents", REPORT_BUG),
+        FsckProblemKind::Garbage => ("garbage", "restart the node, or remove it"),
+        FsckProblemKind::DamagedRecord => ("damaged-record", REPORT_BUG),
     }
 }
 
@@ -192,7 +193,7 @@ mod tests {
     #[test]
     fn json_fields_are_stable() {
         let mut report = Report::default();
-        report.take(response());
+        report.merge(response());
         assert_eq!(
             serde_json::to_string(&report).unwrap(),
             concat!(
@@ -208,9 +209,9 @@ mod tests {
     #[test]
     fn text_shows_problems_with_next_steps() {
         let mut report = Report::default();
-        report.take(FsckResponse { problems: Vec::new(), ..response() });
-        assert!(report.ok() && report.text().contains("Everything agrees"), "{}", report.text());
-        report.take(response());
+        report.merge(FsckResponse { problems: Vec::new(), ..response() });
+        assert!(report.ok() && report.text().contains("No problems found"), "{}", report.text());
+        report.merge(response());
         let text = report.text();
         assert!(text.contains("Problems  1") && text.contains("a b") && text.contains("node-3"), "{text}");
     }

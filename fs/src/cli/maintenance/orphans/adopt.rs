@@ -9,10 +9,13 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
 
-/// Listings that one run adopts from. A node that starts during the run adds orphans to the next listing.
-const LISTINGS_LIMIT: usize = 8;
+/// Maximum number of list-and-adopt rounds per run. A node that starts during a round adds orphans to the next listing.
+const MAX_ROUNDS: usize = 8;
 
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    cairn orphans adopt photos/cat.jpg\n  \
+    cairn orphans adopt --all")]
 pub(super) struct AdoptArguments {
     /// Keys of the files to recover
     #[arg(required_unless_present = "all", conflicts_with = "all")]
@@ -30,35 +33,35 @@ pub(super) struct AdoptArguments {
     pub(super) cluster: ClusterArguments,
 }
 
-/// The result, as `orphans adopt --json` prints it.
+/// JSON output of `cairn orphans adopt`.
 #[derive(Debug, Default, Serialize)]
 struct AdoptionReport {
-    /// Commits that were repeated. A file has one for each `fsync`.
+    /// Number of commits replayed. A file has one commit per `fsync`.
     adopted: u64,
-    kept: Vec<KeptFile>,
+    kept: Vec<PreservedFile>,
     /// Keys of the orphans that could not be adopted.
     failed: Vec<String>,
 }
 
-/// The older of two files that claimed one key.
+/// The older of two files with the same key, and the key under which it was preserved.
 #[derive(Debug, Serialize)]
-struct KeptFile {
+struct PreservedFile {
     key: String,
     kept_as: String,
 }
 
 impl AdoptArguments {
-    /// Adopts the oldest first, because appended data depends on earlier commits. Continues after a failure; the last
-    /// one decides the exit code.
+    /// Adopts orphans oldest first, because appended data depends on earlier commits. Continues after a failure; the
+    /// last failure determines the exit code.
     pub(super) async fn run(&self, client: &Client) -> Result<ExitStatus, Failure> {
         let mut listing = OrphanListing::read(client).await?;
         let mut status = self.report_unknown_keys(&listing);
         let (mut report, mut failures) = (AdoptionReport::default(), HashMap::new());
         let mut adopted = HashSet::new();
-        for _ in 0..LISTINGS_LIMIT {
+        for _ in 0..MAX_ROUNDS {
             let is_retry = !listing.new_nodes.is_empty();
             let is_due = |id: &SegmentId| !adopted.contains(id) && (is_retry || !failures.contains_key(id));
-            let due: Vec<_> = self.wanted(&listing).filter(|(_, orphan)| is_due(&orphan.segment)).collect();
+            let due: Vec<_> = self.selected_orphans(&listing).filter(|(_, orphan)| is_due(&orphan.segment)).collect();
             if due.is_empty() {
                 break;
             }
@@ -71,8 +74,9 @@ impl AdoptArguments {
             }
             listing = OrphanListing::read(client).await?;
         }
-        // A version that failed is no loss if a later one has taken over its segment.
-        for (key, orphan) in self.wanted(&listing) {
+        // Report only orphans that are still listed: a failed version is not lost if a later version has adopted its
+        // segment.
+        for (key, orphan) in self.selected_orphans(&listing) {
             let unfinished = || Failure::NotReady("new orphans keep appearing; run this command again".to_owned());
             let failure = failures.remove(&orphan.segment).unwrap_or_else(unfinished);
             console::message(failure.report(&format!("orphans adopt {}", console::name_in_message(key))));
@@ -84,13 +88,13 @@ impl AdoptArguments {
         Ok(status)
     }
 
-    fn wanted<'a>(&'a self, listing: &'a OrphanListing) -> impl Iterator<Item = (&'a str, &'a OrphanLine)> {
+    fn selected_orphans<'a>(&'a self, listing: &'a OrphanListing) -> impl Iterator<Item = (&'a str, &'a OrphanLine)> {
         let named = listing.orphans.iter().filter_map(|orphan| Some((orphan.key.as_deref()?, orphan)));
         named.filter(|(key, _)| self.all || self.keys.iter().any(|wanted| wanted == key))
     }
 
     fn report_unknown_keys(&self, listing: &OrphanListing) -> ExitStatus {
-        let listed: HashSet<&str> = self.wanted(listing).map(|(key, _)| key).collect();
+        let listed: HashSet<&str> = self.selected_orphans(listing).map(|(key, _)| key).collect();
         let mut status = ExitStatus::Done;
         for key in self.keys.iter().filter(|key| !listed.contains(key.as_str())) {
             console::message(format_args!(
@@ -109,12 +113,12 @@ impl AdoptionReport {
         self.adopted += 1;
         let recovery_keys = [adopted.key, adopted.displaced_to].into_iter();
         let recovery_keys = recovery_keys.filter(|kept_as| !kept_as.is_empty() && kept_as != key);
-        self.kept.extend(recovery_keys.map(|kept_as| KeptFile { key: key.to_owned(), kept_as }));
+        self.kept.extend(recovery_keys.map(|kept_as| PreservedFile { key: key.to_owned(), kept_as }));
         Ok(())
     }
 
     fn text(&self) -> String {
-        let kept = self.kept.iter().map(|KeptFile { key, kept_as }| {
+        let kept = self.kept.iter().map(|PreservedFile { key, kept_as }| {
             format!("An older file with the key {key:?} was renamed or overwritten; it is kept as {kept_as:?}.")
         });
         kept.chain([format!("Orphans adopted: {}", self.adopted)]).collect::<Vec<_>>().join("\n")

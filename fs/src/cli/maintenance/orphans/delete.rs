@@ -1,5 +1,4 @@
-//! The decision to accept restored metadata and give up the orphans, shared by `orphans delete` and
-//! `master accept-older-state`.
+//! Acceptance of restored metadata and deletion of orphans, shared by `orphans delete` and `master accept-older-state`.
 
 use std::time::Duration;
 
@@ -13,20 +12,20 @@ use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
 use crate::client::Client;
 
-/// How long the command waits for the masters to compare the nodes' inventories with the records.
-const COMPARISON_DEADLINE: Duration = Duration::from_hours(1);
+/// Maximum time to wait for the masters to compare the nodes' inventories with the metadata.
+const COMPARISON_TIMEOUT: Duration = Duration::from_hours(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The wait is announced after this many polls.
+/// Number of polls after which the command prints that it is waiting.
 const QUIET_POLLS: u32 = 8;
 
-/// The options of a command that gives up orphans.
+/// Options of the commands that delete orphans.
 #[derive(Debug, Args)]
 pub(crate) struct DeletionArguments {
-    /// Delete the orphans; without this option they are only listed
+    /// Permanently delete the orphans; without this option they are only listed
     #[arg(long)]
     pub(crate) yes: bool,
 
-    /// Continue although nodes are silent or orphans lack chunks
+    /// Continue even if nodes are unreachable or orphans have too few chunks
     #[arg(long)]
     force: bool,
 
@@ -38,20 +37,20 @@ pub(crate) struct DeletionArguments {
     pub(crate) cluster: ClusterArguments,
 }
 
-/// What accepting the metadata would destroy.
+/// The orphans that accepting the metadata would delete, with the cluster status at that time.
 #[derive(Debug)]
 pub(crate) struct OrphanReview {
     pub(crate) status: GetStatusResponse,
     listing: OrphanListing,
 }
 
-/// The review and its result, as `--json` prints them.
+/// JSON output of `cairn orphans delete`.
 #[derive(Debug, Serialize)]
 pub(crate) struct ReviewReport<'a> {
     accepted: bool,
     orphans: &'a [OrphanLine],
     silent_nodes: Vec<&'a str>,
-    /// Files in the metadata that have too few chunks.
+    /// Number of files in the metadata that have too few chunks to be read.
     unreadable_files: u64,
 }
 
@@ -61,7 +60,7 @@ impl DeletionArguments {
         self.decide(client, &review, |report| console::json(&report)).await
     }
 
-    /// Prints the review, and accepts the metadata if `--yes` is given and nothing stands against it.
+    /// Prints the review, and accepts the metadata if `--yes` is given and no safety check fails.
     pub(crate) async fn decide(
         &self,
         client: &Client,
@@ -71,8 +70,8 @@ impl DeletionArguments {
         if !self.json {
             console::line(review.text())?;
         }
-        let objection = review.objection(self.force);
-        let accepted = self.yes && objection.is_none();
+        let blocker = review.blocker(self.force);
+        let accepted = self.yes && blocker.is_none();
         if accepted {
             let reviewed: Vec<_> = review.listing.listed_nodes.iter().copied().collect();
             client.accept_older_state_of(&reviewed).await?;
@@ -80,14 +79,14 @@ impl DeletionArguments {
         if self.json {
             print_json(review.report(accepted))?;
         }
-        let outcome = match objection {
-            Some(objection) if self.yes => {
-                console::message(format_args!("cairn: nothing was deleted: {objection}"));
+        let outcome = match blocker {
+            Some(blocker) if self.yes => {
+                console::message(format_args!("cairn: nothing was deleted: {blocker}"));
                 return Ok(ExitStatus::NotReady);
             }
-            Some(objection) => format!("Nothing is changed yet, and --yes would be refused: {objection}"),
+            Some(blocker) => format!("Nothing was changed, and --yes would be refused: {blocker}"),
             None if accepted => review.outcome(),
-            None => "Nothing is changed yet. Repeat this command with --yes to continue.".to_owned(),
+            None => "Nothing was changed. Repeat this command with --yes to continue.".to_owned(),
         };
         if !self.json {
             console::line(outcome)?;
@@ -97,9 +96,9 @@ impl DeletionArguments {
 }
 
 impl OrphanReview {
-    /// Lists the orphans, once the masters have compared every responding node with the records.
+    /// Waits until the masters have compared every reachable node with the metadata, then lists the orphans.
     pub(crate) async fn read(client: &Client) -> Result<Self, Failure> {
-        let deadline = Instant::now() + COMPARISON_DEADLINE;
+        let deadline = Instant::now() + COMPARISON_TIMEOUT;
         let mut polls = 0;
         loop {
             let status = client.status().await?;
@@ -119,21 +118,22 @@ impl OrphanReview {
         }
     }
 
-    /// Whether the masters keep orphans until an administrator decides. Otherwise they delete them by themselves.
+    /// Returns whether the masters are keeping orphans for an administrator's review. Outside a recovery, the masters
+    /// delete orphans automatically.
     pub(crate) fn awaits_decision(&self) -> bool {
         self.status.older_state.is_some() || !self.status.unreviewed_nodes.is_empty()
     }
 
-    /// Returns why the list may not show all that would be lost, and the next step.
-    fn objection(&self, force: bool) -> Option<String> {
+    /// Returns an error message with the next step if deleting now could lose more than the listing shows.
+    fn blocker(&self, force: bool) -> Option<String> {
         let OrphanListing { orphans, new_nodes, .. } = &self.listing;
         if !self.awaits_decision() {
             return None;
         }
         if !new_nodes.is_empty() && !orphans.is_empty() {
             return Some(format!(
-                "the previous listing of orphans lacked {}. Check the list, adopt what you need (cairn orphans adopt \
-                 --all), and repeat this command",
+                "the previous listing of orphans did not include {}. Check the list, recover the files that \
+                 you need (cairn orphans adopt --all), and repeat this command",
                 new_nodes.join(", ")
             ));
         }
@@ -149,8 +149,8 @@ impl OrphanReview {
         let incomplete = orphans.iter().filter(|orphan| orphan.key.is_some() && !orphan.readable).count();
         (incomplete > 0).then(|| {
             format!(
-                "too few chunks were found for {incomplete} of the orphans. The others may be on nodes that joined after the \
-                 backup: start all nodes, or give these files up with --force"
+                "too few chunks were found for {incomplete} of the orphans. The missing chunks may be on \
+                 nodes that joined after the backup: start all nodes, or delete these files with --force"
             )
         })
     }
@@ -158,7 +158,7 @@ impl OrphanReview {
     fn text(&self) -> String {
         let orphans = &self.listing.orphans;
         let mut lines = if orphans.is_empty() {
-            vec!["The responding nodes have no orphaned files.".to_owned()]
+            vec!["No orphaned files were found on the reachable nodes.".to_owned()]
         } else {
             let bytes = size(orphans.iter().map(|orphan| orphan.stored_bytes).sum());
             vec![format!("Orphans to delete permanently: {} ({bytes} on nodes)", orphans.len()), self.listing.table()]
@@ -209,29 +209,29 @@ mod tests {
     }
 
     #[test]
-    fn silent_nodes_need_force_only_during_a_recovery() {
+    fn unreachable_nodes_need_force_only_during_recovery() {
         let mut silent = review(OrphanListing { silent_nodes: ["n2".to_owned()].into(), ..OrphanListing::default() });
-        assert!(silent.objection(false).unwrap().contains("no response from n2"));
-        assert_eq!(silent.objection(true), None);
+        assert!(silent.blocker(false).unwrap().contains("no response from n2"));
+        assert_eq!(silent.blocker(true), None);
         assert!(silent.outcome().contains("kept until these nodes are reviewed or removed: n2"));
         silent.status.older_state = None;
-        assert_eq!(silent.objection(false), None);
+        assert_eq!(silent.blocker(false), None);
     }
 
     #[test]
-    fn an_incomplete_orphan_needs_force_and_a_complete_or_nameless_one_does_not() {
+    fn only_incomplete_named_orphans_need_force() {
         let of = |key, chunks| review(OrphanListing { orphans: vec![orphan_line(key, chunks)], ..Default::default() });
-        assert!(of("k", 3).objection(false).unwrap().contains("too few chunks"));
+        assert!(of("k", 3).blocker(false).unwrap().contains("too few chunks"));
         assert_eq!(
-            [of("k", 3).objection(true), of("k", 4).objection(false), of("", 1).objection(false)],
+            [of("k", 3).blocker(true), of("k", 4).blocker(false), of("", 1).blocker(false)],
             [None, None, None]
         );
     }
 
     #[test]
-    fn force_does_not_delete_orphans_of_a_node_that_no_earlier_listing_covered() {
+    fn force_does_not_delete_orphans_of_unreviewed_node() {
         let new_nodes = vec!["n3".to_owned()];
         let late = review(OrphanListing { orphans: vec![orphan_line("k", 4)], new_nodes, ..OrphanListing::default() });
-        assert!(late.objection(true).unwrap().contains("lacked n3"));
+        assert!(late.blocker(true).unwrap().contains("did not include n3"));
     }
 }

@@ -9,39 +9,39 @@ use crate::cli::data::mtime;
 use crate::cli::output::{console, number, plain_table, size};
 use crate::client::{Client, ClientError};
 
-/// All orphans, oldest first, and the nodes that they were listed from.
+/// All orphans, oldest first, and the nodes that the listing covers.
 #[derive(Debug, Default)]
 pub(super) struct OrphanListing {
     pub(super) orphans: Vec<OrphanLine>,
-    /// The nodes that every page covers.
+    /// Nodes that responded for every page of the listing.
     pub(super) listed_nodes: BTreeSet<NodeId>,
-    /// Names of the registered nodes that some page lacks.
+    /// Names of the registered nodes that did not respond for at least one page.
     pub(super) silent_nodes: BTreeSet<String>,
-    /// Names of the nodes that the previous listing lacked.
+    /// Names of the nodes that the previous listing did not cover.
     pub(super) new_nodes: Vec<String>,
 }
 
-/// One orphan, as `orphans list --json` prints it.
+/// An orphan in the output of `cairn orphans list --json`.
 #[derive(Debug, Serialize)]
 pub(super) struct OrphanLine {
-    /// Absent if no chunk records its file.
+    /// The file's key; null if none of its chunks records the key.
     pub(super) key: Option<String>,
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_as_text")]
     pub(super) segment: SegmentId,
     size: u64,
-    /// Seconds since 1970.
+    /// Modification time, in seconds since the Unix epoch.
     mtime_s: i64,
     chunks: u64,
-    /// Whether its key is known and enough chunks were found.
+    /// Whether the orphan's key is known and enough chunks were found to read it.
     pub(super) readable: bool,
     pub(super) stored_bytes: u64,
 }
 
-fn as_text<S: Serializer>(segment: &SegmentId, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_as_text<S: Serializer>(segment: &SegmentId, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(segment)
 }
 
-fn malformed(error: impl std::fmt::Display) -> ClientError {
+fn protocol_error(error: impl std::fmt::Display) -> ClientError {
     ClientError::protocol("master", error)
 }
 
@@ -53,7 +53,7 @@ impl TryFrom<Orphan> for OrphanLine {
         Ok(Self {
             readable: key.is_some() && orphan.chunks >= orphan.needed_chunks,
             key,
-            segment: SegmentId::from_wire(&orphan.segment).map_err(malformed)?,
+            segment: SegmentId::from_wire(&orphan.segment).map_err(protocol_error)?,
             size: orphan.size_bytes,
             mtime_s: orphan.modified_at_s,
             chunks: orphan.chunks,
@@ -68,14 +68,14 @@ impl OrphanListing {
         loop {
             let page = client.orphans_page(after).await?;
             let nodes = page.listed_nodes.iter().map(|id| NodeId::from_wire(id));
-            let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>().map_err(malformed)?;
+            let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>().map_err(protocol_error)?;
             listing.listed_nodes = if after.is_none() { nodes } else { &listing.listed_nodes & &nodes };
             listing.silent_nodes.extend(page.silent_nodes);
             listing.new_nodes.extend(page.new_nodes);
             for orphan in page.orphans {
                 listing.orphans.push(orphan.try_into()?);
             }
-            after = SegmentId::from_wire_opt(&page.continue_after).map_err(malformed)?;
+            after = SegmentId::from_wire_opt(&page.continue_after).map_err(protocol_error)?;
             if after.is_none() {
                 return Ok(listing);
             }
@@ -101,7 +101,7 @@ impl OrphanListing {
         table.trim_fmt()
     }
 
-    /// Returns the names of the silent nodes as one list, if there are any.
+    /// Returns the comma-separated names of the unreachable nodes, or `None` if all nodes responded.
     pub(super) fn silent_names(&self) -> Option<String> {
         let names: Vec<&str> = self.silent_nodes.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| names.join(", "))
@@ -128,7 +128,7 @@ mod tests {
     use super::orphan_line;
 
     #[test]
-    fn only_an_orphan_with_a_key_and_enough_chunks_is_readable() {
+    fn readable_orphan_needs_key_and_enough_chunks() {
         assert!(orphan_line("k", 4).readable && !orphan_line("k", 3).readable && !orphan_line("", 6).readable);
         assert_eq!(orphan_line("", 6).key, None);
     }
