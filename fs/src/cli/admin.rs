@@ -2,14 +2,12 @@
 
 mod disk_space;
 mod health;
-mod plural;
 mod ready;
 mod recovery;
 mod settings;
 mod status;
 
 pub(crate) use health::{Health, Level, ProblemKind, Requirement};
-pub(crate) use plural::plural;
 pub(crate) use ready::ReadyArguments;
 pub(crate) use settings::SettingsArguments;
 pub(crate) use status::{ClusterStatus, MasterLine, OlderStateLine, status};

@@ -1,13 +1,13 @@
 //! `cairn node`: runs a storage node, or manages the cluster's nodes.
 
 mod change;
-mod choice;
 mod drain;
 mod events;
 mod list;
 mod maintenance;
 mod rebalance;
 mod remove;
+mod selector;
 mod undrain;
 
 use std::path::PathBuf;

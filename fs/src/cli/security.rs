@@ -1,9 +1,9 @@
 //! `cairn security` and `cairn key`: daemon credentials and client access keys.
 
-mod acceptance;
 mod create;
-mod credentials_folder;
+mod credentials_directory;
 mod expiry;
+mod handshake_check;
 mod keys;
 mod trust;
 
@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
-pub(crate) use credentials_folder::CredentialsFolder;
+pub(crate) use credentials_directory::CredentialsFolder;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
 use trust::{CertificateArguments, TrustArguments};
 

@@ -9,10 +9,9 @@ use serde::Serialize;
 use super::disk_space::{shortage, warnings};
 use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
-use crate::cli::admin::plural;
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, by_name, console, locality, master_state, node_state, number, plain_table, size,
+    ExitStatus, Failure, by_name, console, locality, master_state, node_state, number, plain_table, plural, size,
 };
 
 /// JSON output of `cairn status`.
@@ -157,7 +156,7 @@ impl From<OlderState> for OlderStateLine {
 impl OlderStateLine {
     pub(crate) fn text(&self) -> String {
         let why = match (self.cause.as_str(), self.told_index) {
-            ("{} has received commands from a later election", 0) => format!("{} has orders of a later election", self.node),
+            ("", 0) => format!("{} has received commands from a later election", self.node),
             ("", told) => format!(
                 "{} has seen a state (log index {told}) that is not in the masters' history (log index {})",
                 self.node, self.index
@@ -254,7 +253,8 @@ impl ClusterStatus {
         let disqualifying = [ProblemKind::FilesLost, ProblemKind::NodesDown, ProblemKind::NodesInMaintenance];
         let is_certain = !disqualifying.into_iter().any(|kind| self.health.has(kind));
         self.failure_domains.iter().filter_map(move |line| match line.endangered_blobs {
-            0 => is_certain.then(|| format!("Can tolerate the loss of any one of {} {} domains", line.domains, line.level)),
+            0 => is_certain
+                .then(|| format!("Can tolerate the loss of any one of {} {} domains", line.domains, line.level)),
             blobs => {
                 let blobs = plural(blobs, "blob");
                 Some(format!("Losing one of {} {} domains would lose up to {blobs}", line.domains, line.level))
@@ -265,8 +265,10 @@ impl ClusterStatus {
     /// Returns one line per value in the elected master's configuration file that a cluster setting overrides.
     fn setting_mismatch_lines(&self) -> impl Iterator<Item = String> {
         self.setting_contradictions.iter().map(|SettingMismatch { name, configured, cluster }| {
-            format!("The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
-             see cairn settings")
+            format!(
+                "The elected master's configuration sets {name} = {configured}, but the cluster uses {cluster}; \
+             see cairn settings"
+            )
         })
     }
 

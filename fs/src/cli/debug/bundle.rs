@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, size};
-use crate::cli::service::end_of_file;
+use crate::cli::service::read_tail;
 
 /// The `cairn` commands whose output is included in the bundle.
 const STATUS_COMMANDS: [&[&str]; 9] = [
@@ -117,7 +117,7 @@ impl Bundle {
                 continue;
             }
             let file_name = path.file_name().unwrap_or_default().to_string_lossy();
-            let end = end_of_file(&path, 0, LOG_LIMIT_BYTES);
+            let end = read_tail(&path, 0, LOG_LIMIT_BYTES);
             let contents = end.unwrap_or_else(|error| format!("cannot read the file: {error}").into_bytes());
             self.add(&format!("{name}/{file_name}"), &contents)?;
         }

@@ -70,5 +70,8 @@ async fn check_metadata_once(client: &Client) -> Result<Report, ClientError> {
             return Ok(report);
         }
     }
-    Err(ClientError::Unavailable { what: "compare the metadata with the nodes", why: "the response ended early".to_owned() })
+    Err(ClientError::Unavailable {
+        what: "compare the metadata with the nodes",
+        why: "the response ended early".to_owned(),
+    })
 }

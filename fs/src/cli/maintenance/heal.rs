@@ -7,9 +7,8 @@ use clap::{Args, Subcommand};
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cli::admin::plural;
 use crate::cli::cluster::{QueryArguments, active_and_needed_nodes};
-use crate::cli::output::{ExitStatus, Failure, duration, number, plain_table};
+use crate::cli::output::{ExitStatus, Failure, duration, number, plain_table, plural};
 use crate::client::{Client, ClientError};
 
 /// Arguments of `cairn heal`.
@@ -43,7 +42,7 @@ impl HealArguments {
         match self.command {
             HealCommand::Status(query) => query.answer(purpose, fetch_status, HealStatus::text).await,
             HealCommand::Start(query) => {
-                query.answer(purpose, async |client| client.start_healing().await, Started::text).await
+                query.answer(purpose, async |client| client.start_healing().await, HealStartOutput::text).await
             }
         }
     }
@@ -93,11 +92,11 @@ pub(crate) struct HealStatus {
     /// Reason why due repairs cannot start.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
-    items: Vec<Item>,
+    items: Vec<RebuildLine>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Item {
+struct RebuildLine {
     segment: String,
     chunk: u32,
     node: String,
@@ -132,12 +131,12 @@ impl From<(GetHealStatusResponse, Option<String>)> for HealStatus {
             awaited_s: answer.awaited_s,
             unreadable: answer.unreadable,
             blocked,
-            items: answer.items.into_iter().map(Item::from).collect(),
+            items: answer.items.into_iter().map(RebuildLine::from).collect(),
         }
     }
 }
 
-impl From<HealItem> for Item {
+impl From<HealItem> for RebuildLine {
     fn from(item: HealItem) -> Self {
         Self {
             segment: SegmentId::from_wire(&item.segment).map_or_else(|error| error.to_string(), |id| id.to_string()),
@@ -177,9 +176,10 @@ impl HealStatus {
         }];
         if self.awaited > 0 {
             let when = self.awaited_s.map(|seconds| format!("in {}", duration(seconds)));
-let when = when.as_deref().unwrap_or("later");
+            let when = when.as_deref().unwrap_or("later");
             lines.push(format!(
-                "Waiting   {} for a node that may return; repair starts {when}, or immediately with cairn node drain NODE --yes",
+                "Waiting   {} for a node that may return; repair starts {when}, or immediately with \
+                 cairn node drain NODE --yes",
                 plural(self.awaited, "segment")
             ));
         }
@@ -217,18 +217,18 @@ let when = when.as_deref().unwrap_or("later");
 
 /// JSON output of `cairn heal start`.
 #[derive(Debug, Serialize)]
-struct Started {
+struct HealStartOutput {
     pending: u64,
     pending_bytes: u64,
 }
 
-impl From<StartHealingResponse> for Started {
+impl From<StartHealingResponse> for HealStartOutput {
     fn from(answer: StartHealingResponse) -> Self {
         Self { pending: answer.pending, pending_bytes: answer.pending_bytes }
     }
 }
 
-impl Started {
+impl HealStartOutput {
     fn text(&self) -> String {
         let found = if self.pending == 0 {
             "The metadata shows no missing chunks".to_owned()
@@ -244,7 +244,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, HealItem, Layout, NodeInfo, NodeState};
 
-    use super::{HealStatus, Started, missing_nodes};
+    use super::{HealStartOutput, HealStatus, missing_nodes};
 
     fn status() -> HealStatus {
         let answer = GetHealStatusResponse {
@@ -334,9 +334,11 @@ mod tests {
 
     #[test]
     fn start_reports_pending_segments() {
-        let started = Started { pending: 3, pending_bytes: 300 << 20 };
+        let started = HealStartOutput { pending: 3, pending_bytes: 300 << 20 };
         assert!(started.text().starts_with("Missing   3 segments, 300.0 MiB; "), "{}", started.text());
         assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"pending":3,"pending_bytes":314572800}"#);
-        assert!(Started { pending: 0, pending_bytes: 0 }.text().starts_with("The metadata shows no missing chunks"));
+        assert!(
+            HealStartOutput { pending: 0, pending_bytes: 0 }.text().starts_with("The metadata shows no missing chunks")
+        );
     }
 }

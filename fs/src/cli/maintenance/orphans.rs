@@ -81,7 +81,7 @@ impl ListArguments {
         } else {
             console::line(listing.table())?;
         }
-        listing.warn_of_silent_nodes("orphans list");
+        listing.warn_about_unreachable_nodes("orphans list");
         Ok(ExitStatus::Done)
     }
 }

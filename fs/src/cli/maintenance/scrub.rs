@@ -108,7 +108,8 @@ impl From<NodeScrub> for NodeLine {
 
 impl ScrubStatus {
     fn text(&self) -> String {
-        let titles = ["NODE", "PASS", "VERIFIED", "BYTES", "RATE", "LAST FULL PASS", "DAMAGED", "REPAIRED", "UNREPAIRED"];
+        let titles =
+            ["NODE", "PASS", "VERIFIED", "BYTES", "RATE", "LAST FULL PASS", "DAMAGED", "REPAIRED", "UNREPAIRED"];
         let mut rows = plain_table(&titles);
         for node in &self.nodes {
             let mut row = vec![Cell::new(&node.name), Cell::new(node.state), number(node.verified_chunks)];
@@ -159,7 +160,7 @@ pub(crate) struct StartArguments {
 
 /// JSON output of `cairn scrub start`.
 #[derive(Debug, Serialize)]
-struct Started {
+struct ScrubStartOutput {
     started: Vec<String>,
     failed: Vec<String>,
 }
@@ -168,19 +169,19 @@ impl StartArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let (nodes, rate) = (self.nodes, self.rate.map_or(0, |rate| rate.as_u64()));
         let start = async |client: &Client| client.start_scrubs(nodes.clone(), rate).await;
-        let started = Started::from(self.cluster.with_client("scrub start", start).await?);
+        let started = ScrubStartOutput::from(self.cluster.with_client("scrub start", start).await?);
         console::answer(self.json, &started, || started.text())?;
         Ok(if started.failed.is_empty() { ExitStatus::Done } else { ExitStatus::Failed })
     }
 }
 
-impl From<StartScrubsResponse> for Started {
+impl From<StartScrubsResponse> for ScrubStartOutput {
     fn from(answer: StartScrubsResponse) -> Self {
         Self { started: answer.started, failed: answer.failed }
     }
 }
 
-impl Started {
+impl ScrubStartOutput {
     fn text(&self) -> String {
         let begun = if self.started.is_empty() { "none".to_owned() } else { self.started.join(", ") };
         let mut lines = vec![format!("Verifying   {begun}")];
@@ -194,7 +195,7 @@ mod tests {
     use cairn_proto::ids::NodeId;
     use cairn_proto::wire::{self, GetScrubStatusResponse, NodeScrub};
 
-    use super::{ScrubStatus, Started};
+    use super::{ScrubStartOutput, ScrubStatus};
 
     fn status() -> ScrubStatus {
         let node = |number: u8, status| NodeScrub {
@@ -242,8 +243,10 @@ mod tests {
 
     #[test]
     fn failed_scrubs_are_listed() {
-        let started =
-            Started { started: vec!["node-1".to_owned(), "node-2".to_owned()], failed: vec!["x: why".to_owned()] };
+        let started = ScrubStartOutput {
+            started: vec!["node-1".to_owned(), "node-2".to_owned()],
+            failed: vec!["x: why".to_owned()],
+        };
         assert_eq!(started.text(), "Verifying   node-1, node-2\nFailed      x: why");
         assert_eq!(serde_json::to_string(&started).unwrap(), r#"{"started":["node-1","node-2"],"failed":["x: why"]}"#);
     }

@@ -18,7 +18,7 @@ pub(crate) struct AcceptOlderStateArguments {
 
 /// JSON output of `cairn master accept-older-state`.
 #[derive(Debug, Serialize)]
-struct Decision<R> {
+struct AcceptOutput<R> {
     /// Evidence that the metadata is outdated; null if it is current.
     older_state: Option<OlderStateLine>,
     #[serde(flatten)]
@@ -36,11 +36,11 @@ impl AcceptOlderStateArguments {
         let older_state = review.status.older_state.clone().map(OlderStateLine::from);
         if !review.awaits_decision() {
             let text = || "The metadata is current; there is nothing to accept.";
-            return console::answer(json, &Decision { older_state, review: review.report(false) }, text);
+            return console::answer(json, &AcceptOutput { older_state, review: review.report(false) }, text);
         }
         if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {
             console::line(format_args!("{}\n", older_state.text()))?;
         }
-        self.deletion.decide(client, &review, |review| console::json(&Decision { older_state, review })).await
+        self.deletion.decide(client, &review, |review| console::json(&AcceptOutput { older_state, review })).await
     }
 }

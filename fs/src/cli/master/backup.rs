@@ -32,7 +32,7 @@ pub(crate) struct BackupArguments {
 
 /// JSON output of `cairn master backup`.
 #[derive(Debug, Serialize)]
-struct Written {
+struct BackupOutput {
     file: PathBuf,
     bytes: u64,
     /// Creation time, in milliseconds since the Unix epoch.
@@ -50,7 +50,7 @@ impl BackupArguments {
     }
 }
 
-async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
+async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
     let made_at_ms = SystemClock.unix_ms();
     let header = BackupHeader { made_at_ms, program: VERSION.to_owned() };
     let mut file = BackupWriter::create(path, &header).map_err(Failure::file("create", path))?;
@@ -73,7 +73,7 @@ async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
     })?;
     check_replaceable(client, path, &contents).await?;
     file.finish().map_err(Failure::file("write", path))?;
-    Ok(Written { file: path.to_owned(), bytes, made_at_ms })
+    Ok(BackupOutput { file: path.to_owned(), bytes, made_at_ms })
 }
 
 /// Fails if `path` holds a valid backup that `new` does not supersede. After a disaster, a scheduled run would
@@ -81,7 +81,9 @@ async fn write(client: &Client, path: &Path) -> Result<Written, Failure> {
 async fn check_replaceable(client: &Client, path: &Path, new: &BackupContents) -> Result<(), Failure> {
     let Ok(existing) = verify(path, "", || BackupReader::open(path)).await else { return Ok(()) };
     if let Some(cluster) = existing.cluster.filter(|cluster| Some(*cluster) != new.cluster) {
-        let why = format!("the existing file is a backup of another cluster ({cluster}); write to another file, or remove this one");
+        let why = format!(
+            "the existing file is a backup of another cluster ({cluster}); write to another file, or remove this one"
+        );
         return Err(Failure::Backup { path: path.to_owned(), why });
     }
     if client.status().await?.older_state.is_some() {

@@ -49,8 +49,7 @@ impl BackupSummary {
     /// Returns a warning that lists the access keys that restoring this backup enables.
     pub(super) fn access_key_warning(&self) -> String {
         if self.enabled_access_keys.is_empty() {
-            return "No access key is enabled in the backup. Recreate any access keys that were created after the backup."
-                .to_owned();
+            return "No access key is enabled in the backup. Recreate any newer access keys.".to_owned();
         }
         let lines = self.enabled_access_keys.iter().map(|key| {
             format!("  {}  {}{}", key.id, key.name, if key.administrator { " (administrator)" } else { "" })

@@ -30,18 +30,18 @@ pub(crate) struct RecoverArguments {
 
 /// JSON output of `cairn master recover`.
 #[derive(Debug, Serialize)]
-struct Recovery {
+struct RecoveryReport {
     /// Name of the surviving master.
     master: String,
     /// Names of the permanently excluded masters.
     removed: Vec<String>,
     /// Id, address and state of each excluded master.
-    excluded: Vec<Excluded>,
+    excluded: Vec<ExcludedMaster>,
     recovered: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct Excluded {
+struct ExcludedMaster {
     id: u64,
     name: String,
     address: String,
@@ -63,45 +63,45 @@ impl RecoverArguments {
         become_directory_owner(&config.dir)?;
         let plan =
             if self.yes { cairn_master::recover(&config).await? } else { cairn_master::plan_recovery(&config).await? };
-        let recovery = Recovery::new(config.name, plan, self.yes);
+        let recovery = RecoveryReport::new(config.name, plan, self.yes);
         console::answer(self.json, &recovery, || recovery.text())
     }
 }
 
-impl Recovery {
+impl RecoveryReport {
     fn new(master: String, plan: RecoveryPlan, recovered: bool) -> Self {
-        let excluded = plan.excluded.into_iter().map(|member| Excluded {
+        let excluded = plan.excluded.into_iter().map(|member| ExcludedMaster {
             running: plan.running.contains(&member.id),
             id: member.id,
             name: member.name,
             address: member.address,
         });
-        let excluded: Vec<Excluded> = excluded.collect();
+        let excluded: Vec<ExcludedMaster> = excluded.collect();
         Self { master, removed: excluded.iter().map(|member| member.name.clone()).collect(), excluded, recovered }
     }
 
     fn text(&self) -> String {
-        let (master, exclusion) = (&self.master, self.exclusion());
+        let (master, exclusion) = (&self.master, self.exclusion_text());
         if self.recovered {
             return format!(
                 "{master} is now the only master. {exclusion}\n\
-                 Start {master}. It may lack the latest changes, so writes and deletions on the nodes are suspended until \
-                 you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans \
-                 delete --yes.\n\
+                 Start {master}. It may lack the latest changes, so writes and deletions on the nodes are suspended \
+                 until you review the orphans: cairn orphans list, cairn orphans adopt --all, cairn orphans delete \
+                 --yes.\n\
                  Then add new masters with cairn master add"
             );
         }
         format!(
             "{master} would become the only master, with its own log and state. {exclusion}\n\
-             Do this only if quorum is permanently lost. Nothing was changed; repeat this command with --yes to continue"
+             Do this only if quorum is permanently lost. Nothing was changed; repeat this command with --yes"
         )
     }
 
-    fn exclusion(&self) -> String {
+    fn exclusion_text(&self) -> String {
         if self.excluded.is_empty() {
             return "The group has no other members.".to_owned();
         }
-        let lines = self.excluded.iter().map(|Excluded { id, name, address, running }| {
+        let lines = self.excluded.iter().map(|ExcludedMaster { id, name, address, running }| {
             format!("  {name} (id {id}, {address}): {}", if *running { "running" } else { "no response" })
         });
         let verb = if self.recovered { "are" } else { "would be" };
@@ -117,13 +117,13 @@ impl Recovery {
 mod tests {
     use cairn_master::store::Member;
 
-    use super::{Recovery, RecoveryPlan};
+    use super::{RecoveryPlan, RecoveryReport};
 
     #[test]
     fn text_names_the_excluded_masters_and_the_next_step() {
         let text = |recovered| {
             let excluded = vec![Member { id: 2, name: "b".to_owned(), address: "host:1".to_owned() }];
-            Recovery::new("a".to_owned(), RecoveryPlan { excluded, running: [2].into() }, recovered).text()
+            RecoveryReport::new("a".to_owned(), RecoveryPlan { excluded, running: [2].into() }, recovered).text()
         };
         for (recovered, step) in [(false, "Nothing was changed"), (true, "cairn orphans list")] {
             let text = text(recovered);

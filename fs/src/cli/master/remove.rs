@@ -22,7 +22,7 @@ pub(crate) struct RemoveArguments {
 
 /// JSON output of `cairn master remove`.
 #[derive(Debug, Serialize)]
-struct Removed {
+struct RemoveOutput {
     id: u64,
     removed: bool,
 }
@@ -35,6 +35,8 @@ impl RemoveArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let id = self.master;
         self.cluster.with_client("master remove", async |client| client.remove_master(id).await).await?;
-        console::answer(self.json, &Removed { id, removed: true }, || format!("master {id} was permanently removed"))
+        console::answer(self.json, &RemoveOutput { id, removed: true }, || {
+            format!("master {id} was permanently removed")
+        })
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::backup_summary::BackupSummary;
-use super::verify::unreadable;
+use super::verify::open_failure;
 use crate::cli::config_file;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::cli::service::become_directory_owner;
@@ -29,7 +29,7 @@ pub(crate) struct RestoreArguments {
 
 /// JSON output of `cairn master restore`.
 #[derive(Debug, Serialize)]
-struct Restored {
+struct RestoreOutput {
     master: String,
     #[serde(flatten)]
     backup: BackupSummary,
@@ -43,10 +43,10 @@ impl RestoreArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let config: cairn_master::Config = config_file::load_daemon(&self.config, "master")?;
         // Open the backup before dropping privileges: it may be readable only by root.
-        let backup = BackupReader::open(&self.backup).map_err(|error| unreadable(&self.backup, error))?;
+        let backup = BackupReader::open(&self.backup).map_err(|error| open_failure(&self.backup, error))?;
         become_directory_owner(&config.dir)?;
         let contents = cairn_master::restore(&config, backup).await?;
-        let restored = Restored { master: config.name, backup: contents.into() };
+        let restored = RestoreOutput { master: config.name, backup: contents.into() };
         if self.json {
             console::message(restored.backup.access_key_warning());
         }
@@ -54,7 +54,7 @@ impl RestoreArguments {
     }
 }
 
-impl Restored {
+impl RestoreOutput {
     fn text(&self) -> String {
         let (master, backup, keys) = (&self.master, self.backup.description(), self.backup.access_key_warning());
         format!(

@@ -32,7 +32,7 @@ pub(crate) struct TransferLeaderArguments {
 
 /// JSON output of `cairn master transfer-leader`.
 #[derive(Debug, Serialize)]
-struct Elected {
+struct TransferOutput {
     id: u64,
     address: String,
     epoch: u64,
@@ -46,7 +46,7 @@ impl TransferLeaderArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let transfer = async |client: &Client| self.transfer(client).await;
         let lease = self.cluster.with_client("master transfer-leader", transfer).await?;
-        let elected = Elected { id: lease.master, address: lease.address, epoch: lease.epoch };
+        let elected = TransferOutput { id: lease.master, address: lease.address, epoch: lease.epoch };
         let words = || format!("master {} at {} is now the elected master", elected.id, elected.address);
         console::answer(self.json, &elected, words)
     }
@@ -58,7 +58,10 @@ impl TransferLeaderArguments {
             match client.leader().await?.lease {
                 Some(lease) if lease.master == self.master => return Ok(lease),
                 _ if Instant::now() >= deadline => {
-                    return Err(Failure::NotReady(format!("master {} is not elected yet; check with cairn master leader", self.master)));
+                    return Err(Failure::NotReady(format!(
+                        "master {} is not elected yet; check with cairn master leader",
+                        self.master
+                    )));
                 }
                 _ => sleep(POLL_INTERVAL).await,
             }

@@ -27,7 +27,7 @@ pub(crate) struct VerifyArguments {
 
 /// JSON output of `cairn master verify`.
 #[derive(Debug, Serialize)]
-struct Verified {
+struct VerifyOutput {
     file: PathBuf,
     #[serde(flatten)]
     backup: BackupSummary,
@@ -40,7 +40,7 @@ impl VerifyArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let contents = verify(&self.file, "use another backup", || BackupReader::open(&self.file)).await?;
-        let verified = Verified { file: self.file, backup: contents.into() };
+        let verified = VerifyOutput { file: self.file, backup: contents.into() };
         console::answer(self.json, &verified, || {
             format!("{}: verified {}", verified.file.display(), verified.backup.description())
         })
@@ -55,7 +55,7 @@ pub(super) async fn verify(
     mut open: impl FnMut() -> Result<BackupReader, BackupFileError>,
 ) -> Result<BackupContents, Failure> {
     let mut attempt = async |scratch: PathBuf| {
-        let backup = open().map_err(|error| unreadable(path, error))?;
+        let backup = open().map_err(|error| open_failure(path, error))?;
         let verifying = spawn_blocking(move || verify_backup(backup, &scratch, &CancellationToken::new()));
         verifying
             .await
@@ -76,7 +76,7 @@ pub(super) async fn verify(
 }
 
 /// Converts an error from opening the backup at `path` into a `Failure`.
-pub(super) fn unreadable(path: &Path, error: BackupFileError) -> Failure {
+pub(super) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
     match error {
         BackupFileError::File(source) => Failure::file("read", path)(source),
         other => Failure::Backup { path: path.to_owned(), why: format!("{other}; use another backup") },

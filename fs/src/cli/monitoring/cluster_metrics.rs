@@ -1,6 +1,6 @@
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, MasterState, NodeState};
 
-use super::Reading;
+use super::MetricsSnapshot;
 use crate::cli::admin::{Health, Level, ProblemKind};
 use crate::cli::output::{master_state, node_state};
 
@@ -16,30 +16,34 @@ const NODE_STATES: [NodeState; 6] = [
 const MASTER_STATES: [MasterState; 3] = [MasterState::Active, MasterState::Unreachable, MasterState::Unknown];
 
 /// Adds the cluster-wide metrics, which only the elected master exports.
-pub(super) fn measure_cluster(reading: &Reading, status: &GetStatusResponse, heal: &GetHealStatusResponse) {
-    measure_health(reading, &Health::of(status));
-    measure_blobs(reading, status);
-    measure_repairs(reading, heal);
+pub(super) fn add_cluster_metrics(
+    snapshot: &MetricsSnapshot,
+    status: &GetStatusResponse,
+    heal: &GetHealStatusResponse,
+) {
+    add_health_metrics(snapshot, &Health::of(status));
+    add_blob_metrics(snapshot, status);
+    add_repair_metrics(snapshot, heal);
     let of_nodes = NODE_STATES.map(|state| (node_state(state), 0)).into_iter();
     let nodes = status.nodes.iter().map(|node| (node_state(node.state()), 1));
-    reading.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
+    snapshot.gauges("cairn_nodes", "Number of storage nodes by state", "state", of_nodes.chain(nodes));
     let of_masters = MASTER_STATES.map(|state| (master_state(state), 0)).into_iter();
     let masters = status.masters.iter().map(|master| (master_state(master.state()), 1));
-    reading.gauges("cairn_masters", "Number of masters by state", "state", of_masters.chain(masters));
-    reading.gauge("cairn_sessions", "Number of client sessions", status.sessions);
-    reading.gauge("cairn_open_transactions", "Number of files open for writing", status.open_transactions);
+    snapshot.gauges("cairn_masters", "Number of masters by state", "state", of_masters.chain(masters));
+    snapshot.gauge("cairn_sessions", "Number of client sessions", status.sessions);
+    snapshot.gauge("cairn_open_transactions", "Number of files open for writing", status.open_transactions);
     let is_short = u64::from(!status.shortage.is_empty());
-    reading.gauge("cairn_masters_full", "1 while the masters refuse new data because their disks are full", is_short);
+    snapshot.gauge("cairn_masters_full", "1 while the masters refuse new data because their disks are full", is_short);
     let is_older = u64::from(status.older_state.is_some());
     let older = "1 while outdated metadata is waiting for an administrator to accept or replace it";
-    reading.gauge("cairn_older_state", older, is_older);
+    snapshot.gauge("cairn_older_state", older, is_older);
 }
 
-fn measure_health(reading: &Reading, health: &Health) {
-    reading.gauge("cairn_health", "Health of the cluster: 0 healthy, 1 degraded, 2 critical", health.level() as u64);
+fn add_health_metrics(snapshot: &MetricsSnapshot, health: &Health) {
+    snapshot.gauge("cairn_health", "Health of the cluster: 0 healthy, 1 degraded, 2 critical", health.level() as u64);
     let level = |kind| if health.has(kind) { kind.level() } else { Level::Healthy };
     let problems = ProblemKind::ALL.map(|kind| (kind.name(), level(kind) as u64));
-    reading.gauges(
+    snapshot.gauges(
         "cairn_health_problem",
         "Severity of each kind of problem: 0 absent, 1 degraded, 2 critical",
         "problem",
@@ -47,27 +51,35 @@ fn measure_health(reading: &Reading, health: &Health) {
     );
 }
 
-fn measure_blobs(reading: &Reading, status: &GetStatusResponse) {
+fn add_blob_metrics(snapshot: &MetricsSnapshot, status: &GetStatusResponse) {
     let most = status.default_layout.map_or(0, |layout| layout.code);
     let none = (0..=most).map(|spare| (spare.to_string(), 0));
     let counts = status.redundancy.iter().map(|count| (count.spare_chunks.to_string(), count.blobs));
     let help = "Number of blobs by how many more chunks of a segment they can lose";
-    reading.gauges("cairn_blobs", help, "spare_chunks", none.chain(counts));
-    reading.gauge("cairn_lost_blobs", "Number of unreadable blobs", status.lost_blobs);
-    reading.gauge("cairn_keys", "Number of keys", status.keys);
-    reading.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
-    reading.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
-    reading.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
+    snapshot.gauges("cairn_blobs", help, "spare_chunks", none.chain(counts));
+    snapshot.gauge("cairn_lost_blobs", "Number of unreadable blobs", status.lost_blobs);
+    snapshot.gauge("cairn_keys", "Number of keys", status.keys);
+    snapshot.gauge("cairn_stored_bytes", "Bytes of user data stored", status.stored_bytes);
+    snapshot.gauge("cairn_free_bytes", "Free space for user data in the default layout", status.free_bytes);
+    snapshot.gauge("cairn_capacity_bytes", "Total capacity for user data in the default layout", status.total_bytes);
 }
 
-fn measure_repairs(reading: &Reading, heal: &GetHealStatusResponse) {
-    reading.gauge("cairn_repair_pending_segments", "Number of segments with a missing chunk", heal.pending);
-    reading.gauge("cairn_repair_pending_bytes", "Bytes of missing chunks that are waiting for repair", heal.pending_bytes);
+fn add_repair_metrics(snapshot: &MetricsSnapshot, heal: &GetHealStatusResponse) {
+    snapshot.gauge("cairn_repair_pending_segments", "Number of segments with a missing chunk", heal.pending);
+    snapshot.gauge(
+        "cairn_repair_pending_bytes",
+        "Bytes of missing chunks that are waiting for repair",
+        heal.pending_bytes,
+    );
     let awaited = "Number of pending segments that are waiting for a node to return";
-    reading.gauge("cairn_repair_awaited_segments", awaited, heal.awaited);
-    reading.counter("cairn_repaired_chunks_total", "Chunks rebuilt since the last election", heal.rebuilt_chunks);
-    reading.counter("cairn_repaired_bytes_total", "Bytes rebuilt since the last election", heal.rebuilt_bytes);
-    reading.counter("cairn_repair_read_bytes_total", "Bytes read from nodes for repairs since the last election", heal.read_bytes);
-    reading.gauge("cairn_moving_segments", "Number of segments with a chunk on a draining node", heal.moving);
-    reading.counter("cairn_moved_chunks_total", "Chunks moved since the last election", heal.moved_chunks);
+    snapshot.gauge("cairn_repair_awaited_segments", awaited, heal.awaited);
+    snapshot.counter("cairn_repaired_chunks_total", "Chunks rebuilt since the last election", heal.rebuilt_chunks);
+    snapshot.counter("cairn_repaired_bytes_total", "Bytes rebuilt since the last election", heal.rebuilt_bytes);
+    snapshot.counter(
+        "cairn_repair_read_bytes_total",
+        "Bytes read from nodes for repairs since the last election",
+        heal.read_bytes,
+    );
+    snapshot.gauge("cairn_moving_segments", "Number of segments with a chunk on a draining node", heal.moving);
+    snapshot.counter("cairn_moved_chunks_total", "Chunks moved since the last election", heal.moved_chunks);
 }

@@ -4,7 +4,7 @@ use cairn_proto::VERSION;
 use cairn_proto::wire::{GetHealStatusResponse, GetStatusResponse, LeaderLease, MasterStatus, NamedNodeEvent};
 use serde::Serialize;
 
-use super::throughput::{POINT_INTERVAL, Point, Throughput};
+use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
 use crate::cli::admin::{ClusterStatus, Health, MasterLine};
 use crate::cli::maintenance::HealStatus;
 use crate::cli::node::Event;
@@ -12,7 +12,7 @@ use crate::cli::output::by_name;
 use crate::client::ClientError;
 
 /// Group state that a master knows locally, without contacting the elected master.
-pub(super) struct Seen<'a> {
+pub(super) struct LocalState<'a> {
     /// Name of the local master.
     pub(super) name: &'a str,
     pub(super) masters: Vec<MasterStatus>,
@@ -21,7 +21,7 @@ pub(super) struct Seen<'a> {
 }
 
 /// Status, repair progress and node events fetched from the elected master.
-pub(super) struct ClusterNews {
+pub(super) struct ClusterReport {
     pub(super) status: GetStatusResponse,
     pub(super) heal: GetHealStatusResponse,
     pub(super) events: Vec<NamedNodeEvent>,
@@ -47,7 +47,7 @@ pub(super) struct ClusterView {
     events: Vec<NodeEvent>,
     point_interval_s: u64,
     /// Throughput history, oldest first.
-    throughput: Vec<Option<Point>>,
+    throughput: Vec<Option<ThroughputPoint>>,
 }
 
 /// A serialized [`ClusterView`].
@@ -73,14 +73,18 @@ struct NodeEvent {
 }
 
 impl ClusterView {
-    pub(super) fn new(local: Seen<'_>, report: Result<ClusterNews, ClientError>, throughput: &Throughput) -> Self {
+    pub(super) fn new(
+        local: LocalState<'_>,
+        report: Result<ClusterReport, ClientError>,
+        throughput: &Throughput,
+    ) -> Self {
         let (trouble, report) = match report {
             Ok(report) => (None, Some(report)),
             Err(error) => (Some(error.to_string()), None),
         };
         let masters = report.as_ref().map_or(local.masters, |report| report.status.masters.clone());
         let (cluster, heal, events) = match report {
-            Some(ClusterNews { status, heal, events }) => {
+            Some(ClusterReport { status, heal, events }) => {
                 let heal = HealStatus::new(heal, &status);
                 (Some(ClusterStatus::from(status)), Some(heal), events)
             }
@@ -108,7 +112,8 @@ impl ClusterView {
 
     /// Serializes the view with and without key names.
     pub(super) fn into_json(mut self) -> ViewJson {
-        let json = |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a cluster view always serializes to JSON"));
+        let json =
+            |view: &Self| Bytes::from(serde_json::to_vec(view).expect("a cluster view always serializes to JSON"));
         let full = json(&self);
         if let Some(cluster) = &mut self.cluster {
             cluster.hide_key_names();

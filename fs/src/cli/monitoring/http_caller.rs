@@ -38,7 +38,8 @@ pub(super) struct HttpCaller {
 
 impl HttpCaller {
     pub(super) fn new(client: SocketAddr, server: SocketAddr, has_credentials: bool, headers: &HeaderMap) -> Self {
-        let is_proxied = PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name)) || has_foreign_host_header(headers);
+        let is_proxied =
+            PROXY_HEADERS.into_iter().any(|name| headers.contains_key(name)) || has_foreign_host_header(headers);
         Self { client, server, has_credentials, is_proxied }
     }
 

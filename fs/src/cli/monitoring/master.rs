@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::cluster_metrics::measure_cluster;
-use super::cluster_view::{ClusterNews, ClusterView, Seen, ViewJson};
+use super::cluster_metrics::add_cluster_metrics;
+use super::cluster_view::{ClusterReport, ClusterView, LocalState, ViewJson};
 use super::throughput::{POINT_INTERVAL, Sample, Throughput};
-use super::{HttpPage, Monitored, Reading};
+use super::{HttpPage, MetricsSnapshot, MonitoredDaemon};
 use crate::cli::admin::Health;
 use crate::cli::output::Failure;
 use crate::client::{Client, ClientOptions};
@@ -76,12 +76,16 @@ impl MasterMonitor {
         self.store.members_status().into_iter().find(|status| status.elected)
     }
 
-    fn measure_backups(&self, reading: &Reading) {
+    fn add_backup_metrics(&self, snapshot: &MetricsSnapshot) {
         let interval = "Configured time between rotating backups; 0 if this master writes none";
-        reading.gauge("cairn_master_backup_interval_seconds", interval, self.backup_interval.as_secs());
+        snapshot.gauge("cairn_master_backup_interval_seconds", interval, self.backup_interval.as_secs());
         let latest = "Time of the latest rotating backup that this master wrote or found while elected; 0 if none";
-        reading.gauge("cairn_master_backup_timestamp_seconds", latest, self.backups.latest_unix_seconds());
-        reading.counter("cairn_master_backup_failures_total", "Number of failed rotating backups", self.backups.failures());
+        snapshot.gauge("cairn_master_backup_timestamp_seconds", latest, self.backups.latest_unix_seconds());
+        snapshot.counter(
+            "cairn_master_backup_failures_total",
+            "Number of failed rotating backups",
+            self.backups.failures(),
+        );
     }
 
     /// Returns the status page's data as JSON, from the cache if it is recent.
@@ -92,20 +96,20 @@ impl MasterMonitor {
         }
         let (status, heal) = (self.client.status(), self.client.heal_status());
         let report = try_join3(status, heal, self.client.activity(SHOWN_EVENTS)).await;
-        let local = Seen {
+        let local = LocalState {
             name: &self.name,
             masters: self.store.members_status().into_iter().map(wire::MasterStatus::from).collect(),
             lease: self.store.lease(),
             term: self.store.raft_progress().term,
         };
-        let report = report.map(|(status, heal, activity)| ClusterNews { status, heal, events: activity.events });
+        let report = report.map(|(status, heal, activity)| ClusterReport { status, heal, events: activity.events });
         let json = ClusterView::new(local, report, &self.throughput.lock()).into_json();
         *view = Some((Instant::now(), json.clone()));
         json
     }
 }
 
-impl Monitored for MasterMonitor {
+impl MonitoredDaemon for MasterMonitor {
     async fn readiness(&self) -> Result<String, String> {
         match self.elected() {
             // Send a real request: a master can be elected and still be loading its state.
@@ -114,7 +118,8 @@ impl Monitored for MasterMonitor {
                 Err(error) => Err(format!("elected, but {error}")),
             },
             Some(elected) => Ok(format!("following the elected master {}", elected.member.name)),
-            None => Err("no master is elected; a majority of the masters must be running and able to reach each other".to_owned()),
+            None => Err("no master is elected; a majority of the masters must be running and able to reach each other"
+                .to_owned()),
         }
     }
 
@@ -125,33 +130,41 @@ impl Monitored for MasterMonitor {
         })
     }
 
-    async fn measure(&self) -> Reading {
-        let reading = Reading::default();
-        reading.program("master");
+    async fn collect_metrics(&self) -> MetricsSnapshot {
+        let snapshot = MetricsSnapshot::default();
+        snapshot.build_info("master");
         let progress = self.store.raft_progress();
-        reading.gauge("cairn_raft_term", "Current Raft term", progress.term);
-        reading.gauge("cairn_raft_last_log_index", "Index of the last entry in this master's Raft log", progress.last_index);
-        reading.gauge("cairn_raft_applied_index", "Index of the last Raft entry that this master has applied", progress.applied_index);
+        snapshot.gauge("cairn_raft_term", "Current Raft term", progress.term);
+        snapshot.gauge(
+            "cairn_raft_last_log_index",
+            "Index of the last entry in this master's Raft log",
+            progress.last_index,
+        );
+        snapshot.gauge(
+            "cairn_raft_applied_index",
+            "Index of the last Raft entry that this master has applied",
+            progress.applied_index,
+        );
         let own = self.store.members_status().into_iter().find(|status| status.member.id == self.id);
         let (leads, is_elected) = own.as_ref().map_or((false, false), |own| (own.raft_leader, own.elected));
-        reading.gauge("cairn_raft_leader", "1 if this master is the Raft leader", leads.into());
+        snapshot.gauge("cairn_raft_leader", "1 if this master is the Raft leader", leads.into());
         if let Some(room) = own.and_then(|own| own.room) {
-            reading.gauge("cairn_master_disk_free_bytes", "Free space on the master's data disk", room.free_bytes);
+            snapshot.gauge("cairn_master_disk_free_bytes", "Free space on the master's data disk", room.free_bytes);
             let floor = "Minimum free disk space that the master needs to accept new data";
-            reading.gauge("cairn_master_disk_floor_bytes", floor, room.floor_bytes);
+            snapshot.gauge("cairn_master_disk_floor_bytes", floor, room.floor_bytes);
         }
         let epoch = self.store.lease().map_or(0, |lease| lease.epoch);
-        reading.gauge("cairn_lease_epoch", "Number of times that the leader lease was acquired", epoch);
-        reading.gauge("cairn_master_elected", "1 if this master is the elected master", is_elected.into());
-        self.measure_backups(&reading);
+        snapshot.gauge("cairn_lease_epoch", "Number of times that the leader lease was acquired", epoch);
+        snapshot.gauge("cairn_master_elected", "1 if this master is the elected master", is_elected.into());
+        self.add_backup_metrics(&snapshot);
         // Only the elected master exports cluster metrics, so that sums over masters count them once.
         if is_elected {
             match try_join(self.client.status(), self.client.heal_status()).await {
-                Ok((status, heal)) => measure_cluster(&reading, &status, &heal),
+                Ok((status, heal)) => add_cluster_metrics(&snapshot, &status, &heal),
                 Err(error) => tracing::warn!(%error, "cannot collect cluster metrics"),
             }
         }
-        reading
+        snapshot
     }
 
     async fn page(&self, path: &str) -> Option<HttpPage> {

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Monitored, Reading};
+use super::{MetricsSnapshot, MonitoredDaemon};
 use crate::client::Client;
 
 /// Timeout for looking up the elected master.
@@ -19,7 +19,7 @@ impl MountMonitor {
     }
 }
 
-impl Monitored for MountMonitor {
+impl MonitoredDaemon for MountMonitor {
     async fn readiness(&self) -> Result<String, String> {
         let leader = timeout(REQUEST_TIMEOUT, self.client.leader()).await;
         match leader {
@@ -30,9 +30,9 @@ impl Monitored for MountMonitor {
         }
     }
 
-    async fn measure(&self) -> Reading {
-        let reading = Reading::default();
-        reading.program("mount");
-        reading
+    async fn collect_metrics(&self) -> MetricsSnapshot {
+        let snapshot = MetricsSnapshot::default();
+        snapshot.build_info("mount");
+        snapshot
     }
 }

@@ -1,7 +1,7 @@
 use cairn_node::{NodeVitals, Vitals};
 use cairn_proto::wire::{Device, GetStatsResponse};
 
-use super::{Monitored, Reading};
+use super::{MetricsSnapshot, MonitoredDaemon};
 
 /// Source of a storage node's readiness and metrics.
 pub(crate) struct NodeMonitor {
@@ -14,7 +14,7 @@ impl NodeMonitor {
     }
 }
 
-impl Monitored for NodeMonitor {
+impl MonitoredDaemon for NodeMonitor {
     /// Reports readiness regardless of whether the masters are reachable, because their outage affects all nodes
     /// equally.
     async fn readiness(&self) -> Result<String, String> {
@@ -28,47 +28,61 @@ impl Monitored for NodeMonitor {
         })
     }
 
-    async fn measure(&self) -> Reading {
-        let reading = Reading::default();
-        reading.program("node");
+    async fn collect_metrics(&self) -> MetricsSnapshot {
+        let snapshot = MetricsSnapshot::default();
+        snapshot.build_info("node");
         match self.vitals.take() {
-            Ok(vitals) => measure(&reading, &vitals),
+            Ok(vitals) => add_node_metrics(&snapshot, &vitals),
             Err(error) => tracing::warn!(%error, "cannot collect node metrics"),
         }
-        reading
+        snapshot
     }
 }
 
-fn measure(reading: &Reading, vitals: &Vitals) {
+fn add_node_metrics(snapshot: &MetricsSnapshot, vitals: &Vitals) {
     let GetStatsResponse { node, sealed_chunks, open_segments, refusing_writes, scrub, traffic, .. } = &vitals.stats;
     let devices = node.as_ref().map_or(&[][..], |node| &node.devices);
     let of_devices = |name, help, bytes: fn(&Device) -> u64| {
-        reading.gauges(name, help, "device", devices.iter().map(|device| (&device.name, bytes(device))));
+        snapshot.gauges(name, help, "device", devices.iter().map(|device| (&device.name, bytes(device))));
     };
     of_devices("cairn_device_used_bytes", "Bytes stored on the device", |device| device.used_bytes);
-    of_devices("cairn_device_limit_bytes", "Maximum bytes that the node may store on the device", |device| device.limit_bytes);
-    reading.gauge("cairn_node_chunks", "Number of sealed chunks, including garbage", *sealed_chunks);
-    reading.gauge("cairn_node_open_segments", "Number of segments open for writing on this node", *open_segments);
+    of_devices("cairn_device_limit_bytes", "Maximum bytes that the node may store on the device", |device| {
+        device.limit_bytes
+    });
+    snapshot.gauge("cairn_node_chunks", "Number of sealed chunks, including garbage", *sealed_chunks);
+    snapshot.gauge("cairn_node_open_segments", "Number of segments open for writing on this node", *open_segments);
     let refuses = u64::from(!refusing_writes.is_empty());
-    reading.gauge("cairn_node_refuses_writes", "1 while the node refuses writes; /readyz gives the reason", refuses);
+    snapshot.gauge("cairn_node_refuses_writes", "1 while the node refuses writes; /readyz gives the reason", refuses);
     let unasked = vitals.unasked.as_secs();
-    reading.gauge("cairn_node_master_silence_seconds", "Time since the elected master last polled this node", unasked);
+    snapshot.gauge("cairn_node_master_silence_seconds", "Time since the elected master last polled this node", unasked);
     let (reads, rebuilds) = (vitals.free_read_streams as u64, vitals.free_rebuilds as u64);
-    reading.gauge("cairn_node_free_read_streams", "Number of reads that can start without queueing", reads);
-    reading.gauge("cairn_node_free_rebuilds", "Number of rebuilds that can start without queueing", rebuilds);
+    snapshot.gauge("cairn_node_free_read_streams", "Number of reads that can start without queueing", reads);
+    snapshot.gauge("cairn_node_free_rebuilds", "Number of rebuilds that can start without queueing", rebuilds);
     let traffic = traffic.unwrap_or_default();
-    reading.counter("cairn_node_read_bytes_total", "Bytes of cells that clients read from this node", traffic.read_bytes);
-    reading.counter("cairn_node_written_bytes_total", "Bytes of cells that clients wrote to this node", traffic.written_bytes);
+    snapshot.counter(
+        "cairn_node_read_bytes_total",
+        "Bytes of cells that clients read from this node",
+        traffic.read_bytes,
+    );
+    snapshot.counter(
+        "cairn_node_written_bytes_total",
+        "Bytes of cells that clients wrote to this node",
+        traffic.written_bytes,
+    );
 
     let scrub = scrub.clone().unwrap_or_default();
-    reading.gauge("cairn_scrub_running", "1 while a scrub is running", scrub.running.into());
-    reading.gauge("cairn_scrub_verified_bytes", "Bytes verified in the current or last scrub pass", scrub.verified_bytes);
-    reading.counter("cairn_scrub_passes_total", "Number of completed scrub passes", scrub.full_passes);
+    snapshot.gauge("cairn_scrub_running", "1 while a scrub is running", scrub.running.into());
+    snapshot.gauge(
+        "cairn_scrub_verified_bytes",
+        "Bytes verified in the current or last scrub pass",
+        scrub.verified_bytes,
+    );
+    snapshot.counter("cairn_scrub_passes_total", "Number of completed scrub passes", scrub.full_passes);
     if let Some(age) = scrub.since_full_pass_s {
-        reading.gauge("cairn_scrub_last_pass_age_seconds", "Time since the last full scrub pass ended", age);
+        snapshot.gauge("cairn_scrub_last_pass_age_seconds", "Time since the last full scrub pass ended", age);
     }
-    reading.counter("cairn_scrub_damaged_chunks_total", "Number of damaged chunks found", scrub.found_chunks);
-    reading.gauge("cairn_node_damaged_chunks", "Number of damaged chunks awaiting repair", scrub.unrepaired_chunks);
+    snapshot.counter("cairn_scrub_damaged_chunks_total", "Number of damaged chunks found", scrub.found_chunks);
+    snapshot.gauge("cairn_node_damaged_chunks", "Number of damaged chunks awaiting repair", scrub.unrepaired_chunks);
     let damaged_records = u64::from(!scrub.damaged_records.is_empty());
-    reading.gauge("cairn_node_records_damaged", "1 if the node's local metadata is damaged", damaged_records);
+    snapshot.gauge("cairn_node_records_damaged", "1 if the node's local metadata is damaged", damaged_records);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::timeout;
 
-use super::Monitored;
+use super::MonitoredDaemon;
 use crate::cli::admin::{Health, Level, Requirement};
 
 /// Maximum time that a probe without `require` waits for the cluster's health. Load balancers often time out after one
@@ -16,7 +16,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_millis(400);
 ///
 /// Without `require` in the query the status depends only on the daemon: a load balancer that dropped the masters of a
 /// full cluster would block reads, and the deletions that free space.
-pub(super) async fn readiness(daemon: &impl Monitored, query: Option<&str>) -> (StatusCode, String) {
+pub(super) async fn readiness(daemon: &impl MonitoredDaemon, query: Option<&str>) -> (StatusCode, String) {
     let requirement = match query.unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("require=")) {
         None => None,
         Some("writes") => Some(Requirement::Writes),
@@ -65,13 +65,13 @@ mod tests {
 
     use http::StatusCode;
 
-    use super::{Health, Monitored, readiness};
-    use crate::cli::monitoring::Reading;
+    use super::{Health, MonitoredDaemon, readiness};
+    use crate::cli::monitoring::MetricsSnapshot;
 
     /// A follower whose elected master never responds.
     struct Follower;
 
-    impl Monitored for Follower {
+    impl MonitoredDaemon for Follower {
         async fn readiness(&self) -> Result<String, String> {
             Ok("follows m1".to_owned())
         }
@@ -80,8 +80,8 @@ mod tests {
             pending().await
         }
 
-        async fn measure(&self) -> Reading {
-            Reading::default()
+        async fn collect_metrics(&self) -> MetricsSnapshot {
+            MetricsSnapshot::default()
         }
     }
 

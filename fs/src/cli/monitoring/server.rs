@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Monitored;
-use super::answers::{LOG_PATH, answer, change_log};
+use super::MonitoredDaemon;
+use super::handlers::{LOG_PATH, handle_put_log, handle_request};
 use super::http_caller::HttpCaller;
 
 /// Maximum number of concurrent connections. Further connections wait.
@@ -49,7 +49,7 @@ pub(crate) struct HttpServer<D> {
     _serving: AbortOnDropHandle<()>,
 }
 
-impl<D: Monitored> HttpServer<D> {
+impl<D: MonitoredDaemon> HttpServer<D> {
     /// Starts the server without a daemon attached. Returns `None` if no address is configured.
     ///
     /// If the daemon `has_credentials`, only administrators may change the log levels and see key names.
@@ -84,7 +84,7 @@ pub(crate) async fn http_addresses(http: &str, is_public: bool) -> Result<Vec<So
     Ok(addresses)
 }
 
-async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
+async fn serve<D: MonitoredDaemon>(listener: TcpListener, daemon: Arc<OnceLock<D>>, has_credentials: bool) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
@@ -106,7 +106,7 @@ async fn serve<D: Monitored>(listener: TcpListener, daemon: Arc<OnceLock<D>>, ha
     }
 }
 
-async fn serve_connection<D: Monitored>(
+async fn serve_connection<D: MonitoredDaemon>(
     stream: TcpStream,
     daemon: Arc<OnceLock<D>>,
     has_credentials: bool,
@@ -117,9 +117,9 @@ async fn serve_connection<D: Monitored>(
         let caller = HttpCaller::new(client, server, has_credentials, request.headers());
         async move {
             if (request.method(), request.uri().path()) == (&Method::PUT, LOG_PATH) {
-                return Ok(change_log(caller, request.into_body()).await);
+                return Ok(handle_put_log(caller, request.into_body()).await);
             }
-            answer(daemon.get(), caller, request.method(), request.uri()).await
+            handle_request(daemon.get(), caller, request.method(), request.uri()).await
         }
     });
     let mut connections = http1::Builder::new();
@@ -130,25 +130,25 @@ async fn serve_connection<D: Monitored>(
 #[cfg(test)]
 mod tests {
     use super::{HttpError, HttpServer};
-    use crate::cli::monitoring::{Monitored, Reading};
+    use crate::cli::monitoring::{MetricsSnapshot, MonitoredDaemon};
 
-    struct Nothing;
+    struct StubDaemon;
 
-    impl Monitored for Nothing {
+    impl MonitoredDaemon for StubDaemon {
         async fn readiness(&self) -> Result<String, String> {
             Ok(String::new())
         }
 
-        async fn measure(&self) -> Reading {
-            Reading::default()
+        async fn collect_metrics(&self) -> MetricsSnapshot {
+            MetricsSnapshot::default()
         }
     }
 
     #[tokio::test]
     async fn non_loopback_address_requires_public_http() {
-        let refused = HttpServer::<Nothing>::start(Some("0.0.0.0:0"), false, false).await;
+        let refused = HttpServer::<StubDaemon>::start(Some("0.0.0.0:0"), false, false).await;
         assert!(matches!(refused, Err(HttpError::NotLoopback(_))));
-        assert!(HttpServer::<Nothing>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());
-        assert!(HttpServer::<Nothing>::start(None, false, false).await.unwrap().is_none());
+        assert!(HttpServer::<StubDaemon>::start(Some("127.0.0.1:0"), false, false).await.unwrap().is_some());
+        assert!(HttpServer::<StubDaemon>::start(None, false, false).await.unwrap().is_none());
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Throughput {
     /// Last traffic counters of each node. They are kept while a node is down, as the baseline for its return.
     nodes: HashMap<Bytes, Traffic>,
     /// Rates per interval, oldest first; `None` where sampling failed.
-    points: VecDeque<Option<Point>>,
+    points: VecDeque<Option<ThroughputPoint>>,
 }
 
 /// Cumulative traffic counters and log index at one instant.
@@ -31,7 +31,7 @@ pub(super) struct Sample {
 
 /// Average rates per second over one sampling interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(super) struct Point {
+pub(super) struct ThroughputPoint {
     /// Bytes per second that clients read from nodes.
     read: u64,
     /// Bytes per second that clients wrote to nodes, including code chunks.
@@ -56,11 +56,11 @@ impl Throughput {
         }
     }
 
-    pub(super) fn points(&self) -> impl Iterator<Item = Option<Point>> {
+    pub(super) fn points(&self) -> impl Iterator<Item = Option<ThroughputPoint>> {
         self.points.iter().copied()
     }
 
-    fn advance(&mut self, sample: Sample) -> Option<Point> {
+    fn advance(&mut self, sample: Sample) -> Option<ThroughputPoint> {
         let mut sum = Traffic::default();
         for NodeTraffic { node, traffic } in sample.traffic {
             let now = traffic.unwrap_or_default();
@@ -72,7 +72,7 @@ impl Throughput {
         let (since, log_index) = self.last.replace((sample.at, sample.log_index))?;
         let elapsed_ms = u64::try_from(sample.at.duration_since(since).as_millis()).unwrap_or(u64::MAX).max(1);
         let per_second = |count: u64| count.saturating_mul(1000).div_ceil(elapsed_ms);
-        Some(Point {
+        Some(ThroughputPoint {
             read: per_second(sum.read_bytes),
             written: per_second(sum.written_bytes),
             changes: per_second(sample.log_index.saturating_sub(log_index)),
@@ -92,7 +92,7 @@ mod tests {
     use cairn_proto::wire::{NodeTraffic, Traffic};
     use tokio::time::Instant;
 
-    use super::{POINT_INTERVAL, MAX_POINTS, Point, Sample, Throughput};
+    use super::{MAX_POINTS, POINT_INTERVAL, Sample, Throughput, ThroughputPoint};
 
     fn traffic(node: u8, read_bytes: u64, written_bytes: u64) -> NodeTraffic {
         NodeTraffic { node: vec![node].into(), traffic: Some(Traffic { read_bytes, written_bytes }) }
@@ -106,7 +106,7 @@ mod tests {
         throughput.add(Some(Sample::new(at(10), vec![traffic(1, 6_000, 100), traffic(2, 900, 900)], 27)));
         throughput.add(None);
         throughput.add(Some(Sample::new(at(30), vec![traffic(1, 400, 0), traffic(2, 900, 2_900)], 27)));
-        let point = |read, written, changes| Some(Point { read, written, changes });
+        let point = |read, written, changes| Some(ThroughputPoint { read, written, changes });
         let points: Vec<_> = throughput.points().collect();
         assert_eq!(points, [None, point(100, 0, 2), None, point(20, 100, 0)]);
     }

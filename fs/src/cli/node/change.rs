@@ -1,6 +1,6 @@
 use serde::Serialize;
 
-use super::choice::ChosenNode;
+use super::selector::SelectedNode;
 
 /// JSON output of the commands that change a node's intended state.
 #[derive(Debug, Serialize)]
@@ -12,7 +12,7 @@ pub(crate) struct NodeChange {
 
 impl NodeChange {
     /// Creates the output for `node` and its new intended state.
-    pub(crate) fn new(node: &ChosenNode, intended: &'static str) -> Self {
+    pub(crate) fn new(node: &SelectedNode, intended: &'static str) -> Self {
         Self { name: node.name.clone(), id: node.id.to_string(), intended }
     }
 }

@@ -4,10 +4,9 @@ use cairn_proto::wire::{NodeState, PlanDrainResponse};
 use clap::Args;
 use serde::Serialize;
 
-use super::choice::NodeChoice;
-use crate::cli::admin::plural;
+use super::selector::NodeSelector;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, size};
+use crate::cli::output::{ExitStatus, Failure, console, number, plain_table, plural, size};
 use crate::client::{Client, ClientError};
 
 /// Arguments of `cairn node drain`.
@@ -15,7 +14,7 @@ use crate::client::{Client, ClientError};
 #[command(after_help = "Examples:\n  cairn node drain node-3\n  cairn node drain node-3 --yes")]
 pub(crate) struct DrainArguments {
     #[command(flatten)]
-    node: NodeChoice,
+    node: NodeSelector,
 
     /// Start the drain; without this option only the plan is shown
     #[arg(long)]
@@ -31,7 +30,7 @@ pub(crate) struct DrainArguments {
 
 /// JSON output of `cairn node drain`.
 #[derive(Debug, Serialize)]
-struct Drain {
+struct DrainReport {
     name: String,
     id: String,
     chunks: u64,
@@ -67,10 +66,10 @@ impl DrainArguments {
         }
     }
 
-    async fn drain(&self, client: &Client) -> Result<Drain, Failure> {
+    async fn drain(&self, client: &Client) -> Result<DrainReport, Failure> {
         let node = self.node.find(client).await?;
         let plan = client.plan_drain(node.id).await?;
-        let mut drain = Drain::of(node.name, node.id.to_string(), plan);
+        let mut drain = DrainReport::of(node.name, node.id.to_string(), plan);
         if self.yes && drain.hindrance.is_none() {
             client.set_node_intent(node.id, NodeState::Draining, Duration::ZERO).await?;
             drain.started = true;
@@ -79,7 +78,7 @@ impl DrainArguments {
     }
 }
 
-impl Drain {
+impl DrainReport {
     fn of(name: String, id: String, plan: PlanDrainResponse) -> Self {
         let target = |target: cairn_proto::wire::DrainTarget| TargetLine {
             name: target.name,
@@ -101,8 +100,10 @@ impl Drain {
 
     fn text(&self) -> String {
         let (name, bytes, free) = (&self.name, size(self.bytes), size(self.free_bytes));
-        let mut lines =
-            vec![format!("{name} has {} ({bytes}) to move; the other nodes have {free} free", plural(self.chunks, "chunk"))];
+        let mut lines = vec![format!(
+            "{name} has {} ({bytes}) to move; the other nodes have {free} free",
+            plural(self.chunks, "chunk")
+        )];
         if !self.targets.is_empty() {
             let mut table = plain_table(&["LIKELY TARGET", "CHUNKS", "BYTES", "FREE NOW"]);
             for target in &self.targets {

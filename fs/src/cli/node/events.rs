@@ -5,7 +5,7 @@ use cairn_proto::wire::NodeEvent;
 use clap::Args;
 use serde::Serialize;
 
-use super::choice::NodeChoice;
+use super::selector::NodeSelector;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console, plain_table};
 use crate::client::Client;
@@ -15,7 +15,7 @@ use crate::client::Client;
 #[command(after_help = "Example:\n  cairn node events node-3")]
 pub(crate) struct EventsArguments {
     #[command(flatten)]
-    node: NodeChoice,
+    node: NodeSelector,
 
     /// Print one JSON array
     #[arg(long)]

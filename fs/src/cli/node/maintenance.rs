@@ -5,7 +5,7 @@ use cairn_proto::wire::NodeState;
 use clap::Args;
 
 use super::change::NodeChange;
-use super::choice::NodeChoice;
+use super::selector::NodeSelector;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
@@ -15,7 +15,7 @@ use crate::client::Client;
 #[command(after_help = "Example:\n  cairn node maintenance node-3 --for 2h")]
 pub(crate) struct MaintenanceArguments {
     #[command(flatten)]
-    node: NodeChoice,
+    node: NodeSelector,
 
     /// Length of the maintenance window, starting now
     #[arg(long = "for", value_name = "TIME", value_parser = values::duration)]

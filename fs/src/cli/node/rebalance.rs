@@ -1,9 +1,8 @@
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::cli::admin::plural;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::output::{ExitStatus, Failure, console, plural};
 use crate::client::Client;
 
 /// Arguments of `cairn node rebalance`.
@@ -12,7 +11,7 @@ use crate::client::Client;
 pub(crate) struct RebalanceArguments {
     /// Action to perform
     #[arg(value_enum, default_value = "status", ignore_case = true)]
-    action: Action,
+    action: RebalanceAction,
 
     /// Print one JSON object
     #[arg(long)]
@@ -23,7 +22,7 @@ pub(crate) struct RebalanceArguments {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Action {
+enum RebalanceAction {
     /// Show the state of rebalancing
     Status,
     /// Resume rebalancing
@@ -34,7 +33,7 @@ enum Action {
 
 /// JSON output of `cairn node rebalance`.
 #[derive(Debug, Serialize)]
-struct Rebalance {
+struct RebalanceStatus {
     stopped: bool,
     running: bool,
     moved_chunks: u64,
@@ -43,8 +42,8 @@ struct Rebalance {
 impl RebalanceArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let act = async |client: &Client| {
-            if self.action != Action::Status {
-                client.set_rebalance(self.action == Action::Stop).await?;
+            if self.action != RebalanceAction::Status {
+                client.set_rebalance(self.action == RebalanceAction::Stop).await?;
             }
             client.rebalance().await
         };
@@ -58,6 +57,6 @@ impl RebalanceArguments {
             };
             format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
-        console::answer(self.json, &Rebalance { stopped, running, moved_chunks }, words)
+        console::answer(self.json, &RebalanceStatus { stopped, running, moved_chunks }, words)
     }
 }

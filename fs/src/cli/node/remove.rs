@@ -2,10 +2,9 @@ use cairn_proto::wire::GetStatusResponse;
 use clap::Args;
 use serde::Serialize;
 
-use super::choice::NodeChoice;
-use crate::cli::admin::plural;
+use super::selector::NodeSelector;
 use crate::cli::cluster::ClusterArguments;
-use crate::cli::output::{ExitStatus, Failure, console};
+use crate::cli::output::{ExitStatus, Failure, console, plural};
 use crate::client::{Client, ClientError};
 
 /// Arguments of `cairn node remove`.
@@ -13,7 +12,7 @@ use crate::client::{Client, ClientError};
 #[command(after_help = "Examples:\n  cairn node remove node-3\n  cairn node remove node-3 --yes")]
 pub(crate) struct RemoveArguments {
     #[command(flatten)]
-    node: NodeChoice,
+    node: NodeSelector,
 
     /// Permanently remove the node; without this option only the impact is shown
     #[arg(long)]
@@ -34,7 +33,7 @@ pub(crate) struct RemoveArguments {
 
 /// JSON output of `cairn node remove`.
 #[derive(Debug, Serialize)]
-struct Removal {
+struct RemovalReport {
     name: String,
     id: String,
     /// Number of chunks that the metadata places on the node.
@@ -69,11 +68,11 @@ impl RemoveArguments {
         }
     }
 
-    async fn remove(&self, client: &Client) -> Result<Removal, Failure> {
+    async fn remove(&self, client: &Client) -> Result<RemovalReport, Failure> {
         let node = self.node.find(client).await?;
         let plan = client.plan_removal(node.id).await?;
         let is_accepted = self.force && plan.can_be_forced;
-        let mut removal = Removal {
+        let mut removal = RemovalReport {
             warnings: recovery_warnings(&client.status().await?, &node.name),
             name: node.name,
             id: node.id.to_string(),
@@ -106,7 +105,7 @@ fn recovery_warnings(status: &GetStatusResponse, name: &str) -> Vec<String> {
     uncounted.into_iter().chain(last).collect()
 }
 
-impl Removal {
+impl RemovalReport {
     fn text(&self, force: bool) -> String {
         let (name, chunks, blobs, lost) = (&self.name, self.chunks, self.blobs, self.lost_blobs);
         let cost = if chunks == 0 {
@@ -119,7 +118,9 @@ impl Removal {
             return format!("{name} was permanently removed{cost}");
         }
         let force = if force { " --force" } else { "" };
-        format!("{name} can be removed{cost}; nothing was changed; to remove it, run cairn node remove {name} \
-         --yes{force}")
+        format!(
+            "{name} can be removed{cost}; nothing was changed; to remove it, run cairn node remove {name} \
+         --yes{force}"
+        )
     }
 }

@@ -4,7 +4,7 @@ use cairn_proto::wire::NodeState;
 use clap::Args;
 
 use super::change::NodeChange;
-use super::choice::NodeChoice;
+use super::selector::NodeSelector;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
 use crate::client::Client;
@@ -14,7 +14,7 @@ use crate::client::Client;
 #[command(after_help = "Example:\n  cairn node undrain node-3")]
 pub(crate) struct UndrainArguments {
     #[command(flatten)]
-    node: NodeChoice,
+    node: NodeSelector,
 
     /// Print one JSON object
     #[arg(long)]

@@ -5,8 +5,8 @@ use cairn_proto::security::{Authority, Peer, write_secret};
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
 
-use super::acceptance::check_accepted;
 use super::expiry::Expiry;
+use super::handshake_check::check_accepted;
 use super::keys::find;
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{ExitStatus, Failure, console};
@@ -160,7 +160,12 @@ impl SecretArguments {
     }
 
     /// Writes the secret to disk, then registers the access key with the masters.
-    async fn record(&self, client: &Client, options: &ClientOptions, template: AccessKey) -> Result<ExitStatus, Failure> {
+    async fn record(
+        &self,
+        client: &Client,
+        options: &ClientOptions,
+        template: AccessKey,
+    ) -> Result<ExitStatus, Failure> {
         let id = AccessKeyId::generate();
         let secret = Authority::read(&self.authority)?.issue(Peer::Key(id))?;
         check_accepted(options, &secret, &self.authority).await?;

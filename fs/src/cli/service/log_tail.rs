@@ -9,14 +9,14 @@ const READ_BYTES: u64 = 16 << 10;
 
 /// Returns the last lines after offset `from` in the log at `path`, indented for display.
 pub(crate) fn log_tail(path: &Path, from: u64) -> String {
-    match end_of_file(path, from, READ_BYTES) {
+    match read_tail(path, from, READ_BYTES) {
         Ok(end) => last_lines(&String::from_utf8_lossy(&end)),
         Err(error) => format!("  (cannot read the log: {error})"),
     }
 }
 
 /// Reads at most `limit_bytes` from the end of a file, starting no earlier than offset `from`.
-pub(crate) fn end_of_file(path: &Path, from: u64, limit_bytes: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_tail(path: &Path, from: u64, limit_bytes: u64) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(from.max(length.saturating_sub(limit_bytes))))?;
@@ -56,6 +56,6 @@ mod tests {
     fn empty_or_missing_log_is_reported() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(log_tail(file.path(), 0).contains("nothing was written"));
-        assert!(log_tail(&file.path().join("cannot read the log"), 0).contains("cannot read it"));
+        assert!(log_tail(&file.path().join("no"), 0).contains("cannot read the log"));
     }
 }

@@ -5,10 +5,9 @@ use cairn_proto::wire::{GetStatusResponse, MasterState, NodeInfo, NodeState};
 
 use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind};
-use crate::cli::admin::plural;
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
-use crate::cli::output::{by_name, size};
+use crate::cli::output::{by_name, plural, size};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
@@ -27,7 +26,12 @@ fn problem_with_count(kind: ProblemKind, count: u64, subject: &str, advice: &str
 }
 
 /// Returns a problem whose message lists `names`, or `None` if there are no names.
-fn problem_with_names<'a>(kind: ProblemKind, names: impl Iterator<Item = &'a str>, subject: &str, advice: &str) -> Option<Problem> {
+fn problem_with_names<'a>(
+    kind: ProblemKind,
+    names: impl Iterator<Item = &'a str>,
+    subject: &str,
+    advice: &str,
+) -> Option<Problem> {
     let names = by_name(names, |name| name);
     let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
@@ -43,8 +47,7 @@ fn write_problems(status: &GetStatusResponse) -> Vec<Problem> {
     let masters_full = shortage(status).map(|message| Problem::new(ProblemKind::MastersFull, message));
     if status.older_state.is_some() {
         // Skip the capacity checks: every node is unwritable until the older state is accepted.
-        let message =
-            "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
+        let message = "the metadata is outdated; writes fail until you accept or replace it; see cairn orphans list";
         return [Problem::new(ProblemKind::OlderState, message.to_owned())].into_iter().chain(masters_full).collect();
     }
     masters_full.into_iter().chain(capacity_problems(status)).collect()
@@ -57,7 +60,8 @@ fn capacity_problems(status: &GetStatusResponse) -> Vec<Problem> {
         nodes => format!("; not writable: {}", nodes.join(", ")),
     };
     if serving < minimum {
-        let message = format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
+        let message =
+            format!("too few writable nodes: {writable} available, and the layout needs {minimum}{unwritable}");
         return vec![Problem::new(ProblemKind::TooFewNodes, message)];
     }
     if writable < minimum {

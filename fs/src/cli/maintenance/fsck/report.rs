@@ -3,8 +3,7 @@ use cairn_proto::wire::{FsckProblem, FsckProblemKind, FsckProgress, FsckResponse
 use comfy_table::Cell;
 use serde::Serialize;
 
-use crate::cli::admin::plural;
-use crate::cli::output::{console, number, plain_table};
+use crate::cli::output::{console, number, plain_table, plural};
 
 /// Maximum number of problems in a report. Further problems are only counted.
 const MAX_PROBLEMS: usize = 100_000;
@@ -90,14 +89,20 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let mut lines = vec![format!(
             "{}, {}, {}, {} compared, {} not checked",
-            plural(self.keys, "key"), plural(self.blobs, "blob"), plural(self.segments, "segment"), plural(self.chunks, "chunk"), self.unchecked_chunks
+            plural(self.keys, "key"),
+            plural(self.blobs, "blob"),
+            plural(self.segments, "segment"),
+            plural(self.chunks, "chunk"),
+            self.unchecked_chunks
         )];
         if self.read_blobs > 0 {
             lines.push(format!("{} read, {}", plural(self.read_blobs, "blob"), bytesize::ByteSize::b(self.read_bytes)));
         }
         lines.push(format!(
             "Pending   {} to collect   {} to delete   {}",
-            plural(self.deleted_blobs, "deleted blob"), plural(self.garbage_chunks, "chunk"), plural(self.pending_repairs, "repair")
+            plural(self.deleted_blobs, "deleted blob"),
+            plural(self.garbage_chunks, "chunk"),
+            plural(self.pending_repairs, "repair")
         ));
         if self.ok() {
             lines.push("No problems found".to_owned());
@@ -157,7 +162,9 @@ fn name_and_next_step(kind: FsckProblemKind) -> (&'static str, &'static str) {
         FsckProblemKind::DifferentChunk => ("different", "cairn fsck --deep"),
         FsckProblemKind::Orphan => ("orphan", "none; during a recovery: cairn orphans list"),
         FsckProblemKind::UnreachableNode => ("unreachable", "restart the node"),
-        FsckProblemKind::LostSegment => ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm"),
+        FsckProblemKind::LostSegment => {
+            ("lost", "start the missing nodes; if all are up, run cairn backup restore or cairn rm")
+        }
         FsckProblemKind::Hole => ("hole", "cairn heal status"),
         FsckProblemKind::WrongUses => ("uses", REPORT_BUG),
         FsckProblemKind::KeyWithoutBlob => ("key-without-blob", REPORT_BUG),

@@ -84,7 +84,7 @@ impl AdoptArguments {
             status = failure.exit_status();
         }
         console::answer(self.json, &report, || report.text())?;
-        listing.warn_of_silent_nodes("orphans adopt");
+        listing.warn_about_unreachable_nodes("orphans adopt");
         Ok(status)
     }
 

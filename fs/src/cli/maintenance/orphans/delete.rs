@@ -140,7 +140,7 @@ impl OrphanReview {
         if force {
             return None;
         }
-        if let Some(names) = self.listing.silent_names() {
+        if let Some(names) = self.listing.unreachable_node_names() {
             return Some(format!(
                 "no response from {names}. Start these nodes, remove those that are lost or were removed after the backup \
                  (cairn node remove NODE --force), or continue without them with --force"
@@ -177,7 +177,7 @@ impl OrphanReview {
         if !self.awaits_decision() {
             return "No recovery is pending. The masters delete orphans in the background.".to_owned();
         }
-        match self.listing.silent_names() {
+        match self.listing.unreachable_node_names() {
             Some(names) => format!(
                 "The metadata is accepted. All orphans are kept until these nodes are reviewed or removed: {names}. When they \
                  return, run cairn orphans list."
@@ -222,10 +222,7 @@ mod tests {
     fn only_incomplete_named_orphans_need_force() {
         let of = |key, chunks| review(OrphanListing { orphans: vec![orphan_line(key, chunks)], ..Default::default() });
         assert!(of("k", 3).blocker(false).unwrap().contains("too few chunks"));
-        assert_eq!(
-            [of("k", 3).blocker(true), of("k", 4).blocker(false), of("", 1).blocker(false)],
-            [None, None, None]
-        );
+        assert_eq!([of("k", 3).blocker(true), of("k", 4).blocker(false), of("", 1).blocker(false)], [None, None, None]);
     }
 
     #[test]

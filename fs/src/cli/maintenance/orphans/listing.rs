@@ -102,13 +102,13 @@ impl OrphanListing {
     }
 
     /// Returns the comma-separated names of the unreachable nodes, or `None` if all nodes responded.
-    pub(super) fn silent_names(&self) -> Option<String> {
+    pub(super) fn unreachable_node_names(&self) -> Option<String> {
         let names: Vec<&str> = self.silent_nodes.iter().map(String::as_str).collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    pub(super) fn warn_of_silent_nodes(&self, subject: &str) {
-        if let Some(names) = self.silent_names() {
+    pub(super) fn warn_about_unreachable_nodes(&self, subject: &str) {
+        if let Some(names) = self.unreachable_node_names() {
             console::message(format_args!(
                 "cairn: {subject}: no response from {names}; files on these nodes are not included. Start them and run \
                  this command again"

@@ -9,8 +9,8 @@ use crate::cli::output::Failure;
 pub(crate) struct CredentialsFolder(PathBuf);
 
 impl CredentialsFolder {
-    pub(crate) fn at(folder: impl Into<PathBuf>) -> Self {
-        Self(folder.into())
+    pub(crate) fn at(directory: impl Into<PathBuf>) -> Self {
+        Self(directory.into())
     }
 
     /// Returns the path of the certificate authority, which signs all credentials.

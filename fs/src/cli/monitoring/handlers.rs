@@ -10,9 +10,9 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Encoder, TextEncoder};
 use tracing::level_filters::LevelFilter;
 
-use super::Reading;
+use super::MetricsSnapshot;
 use super::http_caller::HttpCaller;
-use super::process::measure_process;
+use super::process::add_process_metrics;
 use super::readiness::readiness;
 use crate::cli::admin::Health;
 use crate::cli::service::{change_log_levels, log_levels};
@@ -27,7 +27,7 @@ const PAGE_POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 
 /// A daemon that reports its readiness and metrics over HTTP.
-pub(crate) trait Monitored: Send + Sync + 'static {
+pub(crate) trait MonitoredDaemon: Send + Sync + 'static {
     /// Returns a description of the daemon's state if it is ready, or the reason why it is not.
     fn readiness(&self) -> impl Future<Output = Result<String, String>> + Send;
 
@@ -37,7 +37,7 @@ pub(crate) trait Monitored: Send + Sync + 'static {
     }
 
     /// Collects the daemon's current metrics, except those in the process-wide Prometheus registry.
-    fn measure(&self) -> impl Future<Output = Reading> + Send;
+    fn collect_metrics(&self) -> impl Future<Output = MetricsSnapshot> + Send;
 
     /// Returns the daemon-specific page at `path`, if there is one.
     fn page(&self, _path: &str) -> impl Future<Output = Option<HttpPage>> + Send {
@@ -55,7 +55,7 @@ pub(crate) struct HttpPage {
 }
 
 /// Sets the log levels to those in `body`, if the caller is an administrator.
-pub(super) async fn change_log<B>(caller: HttpCaller, body: B) -> Response<Full<Bytes>>
+pub(super) async fn handle_put_log<B>(caller: HttpCaller, body: B) -> Response<Full<Bytes>>
 where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -88,7 +88,7 @@ fn is_valid_log_filter(levels: &str) -> bool {
 }
 
 /// Handles an HTTP request other than `PUT /log`. `daemon` is `None` during startup.
-pub(super) async fn answer<D: Monitored>(
+pub(super) async fn handle_request<D: MonitoredDaemon>(
     daemon: Option<&D>,
     caller: HttpCaller,
     method: &Method,
@@ -109,7 +109,7 @@ pub(super) async fn answer<D: Monitored>(
             text(status, &lines)
         }
         ("/metrics", None) => metrics(Vec::new()),
-        ("/metrics", Some(daemon)) => metrics(daemon.measure().await.into_families()),
+        ("/metrics", Some(daemon)) => metrics(daemon.collect_metrics().await.into_families()),
         (_, daemon) => {
             let page = match daemon {
                 Some(daemon) => daemon.page(path).await,
@@ -138,8 +138,8 @@ fn text(status: StatusCode, line: &str) -> Response<Full<Bytes>> {
 }
 
 fn metrics(mut families: Vec<MetricFamily>) -> Response<Full<Bytes>> {
-    let process = Reading::default();
-    measure_process(&process);
+    let process = MetricsSnapshot::default();
+    add_process_metrics(&process);
     families.extend(process.into_families());
     families.extend(prometheus::gather());
     families.sort_by(|one, other| one.name().cmp(other.name()));
@@ -164,7 +164,7 @@ mod tests {
     use http::{Method, StatusCode};
     use http_body_util::{BodyExt, Full};
 
-    use super::{HttpCaller, Monitored, Reading, answer, change_log};
+    use super::{HttpCaller, MetricsSnapshot, MonitoredDaemon, handle_put_log, handle_request};
 
     #[test]
     fn empty_or_misspelled_log_filter_is_invalid() {
@@ -179,20 +179,20 @@ mod tests {
 
     struct Daemon(Result<&'static str, &'static str>);
 
-    impl Monitored for Daemon {
+    impl MonitoredDaemon for Daemon {
         async fn readiness(&self) -> Result<String, String> {
             self.0.map(str::to_owned).map_err(str::to_owned)
         }
 
-        async fn measure(&self) -> Reading {
-            let reading = Reading::default();
-            reading.gauge("test_files", "Files of the test", 7);
-            reading
+        async fn collect_metrics(&self) -> MetricsSnapshot {
+            let snapshot = MetricsSnapshot::default();
+            snapshot.gauge("test_files", "Files of the test", 7);
+            snapshot
         }
     }
 
     async fn request(daemon: Option<&Daemon>, method: Method, path: &str) -> (StatusCode, String) {
-        let response = answer(daemon, remote_caller(true), &method, &path.parse().unwrap()).await.unwrap();
+        let response = handle_request(daemon, remote_caller(true), &method, &path.parse().unwrap()).await.unwrap();
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())
@@ -226,7 +226,7 @@ mod tests {
     #[tokio::test]
     async fn invalid_log_levels_are_rejected() {
         let put = async |levels: &str| {
-            change_log(remote_caller(false), Full::<Bytes>::from(levels.to_owned())).await.status()
+            handle_put_log(remote_caller(false), Full::<Bytes>::from(levels.to_owned())).await.status()
         };
         assert_eq!(put("info,cairn_node=debug\n").await, StatusCode::OK);
         assert_eq!(put("cairn_node=loud").await, StatusCode::BAD_REQUEST);
@@ -235,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn remote_caller_cannot_change_log_levels_of_secured_daemon() {
-        let response = change_log(remote_caller(true), Full::<Bytes>::from("off")).await;
+        let response = handle_put_log(remote_caller(true), Full::<Bytes>::from("off")).await;
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
     }
 

@@ -9,9 +9,9 @@ const VALID_NAMES: &str = "metric names are valid and unique";
 
 /// A snapshot of metrics. Each scrape builds a new snapshot, so that stale label values disappear.
 #[derive(Debug, Default)]
-pub(crate) struct Reading(Registry);
+pub(crate) struct MetricsSnapshot(Registry);
 
-impl Reading {
+impl MetricsSnapshot {
     /// Adds a gauge.
     pub(super) fn gauge(&self, name: &str, help: &str, value: u64) {
         let gauge = IntGauge::new(name, help).expect(VALID_NAMES);

@@ -10,7 +10,7 @@ const MIN_ID_PREFIX_LENGTH: usize = 4;
 
 /// The `NODE` argument of a command.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct NodeChoice {
+pub(crate) struct NodeSelector {
     /// Node name, id or unique id prefix, as shown by `cairn node list`
     #[arg(value_name = "NODE")]
     node: String,
@@ -18,34 +18,35 @@ pub(crate) struct NodeChoice {
 
 /// The id and name of the node that a `NODE` argument refers to.
 #[derive(Debug, Clone)]
-pub(crate) struct ChosenNode {
+pub(crate) struct SelectedNode {
     pub(crate) id: NodeId,
     pub(crate) name: String,
 }
 
-impl NodeChoice {
+impl NodeSelector {
     /// Returns the argument as the user typed it.
     pub(crate) fn text(&self) -> &str {
         &self.node
     }
 
     /// Resolves the argument against the cluster's nodes. Fails if it matches no node or several.
-    pub(crate) async fn find(&self, client: &Client) -> Result<ChosenNode, Failure> {
+    pub(crate) async fn find(&self, client: &Client) -> Result<SelectedNode, Failure> {
         let nodes = client.nodes().await?;
-        let known: Vec<ChosenNode> = nodes.iter().filter_map(node_from_status).collect();
+        let known: Vec<SelectedNode> = nodes.iter().filter_map(node_from_status).collect();
         Ok(select_node(&self.node, &known)?.clone())
     }
 }
 
-fn node_from_status(status: &NodeStatus) -> Option<ChosenNode> {
+fn node_from_status(status: &NodeStatus) -> Option<SelectedNode> {
     let node = status.node.as_ref()?;
-    Some(ChosenNode { id: NodeId::from_wire(&node.id).ok()?, name: node.name.clone() })
+    Some(SelectedNode { id: NodeId::from_wire(&node.id).ok()?, name: node.name.clone() })
 }
 
 /// Finds the node named `text`, or else the node whose id starts with `text`.
-fn select_node<'a>(text: &str, known: &'a [ChosenNode]) -> Result<&'a ChosenNode, UnknownNode> {
-    let with_name: Vec<&ChosenNode> = known.iter().filter(|node| node.name == text).collect();
-    let has_id_prefix = |node: &&ChosenNode| text.len() >= MIN_ID_PREFIX_LENGTH && node.id.to_string().starts_with(text);
+fn select_node<'a>(text: &str, known: &'a [SelectedNode]) -> Result<&'a SelectedNode, UnknownNode> {
+    let with_name: Vec<&SelectedNode> = known.iter().filter(|node| node.name == text).collect();
+    let has_id_prefix =
+        |node: &&SelectedNode| text.len() >= MIN_ID_PREFIX_LENGTH && node.id.to_string().starts_with(text);
     let found = if with_name.is_empty() { known.iter().filter(has_id_prefix).collect() } else { with_name };
     match found.as_slice() {
         [node] => Ok(node),
@@ -62,11 +63,11 @@ fn select_node<'a>(text: &str, known: &'a [ChosenNode]) -> Result<&'a ChosenNode
 
 #[cfg(test)]
 mod tests {
-    use super::{ChosenNode, UnknownNode, choose};
+    use super::{SelectedNode, UnknownNode, select_node};
     use cairn_proto::ids::NodeId;
 
-    fn node(name: &str, first: u8) -> ChosenNode {
-        ChosenNode { id: NodeId::from_bytes([first; 16]), name: name.to_owned() }
+    fn node(name: &str, first: u8) -> SelectedNode {
+        SelectedNode { id: NodeId::from_bytes([first; 16]), name: name.to_owned() }
     }
 
     #[test]
