@@ -1,8 +1,10 @@
-# Alert rules for Prometheus: only what needs a person. Repairs, elections and restarts of daemons take care of themselves.
-# Scrape the `http` address of every master, node and mount as one job per cluster, and name this file under `rule_files`.
+# Prometheus alert rules for conditions that need an operator. Routine repairs, elections and restarts do not alert.
+# Scrape the `http` address of every master, node and mount as one job per cluster, and list this file under
+# `rule_files`.
 #
-# Only the elected master exports the cluster's metrics, so their `instance` changes at each election. Rules on them
-# aggregate by job and look back two minutes, which keeps their timers running. Tests are in alerts_*test.yml.
+# Only the elected master exports the cluster's metrics, so their `instance` changes at each election. The rules
+# aggregate by job and look back two minutes, so that an election does not reset their timers.
+# Tests are in alerts_*test.yml.
 groups:
   - name: cairn
     rules:
@@ -19,16 +21,16 @@ groups:
         expr: max by (job) (last_over_time(cairn_stored_bytes[2m]))
 
       - alert: CairnHealthCritical
-        # The verdict of `cairn status`, except for problems that have a rule of their own.
+        # The health reported by `cairn status`, except for problems that have their own rule.
         expr: job_problem:cairn_health_problem:max{problem!~"files_lost|no_spare_chunk|masters_full|older_state"} == 2
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The cluster is critical: {{ $labels.problem }}"
-          description: "`cairn status` names the cause and the next step."
+          description: "Run `cairn status` for the cause and the next step."
 
       - alert: CairnHealthDegraded
-        # The first line excludes problems that have a rule of their own, the second those that are planned or routine.
+        # The first line excludes problems that have their own rule; the second excludes planned or routine problems.
         expr: >-
           job_problem:cairn_health_problem:max{problem!~"nodes_down|masters_down|master_disk_low|nearly_full",
           problem!~"nodes_in_maintenance|no_code_chunks|repairs_pending|open_files_restoring"} == 1
@@ -36,10 +38,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is degraded: {{ $labels.problem }}"
-          description: "`cairn status` names the cause and the next step."
+          description: "Run `cairn status` for the cause and the next step."
 
       - alert: CairnMetricsMissing
-        # The first half finds one silent cluster among several, the second a Prometheus that scrapes none.
+        # The first clause detects one missing cluster among several; the second detects that no cluster is scraped.
         expr: >-
           (group by (job) (last_over_time(cairn_master_elected[1d])) unless on (job) cairn_keys)
           or absent_over_time(cairn_master_elected[1d])
@@ -62,52 +64,52 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} files cannot be read"
-          description: "More nodes are away than the layout bears. Bring nodes back before anything else; `cairn status` names files, `cairn node list` nodes."
+          summary: "Unreadable files: {{ $value }}"
+          description: "More nodes are down than the layout tolerates. Restart the nodes first. `cairn status` lists the files, and `cairn node list` shows the nodes."
 
       - alert: CairnFilesWithoutSpareChunk
-        # Silent where the layout has no code chunks, and nothing is ever to spare.
+        # Does not fire if the layout has no code chunks, because files then never have a spare chunk.
         expr: >-
           max by (job) (last_over_time(cairn_blobs{spare_chunks="0"}[2m])) > 0
           and on (job) last_over_time(cairn_blobs{spare_chunks="1"}[2m])
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} files would be lost with one more node"
-          description: "Repairs have not made the missing chunks yet. `cairn heal status` says what they wait for."
+          summary: "Files that one more node failure would make unreadable: {{ $value }}"
+          description: "The missing chunks have not been rebuilt yet. Run `cairn heal status` to see what blocks the repair."
 
       - alert: CairnNoMasterElected
         expr: max by (job) (cairn_master_elected) == 0 or absent(cairn_master_elected)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No master is elected: nothing can be opened or written"
-          description: "A majority of the masters has to run and to reach one another. Each says at /readyz what it lacks."
+          summary: "No master is elected, so files cannot be opened or written"
+          description: "A majority of the masters must be running and able to reach each other. Check /readyz on each master."
 
       - alert: CairnMastersFull
         expr: max by (job) (last_over_time(cairn_masters_full[2m])) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The masters take nothing new, for want of disk space"
-          description: "Delete files, or add space to the disks that `cairn status` names."
+          summary: "The masters refuse new data because their disks are full"
+          description: "Delete files, or add space to the disks that `cairn status` lists."
 
       - alert: CairnOlderState
         expr: max by (job) (last_over_time(cairn_older_state[2m])) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The masters may lack changes, and nothing is written until somebody decides"
-          description: "Start the masters with their latest data, or see `cairn orphans list`: `adopt` has files back, `delete` goes on without them."
+          summary: "The metadata is outdated, and writes are suspended until an administrator accepts or replaces it"
+          description: "Start the masters with their latest data, or run `cairn orphans list`. `cairn orphans adopt` recovers the listed files; `cairn orphans delete` permanently deletes them and accepts the metadata."
 
       - alert: CairnMasterUnreachable
         expr: max by (job) (last_over_time(cairn_masters{state="unreachable"}[2m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} masters do not answer"
-          description: "With a majority gone, nothing works. Start them, or replace them: `cairn master add`, `cairn master remove`."
+          summary: "Unreachable masters: {{ $value }}"
+          description: "The cluster stops if it loses quorum. Start the masters, or replace them with `cairn master add` and `cairn master remove`."
 
       - alert: CairnMasterBackupOld
-        # Silent unless a master has the setting [backup].
+        # Fires only if a master has a [backup] section in its configuration.
         expr: >-
           time() - max by (job) (cairn_master_backup_timestamp_seconds)
           > 2 * max by (job) (cairn_master_backup_interval_seconds > 0)
@@ -115,22 +117,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The latest backup of the masters is {{ $value | humanizeDuration }} old"
-          description: "The elected master's log names the cause. Every master needs the setting [backup], and backups pause while CairnOlderState fires."
+          description: "Check the elected master's log for the cause. Every master needs a [backup] section, and backups pause while CairnOlderState fires."
 
       - alert: CairnMasterDiskFillsUp
         expr: cairn_master_disk_free_bytes < 2 * cairn_master_disk_floor_bytes
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B left on the disk of its data"
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free on its data disk"
 
       - alert: CairnNodeDead
         expr: max by (job) (last_over_time(cairn_nodes{state="dead"}[2m])) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} nodes are dead"
-          description: "Their chunks are made again elsewhere. Bring each back, or remove it: `cairn node remove`."
+          summary: "Dead nodes: {{ $value }}"
+          description: "Chunks of dead nodes are rebuilt on other nodes. Restart each dead node, or remove it with `cairn node remove`."
 
       - alert: CairnRepairStuck
         expr: >-
@@ -139,12 +141,12 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} segments miss chunks, and none is rebuilt"
-          description: "There may be fewer nodes with room than the layout has chunks. `cairn heal status` and the elected master's log say more."
+          summary: "Repair is making no progress; segments with missing chunks: {{ $value }}"
+          description: "Too few nodes may have free space for the layout. Check `cairn heal status` and the elected master's log."
 
       - alert: CairnFillsUp
-        # Under 10 % free; or under 40 %, and a week like the last 24 hours would use the rest. Growth is measured in stored
-        # bytes, and outages are excluded, because free space also drops while nodes are away.
+        # Fires below 10 % free space, or below 40 % if the last 24 hours' growth would fill the rest within a week.
+        # Growth is measured in stored bytes, and outages are excluded, because free space also drops while nodes are down.
         expr: >-
           (job:cairn_free_ratio:max < 0.1
           or (job:cairn_free_ratio:max < 0.4
@@ -154,18 +156,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is nearly full, or will be within a week"
-          description: "Add nodes or disks: chunks move there by themselves."
+          description: "Add nodes or disks. Chunks are rebalanced automatically."
 
       - alert: CairnNodeRecordsDamaged
         expr: cairn_node_records_damaged == 1
         labels: {severity: warning}
         annotations:
-          summary: "The records of {{ $labels.instance }} are damaged"
-          description: "`cairn scrub status` says what to do. The disk may be failing."
+          summary: "The local metadata of {{ $labels.instance }} is damaged"
+          description: "Run `cairn scrub status` for the next step. The disk may be failing."
 
       - alert: CairnChunksStayDamaged
         expr: cairn_node_damaged_chunks > 0
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} damaged chunks on {{ $labels.instance }} are not repaired"
+          summary: "Unrepaired damaged chunks on {{ $labels.instance }}: {{ $value }}"

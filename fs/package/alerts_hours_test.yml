@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 30m
 tests:
-  - name: a healthy cluster is silent
+  - name: a healthy cluster fires no alert
     interval: 30m
     input_series:
       - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x8'}
@@ -22,7 +22,7 @@ tests:
         eval_time: 3h
         exp_samples: []
 
-  - name: maintenance and repairs that advance need no person
+  - name: maintenance and progressing repairs fire no alert
     interval: 30m
     input_series:
       - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x8'}
@@ -54,7 +54,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnMasterBackupOld"}', value: 1}
 
-  - name: hourly backups
+  - name: hourly backups fire no alert
     interval: 30m
     input_series:
       - {series: 'cairn_master_backup_interval_seconds{job="cairn",instance="m1"}', values: '3600x8'}
@@ -64,7 +64,7 @@ tests:
         eval_time: 3h30m
         exp_samples: []
 
-  - name: 2 % in an hour is no trend
+  - name: a one-hour burst of 2 % fires no alert
     interval: 30m
     input_series:
       - {series: 'cairn_capacity_bytes{job="cairn",instance="m1"}', values: '100000x54'}
@@ -96,7 +96,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnFillsUp"}', value: 1}
 
-  - name: slow growth does not
+  - name: slow growth fires no alert
     interval: 30m
     input_series:
       - {series: 'cairn_capacity_bytes{job="cairn",instance="m1"}', values: '100000x54'}
@@ -107,7 +107,7 @@ tests:
         eval_time: 26h
         exp_samples: []
 
-  - name: an outage of nodes is not a full cluster
+  - name: a node outage does not count as a full cluster
     interval: 30m
     input_series:
       - {series: 'cairn_capacity_bytes{job="cairn",instance="m1"}', values: '100000x54'}
@@ -119,7 +119,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="CairnHealthCritical"}', value: 1}
 
-  - name: disks of single daemons
+  - name: disk problems of individual daemons fire alerts
     interval: 30m
     input_series:
       - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x8'}

@@ -1,4 +1,4 @@
-# Run with `promtool test rules alerts_test.yml`; `make test` does.
+# Run with `promtool test rules alerts_test.yml`, or as part of `make test`.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -77,7 +77,7 @@ tests:
           - {labels: '{alertname="CairnOlderState"}', value: 1}
           - {labels: '{alertname="CairnHealthCritical"}', value: 1}
 
-  - name: an alert ends although the former elected master last reported the problem
+  - name: an alert resolves despite the previous elected master's last sample
     interval: 1m
     input_series:
       - {series: 'cairn_lost_blobs{job="cairn",instance="m1"}', values: '2x8 stale'}
@@ -97,7 +97,7 @@ tests:
           - {labels: '{alertname="CairnMetricsMissing"}', value: 1}
           - {labels: '{alertname="CairnNoMasterElected"}', value: 1}
 
-  - name: the elected master exports no metrics of the cluster
+  - name: the elected master exports no cluster metrics
     interval: 1m
     input_series:
       - {series: 'cairn_master_elected{job="cairn",instance="m1"}', values: '1x20'}
