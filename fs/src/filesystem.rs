@@ -1,5 +1,5 @@
-//! The file system: one flat directory of a store's blobs, with files that are being written. It runs without a
-//! mount; `SEMANTICS.md` says what each operation does, `DESIGN.md` how.
+//! A file system that shows the blobs of a store as one flat directory. It is independent of FUSE and runs without a
+//! mount. `SEMANTICS.md` specifies each operation, and `DESIGN.md` describes the implementation.
 
 mod attributes;
 mod blob_store;
@@ -26,13 +26,14 @@ mod kernel_cache;
 mod kernel_pages;
 mod killed_writer;
 mod listing;
+mod listing_prefetch;
 mod lock_table;
 mod name_locks;
+mod open_mode;
 mod options;
-mod page_ahead;
 mod progress;
 mod reader;
-mod recent_look_ups;
+mod recent_lookups;
 mod repeated_opens;
 mod row_budget;
 mod row_map;
@@ -49,14 +50,27 @@ pub use deferred_names::DeferredNames;
 pub use directory_attributes::DirectoryAttributes;
 pub use error::FsError;
 pub use extended_attributes::NAMES as EXTENDED_ATTRIBUTES;
-pub use file_system::{CopyRange, Created, Drained, FileSystem, LostFile, OpenMode, Opened, OpenedDirectory};
+pub use file_system::{CopyRange, CreatedFile, Drained, FileSystem, LostFile, OpenedDirectory, OpenedFile};
 pub use inode::Inode;
-pub use kernel_cache::{Forgotten, NameCache};
+pub use kernel_cache::{Invalidation, NameCache};
 pub use kernel_pages::Pages;
 pub use listing::DirectoryEntry;
 pub(crate) use lock_table::{Lock, LockError, LockFamily, LockKind, LockOwner, LockRange};
+pub use open_mode::OpenMode;
 pub use options::{FileSystemOptions, KilledWriter};
 pub use progress::StoreActivity;
 #[cfg(test)]
 pub(crate) use progress::Transfer;
 pub(crate) use progress::Transfers;
+
+/// The former name of [`Invalidation`].
+#[deprecated(note = "renamed to `Invalidation`")]
+pub type Forgotten = Invalidation;
+
+/// The former name of [`CreatedFile`].
+#[deprecated(note = "renamed to `CreatedFile`")]
+pub type Created = CreatedFile;
+
+/// The former name of [`OpenedFile`].
+#[deprecated(note = "renamed to `OpenedFile`")]
+pub type Opened = OpenedFile;

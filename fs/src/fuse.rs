@@ -1,14 +1,40 @@
-//! The FUSE adapter: the only place that knows `fuser`. It turns requests of the kernel into operations of the file
-//! system, each with one answer, and mounts and unmounts.
+//! Mounts a Cairn cluster as a local directory through FUSE.
+//!
+//! [`Mount::new`] mounts the cluster's blobs as the files of one flat directory and serves them in the background on
+//! the current Tokio runtime. [`Mount::unmount`] commits the files that are still being written and reports any lost
+//! data. Mounting needs Linux, access to `/dev/fuse`, and either root or `fusermount3`. `SEMANTICS.md` specifies the
+//! behavior of each system call.
+//!
+//! ```no_run
+//! use std::path::Path;
+//!
+//! use cairn_fs::client::{Client, ClientOptions};
+//! use cairn_fs::fuse::{Mount, MountOptions};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect(ClientOptions::new(vec!["127.0.0.1:7001".to_owned()], "example mount")).await?;
+//! let mount = Mount::new(client.clone(), MountOptions::default(), Path::new("/mnt/cairn")).await?;
+//!
+//! // This runtime serves the mount, so its threads must not block on the mounted directory.
+//! tokio::task::spawn_blocking(|| std::fs::write("/mnt/cairn/hello.txt", "hello")).await??;
+//!
+//! for file in mount.unmount().await?.lost {
+//!     eprintln!("lost {}: {}", file.key, file.error);
+//! }
+//! client.close().await;
+//! # Ok(())
+//! # }
+//! ```
 
 mod adapter;
 mod deadline;
 mod error;
-mod file_users;
 mod fusermount;
-mod kernel_names;
-mod measures;
+mod handle_writers;
+mod kernel_notifier;
+mod metrics;
 mod mount_point;
+mod mount_source;
 mod mount_table;
 mod options;
 mod request_runner;
@@ -28,53 +54,62 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::filesystem::{BlobStore, DeferredNames, Drained, FileSystem, LostFile, NameStore};
+use crate::filesystem::{BlobStore, DeferredNames, Drained, FileSystem, LostFile};
 use adapter::Adapter;
 use deadline::Deadline;
-use kernel_names::KernelNames;
+use kernel_notifier::KernelNotifier;
 use mount_point::MountPoint;
 use request_runner::RequestRunner;
 
 pub use error::MountError;
 pub(crate) use mount_point::{clear_stale, is_disconnected};
+pub use mount_source::MountSource;
 pub(crate) use mount_table::mounted_at;
 pub use options::{MountOptions, ShownAttributes};
 
-/// Threads that read requests.
-const LOOP_THREADS: usize = 2;
-/// How long a new mount waits to be told of changes. What is listed before, the kernel keeps for a second only; a mount
-/// without it works all the same.
-const FOLLOW_WAIT: Duration = Duration::from_secs(1);
-/// How long [`Mount::unmount`] waits for programs that use the directory.
-const USERS_WAIT: Duration = Duration::from_secs(10);
+/// The number of threads that read FUSE requests.
+const REQUEST_THREADS: usize = 2;
+/// How long a new mount waits for its watch to connect. The mount also works without the watch, but the kernel then
+/// caches names for only one second.
+const WATCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long [`Mount::unmount`] waits for programs to close their files.
+const UNMOUNT_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// A mounted directory. Dropped without [`Mount::unmount`] it is unmounted, and files being written are lost.
-pub struct Mount<S: NameStore> {
-    files: Arc<FileSystem<DeferredNames<S>>>,
+/// A mounted directory. Dropping it without calling [`Mount::unmount`] also unmounts it, but loses uncommitted data.
+pub struct Mount<S: MountSource> {
+    files: Arc<FileSystem<DeferredNames<S::Store>>>,
     point: MountPoint,
     session: BackgroundSession,
     ended: watch::Receiver<bool>,
-    /// Has the kernel forget what changes elsewhere.
+    /// The task that watches the store and invalidates the kernel's caches.
     following: AbortOnDropHandle<()>,
 }
 
-/// A directory that was taken away. Files that programs have open there still work while this lives.
-pub struct Detached<S: NameStore> {
-    files: Arc<FileSystem<DeferredNames<S>>>,
+/// A mount that has been removed from the directory tree. Files that are already open keep working until this value is
+/// dropped.
+pub struct Detached<S: MountSource> {
+    files: Arc<FileSystem<DeferredNames<S::Store>>>,
     is_in_use: bool,
     ended: watch::Receiver<bool>,
     _session: BackgroundSession,
-    /// Programs that stay hear of changes made elsewhere.
+    /// The watch task, which keeps running for the files that are still open.
     _following: AbortOnDropHandle<()>,
 }
 
-impl<S: NameStore> Mount<S> {
-    /// Mounts `store` at `path`, over what a mount of ours left there when it died. When it returns, the directory
-    /// is ready.
+impl<S: MountSource> Mount<S> {
+    /// Mounts `store` at `path`, and returns when the directory is ready for use. A dead Cairn mount at `path` is
+    /// cleared first.
+    ///
+    /// `store` is usually a [`Client`](crate::client::Client), which mounts all keys, or a
+    /// [`ClientStore`](crate::filesystem::ClientStore), which mounts the keys under a prefix.
     pub async fn new(store: S, options: MountOptions, path: &Path) -> Result<Self, MountError> {
+        let store = store.into_store();
         let deadline = Deadline::new(options.deadline, store.activity());
         let files = Arc::new(FileSystem::new(DeferredNames::new(store), options.files.clone()));
-        files.recall_directory().await.map_err(|source| MountError::Store { path: path.to_path_buf(), source })?;
+        files
+            .load_directory_attributes()
+            .await
+            .map_err(|source| MountError::Store { path: path.to_path_buf(), source })?;
         let (ended_sender, ended) = watch::channel(false);
         let adapter = Adapter {
             files: files.clone(),
@@ -82,14 +117,14 @@ impl<S: NameStore> Mount<S> {
             ended: ended_sender,
             shows_extended_attributes: options.shows_extended_attributes,
             shown: options.shown,
-            users: Arc::default(),
+            writers_by_handle: Arc::default(),
             lock_waits: Arc::default(),
-            bypasses_pages: false,
+            supports_direct_mmap: false,
         };
         let place = path.to_path_buf();
         let mounting = tokio::task::spawn_blocking(move || {
             clear_stale(&place)?;
-            let (point, device) = MountPoint::put_at(&place, &options)?;
+            let (point, device) = MountPoint::mount_at(&place, &options)?;
             let session = start(adapter, device).map_err(|source| MountError::Mount { path: place, source })?;
             point.raise_read_ahead();
             Ok((point, session))
@@ -97,71 +132,73 @@ impl<S: NameStore> Mount<S> {
         let (point, session) = mounting
             .await
             .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
-        files.set_name_cache(Arc::new(KernelNames::start(session.notifier(), point.path())?));
-        let followed = files.clone();
-        let following = AbortOnDropHandle::new(tokio::spawn(async move { followed.follow().await }));
-        if tokio::time::timeout(FOLLOW_WAIT, files.followed()).await.is_err() {
-            tracing::warn!("no master tells of changes yet; until one does, names are believed for a second");
+        files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), point.path())?));
+        let watcher = files.clone();
+        let following = AbortOnDropHandle::new(tokio::spawn(async move { watcher.watch_changes().await }));
+        if tokio::time::timeout(WATCH_CONNECT_TIMEOUT, files.wait_for_watch()).await.is_err() {
+            tracing::warn!("watch not connected yet; caching names for 1 s until it connects");
         }
         Ok(Self { files, point, session, ended, following })
     }
 
-    /// Where it is mounted.
+    /// Returns the canonical path of the mount point.
     pub fn path(&self) -> &Path {
         self.point.path()
     }
 
-    /// Whether the path still shows it: somebody may have detached it while programs use it.
+    /// Returns true if this mount is still attached at its path. Another process may have detached it.
     pub fn is_there(&self) -> io::Result<bool> {
         self.point.is_there()
     }
 
-    /// Returns when the kernel has ended the mount, whoever asked for it.
+    /// Returns a future that completes when the kernel ends the mount, for example after an external `umount`.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + 'static {
-        end_of(self.ended.clone())
+        wait_for_end(self.ended.clone())
     }
 
-    /// Files whose last bytes could not be committed when they were released.
+    /// Returns the files whose last writes could not be committed when they were closed.
     pub fn lost_files(&self) -> Vec<LostFile> {
         self.files.lost_files()
     }
 
-    /// Unmounts, commits files that are still being written, and says what became of them.
+    /// Unmounts the directory, commits the files that are still being written, and reports the result.
     ///
-    /// A directory that is in use is detached: it disappears at once, and programs that have files open there lose
-    /// them when this process ends. They have ten seconds to close them.
+    /// A directory that is in use is detached, so it disappears immediately. Programs then have ten seconds to close
+    /// their files, which stop working when this process exits.
     pub async fn unmount(self) -> Result<Drained, MountError> {
         let detached = self.detach().await?;
-        if tokio::time::timeout(USERS_WAIT, detached.unused()).await.is_err() {
-            tracing::warn!("programs still have files of the detached directory open");
+        if tokio::time::timeout(UNMOUNT_GRACE_PERIOD, detached.unused()).await.is_err() {
+            tracing::warn!("timed out waiting for programs to close their files in the detached directory");
         }
         Ok(detached.drain().await)
     }
 
-    /// The file by which whoever writes to it has the kernel end the connection, and everybody's wait for an answer.
+    /// Opens the connection's `abort` file in `/sys/fs/fuse/connections`. Writing to it makes the kernel end the
+    /// connection and fail all pending requests.
     pub fn abort_switch(&self) -> io::Result<File> {
         self.point.abort_switch()
     }
 
-    /// Takes the directory away, at once even where programs use it.
+    /// Removes the mount from the directory tree immediately, even if programs are using it.
     pub async fn detach(self) -> Result<Detached<S>, MountError> {
         let Self { files, point, session, ended, following } = self;
-        let taking = tokio::task::spawn_blocking(move || point.take_away());
+        let taking = tokio::task::spawn_blocking(move || point.unmount());
         let is_in_use = taking.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
         Ok(Detached { files, is_in_use, ended, _session: session, _following: following })
     }
 }
 
-impl<S: NameStore> Detached<S> {
-    /// Files and directories that programs have open; none where the kernel let nobody stay.
+impl<S: MountSource> Detached<S> {
+    /// Returns the number of files and directories that programs still have open, or 0 if the mount was not busy when
+    /// it was detached.
     pub fn open_handles(&self) -> usize {
         if self.is_in_use { self.files.open_handles() } else { 0 }
     }
 
-    /// Returns when no program has a file open any more.
+    /// Waits until programs have closed all their files.
     pub async fn unused(&self) {
-        let ended = end_of(self.ended.clone());
-        // Where nobody was left, handles that the kernel did not give back are nobody's.
+        let ended = wait_for_end(self.ended.clone());
+        // If the mount was not busy, handles that the kernel never released belong to no program.
         if self.is_in_use {
             select! {
                 () = ended => {}
@@ -172,30 +209,31 @@ impl<S: NameStore> Detached<S> {
         }
     }
 
-    /// Lists the files, deletions and attribute changes that are lost so far. Waits up to ten seconds for deferred changes.
+    /// Lists the files, deletions and attribute changes that are lost so far. Waits up to ten seconds for deferred
+    /// changes.
     pub async fn losses(&self) -> Vec<LostFile> {
         self.files.losses().await
     }
 
-    /// Commits every file that is still being written, as it is, and says what became of them.
+    /// Commits every file that is still being written, in its current state, and reports the result.
     pub async fn drain(self) -> Drained {
         self.files.drain().await
     }
 }
 
-async fn end_of(mut ended: watch::Receiver<bool>) {
-    // An adapter that is gone has ended too.
+async fn wait_for_end(mut ended: watch::Receiver<bool>) {
+    // A dropped adapter also means that the mount has ended.
     if ended.wait_for(|ended| *ended).await.is_err() {
-        tracing::debug!("the mount's session is gone");
+        tracing::debug!("the FUSE session has ended");
     }
 }
 
-/// Starts the session: when it returns, kernel and adapter have agreed.
+/// Starts the FUSE session, and returns after the INIT handshake with the kernel.
 fn start<S: BlobStore>(adapter: Adapter<S>, device: OwnedFd) -> io::Result<BackgroundSession> {
     let mut config = Config::default();
-    config.n_threads = Some(LOOP_THREADS);
-    // A user who mounts by the helper may be unable to open the device, and then shares one descriptor.
+    config.n_threads = Some(REQUEST_THREADS);
+    // A user who mounts through `fusermount3` may be unable to open the device. The threads then share one descriptor.
     config.clone_fd = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse").is_ok();
-    // The kernel lets nobody in but whom it was told to, and those who were given a descriptor.
+    // The kernel already enforces `allow_other`. A second check here would refuse users who were passed a descriptor.
     Session::from_fd(adapter, device, SessionACL::All, config)?.spawn()
 }

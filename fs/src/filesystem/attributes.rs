@@ -4,40 +4,41 @@ use cairn_proto::records::{Attributes, ChangeTime, KeyEntry, StampedEntry};
 
 use super::{FsError, Inode};
 
-/// Set-user-id and set-group-id.
+/// The set-user-ID and set-group-ID bits of a mode.
 const PRIVILEGE_BITS: u32 = 0o6000;
-/// Bits of a mode that are permissions.
+/// The permission bits of a mode.
 pub(super) const PERMISSION_BITS: u32 = 0o7777;
 
-/// What `stat` shows of an inode.
+/// The attributes of an inode, as reported by `stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileAttributes {
-    /// The inode.
+    /// The kernel inode.
     pub inode: Inode,
-    /// The number that `stat` shows: that of the file, also where its inode is another.
+    /// The inode number that `stat` reports. It identifies the file, and differs from `inode` if the file has several
+    /// kernel inodes.
     pub shown_inode: Inode,
-    /// Length.
+    /// The file size in bytes.
     pub size_bytes: u64,
     /// Permissions, owner, group and modification time.
     pub attributes: Attributes,
-    /// When its bytes, attributes or name last changed.
+    /// The time of the last change to the file's data, attributes or name (`ctime`).
     pub changed: ChangeTime,
-    /// Whether a name leads to it.
+    /// Whether the file still has a directory entry.
     pub has_name: bool,
-    /// Whether another mount can see the same under this inode: it may then be cached.
+    /// Whether these attributes describe a committed version, which the kernel may cache.
     pub is_committed: bool,
-    /// Whether a change of it will be told: it may then be believed for long.
-    pub is_followed: bool,
+    /// Whether the watch will report changes to this file, which allows a long cache timeout.
+    pub is_watched: bool,
 }
 
 impl FileAttributes {
-    /// Of a committed file, with the time of its commit as the change time.
-    pub(super) fn of_entry(entry: &KeyEntry) -> Result<Self, FsError> {
-        Self::of_stamped(&(*entry).into())
+    /// Returns the attributes of a committed file, using its commit time as the change time.
+    pub(super) fn from_entry(entry: &KeyEntry) -> Result<Self, FsError> {
+        Self::from_stamped(&(*entry).into())
     }
 
-    /// Of a committed file.
-    pub(super) fn of_stamped(StampedEntry { entry, changed }: &StampedEntry) -> Result<Self, FsError> {
+    /// Returns the attributes of a committed file.
+    pub(super) fn from_stamped(StampedEntry { entry, changed }: &StampedEntry) -> Result<Self, FsError> {
         let inode = Inode::of_file(entry.file)?;
         Ok(Self {
             inode,
@@ -47,36 +48,36 @@ impl FileAttributes {
             changed: *changed,
             has_name: true,
             is_committed: true,
-            is_followed: false,
+            is_watched: false,
         })
     }
 }
 
-/// What `chmod`, `chown`, `utimens` and `truncate` ask for. The access time is not kept.
+/// The changes requested by `chmod`, `chown`, `utimens` or `truncate`. Access times are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AttributeChange {
-    /// Permissions.
+    /// The new permission bits.
     pub mode: Option<u32>,
-    /// Owner.
+    /// The new owner's user ID.
     pub uid: Option<u32>,
-    /// Group.
+    /// The new group ID.
     pub gid: Option<u32>,
-    /// Modification time.
+    /// The new modification time.
     pub mtime: Option<SystemTime>,
-    /// Length.
+    /// The new file size in bytes.
     pub size_bytes: Option<u64>,
     /// The handle that `ftruncate` was called on.
     pub handle: Option<u64>,
 }
 
 impl AttributeChange {
-    /// Whether anything but the length is to change.
+    /// Returns true if anything other than the file size changes.
     pub(super) const fn changes_attributes(&self) -> bool {
         self.mode.is_some() || self.uid.is_some() || self.gid.is_some() || self.mtime.is_some()
     }
 
-    /// `attributes` with the change.
-    pub(super) fn applied_to(&self, attributes: Attributes) -> Attributes {
+    /// Returns `attributes` with this change applied.
+    pub(super) fn apply_to(&self, attributes: Attributes) -> Attributes {
         let changes_owner = self.uid.is_some() || self.gid.is_some();
         let kept = if changes_owner { without_privileges(attributes) } else { attributes };
         let changed = Attributes {
@@ -89,13 +90,13 @@ impl AttributeChange {
     }
 }
 
-/// Of a new file.
+/// Returns the attributes for a new file.
 pub(super) fn new_attributes(mode: u32, uid: u32, gid: u32) -> Attributes {
-    touched(Attributes { mode: mode & PERMISSION_BITS, uid, gid, ..Attributes::default() })
+    with_current_mtime(Attributes { mode: mode & PERMISSION_BITS, uid, gid, ..Attributes::default() })
 }
 
-/// As a write leaves them.
-pub(super) fn touched(attributes: Attributes) -> Attributes {
+/// Returns `attributes` with the modification time set to now.
+pub(super) fn with_current_mtime(attributes: Attributes) -> Attributes {
     with_mtime(attributes, SystemTime::now())
 }
 
@@ -105,7 +106,7 @@ pub(super) fn next_change_time(previous: ChangeTime) -> ChangeTime {
     ChangeTime::at(u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)).after(previous)
 }
 
-/// Without the bits that lend the owner's rights, which a write by another user takes away.
+/// Returns `attributes` with the set-user-ID and set-group-ID bits cleared.
 pub(super) const fn without_privileges(attributes: Attributes) -> Attributes {
     Attributes { mode: attributes.mode & !PRIVILEGE_BITS, ..attributes }
 }
@@ -113,7 +114,7 @@ pub(super) const fn without_privileges(attributes: Attributes) -> Attributes {
 pub(super) fn with_mtime(attributes: Attributes, time: SystemTime) -> Attributes {
     let (seconds, nanoseconds) = match time.duration_since(UNIX_EPOCH) {
         Ok(since) => (i64::try_from(since.as_secs()).unwrap_or(i64::MAX), since.subsec_nanos()),
-        // Before 1970 the seconds count down and the nanoseconds up.
+        // Before 1970 the seconds are negative, but the nanoseconds are still positive.
         Err(before) => {
             let before = before.duration();
             let seconds = i64::try_from(before.as_secs()).unwrap_or(i64::MAX);

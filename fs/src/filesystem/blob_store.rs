@@ -1,4 +1,4 @@
-//! What the file system needs of the store below it.
+//! The traits through which the file system accesses its backing store.
 
 use std::future::{Future, ready};
 use std::sync::Arc;
@@ -18,29 +18,29 @@ use crate::client::{
 /// The rights that a commit needs if its key exists.
 pub(super) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
 
-/// Logical bytes of the cluster, after coding.
+/// The cluster's capacity in logical bytes, which exclude erasure coding overhead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Capacity {
-    /// What it can keep in its default layout.
+    /// The total capacity with the default layout.
     pub total_bytes: u64,
-    /// What it can still take.
+    /// The free space with the default layout.
     pub free_bytes: u64,
-    /// Keys in it.
+    /// The number of keys in the cluster.
     pub keys: u64,
 }
 
-/// Where the chunks of a blob are that nodes keep.
+/// A summary of the nodes that store a blob's chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Placement {
-    /// Names of the nodes, each once.
+    /// The node names, without duplicates.
     pub nodes: Vec<String>,
-    /// Its chunks.
+    /// The number of chunks stored on nodes.
     pub chunks: usize,
-    /// Those that cannot be read now.
+    /// The number of chunks that are currently unreadable.
     pub unreadable: usize,
 }
 
-/// The store of blobs under the file system: the client of a cluster, or a model of it in tests.
+/// The backing store of the file system: a cluster client, or an in-memory fake in tests.
 pub trait BlobStore: Send + Sync + 'static {
     /// A segment being written.
     type Segment: OpenSegment;
@@ -49,36 +49,37 @@ pub trait BlobStore: Send + Sync + 'static {
     /// A watch of all keys.
     type Watch: StoreWatch;
 
-    /// What `key` points at, if that is known without asking: it was said to this store, and a watch of it has told of no
-    /// change since and goes on.
+    /// Returns the cached entry of `key` without sending a request. An entry stays cached only while a watch is
+    /// connected and has reported no change to the key.
     fn known_entry(&self, key: &Key) -> Option<KeyEntry>;
-    /// What `key` points at now.
+    /// Fetches the current entry of `key`.
     fn entry(&self, key: &Key) -> impl Future<Output = Result<Option<KeyEntry>, ClientError>> + Send;
-    /// A snapshot of what `key` points at; its bytes stay readable while the answer lives.
+    /// Opens the blob that `key` points to. The blob stays readable until the returned value is dropped.
     fn open(&self, key: &Key) -> impl Future<Output = Result<Option<Self::Blob>, ClientError>> + Send;
-    /// Whether a key that exists cannot be written again.
+    /// Returns true if the cluster forbids overwriting existing keys.
     fn is_write_once(&self) -> impl Future<Output = Result<bool, ClientError>> + Send;
     /// Fails with [`ClientError::AccessDenied`] if one of `rights` on `key` is known to be missing.
     fn check_rights(&self, _key: &Key, _rights: &[Right]) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
     }
-    /// Up to `limit` keys after `start_after`, in order.
+    /// Lists up to `limit` keys after `start_after`, in key order.
     fn list(&self, start_after: Option<&Key>, limit: u32)
     -> impl Future<Output = Result<ListPage, ClientError>> + Send;
-    /// Opens a transaction: checks the precondition, places a segment, reserves room. `None`: the default layout.
+    /// Opens a transaction, which checks the precondition, places a segment and reserves space. A `layout` of `None`
+    /// selects the cluster's default.
     fn begin(
         &self,
         key: &Key,
         precondition: Precondition,
         layout: Option<Layout>,
     ) -> impl Future<Output = Result<Self::Segment, ClientError>> + Send;
-    /// Makes a blob visible, durably.
+    /// Commits a blob, which makes it durable and visible.
     fn commit(
         &self,
         commit: BlobCommit,
         file: FileChange,
     ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Gives up a sealed segment that is not going to be committed.
+    /// Discards a sealed segment that will not be committed.
     fn discard(&self, sealed: &Segment) -> impl Future<Output = ()> + Send;
     /// Deletes a key.
     fn delete(&self, key: &Key) -> impl Future<Output = Result<(), ClientError>> + Send;
@@ -91,8 +92,8 @@ pub trait BlobStore: Send + Sync + 'static {
         entry: &KeyEntry,
         attributes: Attributes,
     ) -> impl Future<Output = Result<KeyEntry, ClientError>> + Send;
-    /// Returns once every change of a name is durable that was answered. Fails with a change that was not made after all, and
-    /// that nobody was told of.
+    /// Waits until all acknowledged deletions and attribute changes are durable. Fails if one of them was lost and that
+    /// failure has not been reported yet.
     fn sync_names(&self) -> impl Future<Output = Result<(), ClientError>> + Send {
         ready(Ok(()))
     }
@@ -104,23 +105,23 @@ pub trait BlobStore: Send + Sync + 'static {
     fn lost_changes(&self, _wait: Duration) -> impl Future<Output = Vec<(Key, ClientError)>> + Send {
         ready(Vec::new())
     }
-    /// Room in the cluster.
+    /// Returns the cluster's total and free space.
     fn capacity(&self) -> impl Future<Output = Result<Capacity, ClientError>> + Send;
-    /// What was set of the directory.
+    /// Loads the stored attributes of the directory.
     fn directory(&self) -> impl Future<Output = Result<DirectoryAttributes, ClientError>> + Send;
-    /// Keeps what was set of the directory, durably.
+    /// Stores the attributes of the directory durably.
     fn set_directory(&self, attributes: DirectoryAttributes) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Tells of every change of a key. No answer of the store is older than what was told.
+    /// Starts a watch of all keys. No response from the store is older than the events that the watch has reported.
     fn watch(&self) -> Self::Watch;
-    /// Whether the command at `index` is known to be a change that was made through this store.
+    /// Returns true if the command at log index `index` is known to have been sent through this store.
     fn made_change(&self, index: u64) -> bool;
     /// Returns a view of the store's progress. Without one, a mount's deadline limits the total time of a request.
     fn activity(&self) -> Option<Arc<dyn StoreActivity>> {
         None
     }
 
-    /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the default
-    /// is the time of the last commit.
+    /// Returns [`BlobStore::known_entry`] with the file's change time. In this and the other stamped methods, the
+    /// default is the time of the last commit.
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
         self.known_entry(key).map(Into::into)
     }
@@ -136,7 +137,7 @@ pub trait BlobStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<StampedPage, ClientError>> + Send {
         async move { Ok(self.list(start_after, limit).await?.into()) }
     }
-    /// As [`BlobStore::set_attributes`], and returns the file's new change time too.
+    /// Works like [`BlobStore::set_attributes`], and also returns the file's new change time.
     fn set_attributes_stamped(
         &self,
         key: &Key,
@@ -147,20 +148,20 @@ pub trait BlobStore: Send + Sync + 'static {
     }
 }
 
-/// A store that makes several changes of names by one command.
+/// A store that can apply a batch of deletions, renames and attribute changes in one command.
 pub trait NameStore: BlobStore {
-    /// Whether it does so with these keys, and everything may be done with them.
+    /// Returns true if the store can batch changes to `keys` and has all rights on those keys.
     fn owns(&self, keys: &[&Key]) -> impl Future<Output = bool> + Send;
-    /// An open blob, as it is once its key has these attributes.
+    /// Returns `blob` with its attributes replaced by `attributes`.
     fn with_attributes(blob: Self::Blob, attributes: Attributes) -> Self::Blob;
-    /// As [`NameStore::with_attributes`], with the attributes and the change time of `stamped`.
+    /// Returns `blob` with the attributes and the change time of `stamped`.
     fn with_stamped_entry(blob: Self::Blob, stamped: StampedEntry) -> Self::Blob {
         Self::with_attributes(blob, stamped.entry.attributes)
     }
-    /// Makes changes of names, one after the other; those that fail do not keep the others from being made.
+    /// Applies `changes` in order and returns the result of each. A failed change does not prevent later ones.
     fn change_names(&self, changes: &[NameChange]) -> impl Future<Output = Vec<Result<(), ClientError>>> + Send;
-    /// As [`NameStore::change_names`], for changes that must not apply twice. When this returns, the request can no longer
-    /// take effect. [`ClientError::OutcomeUnknown`] means that it may have done so before.
+    /// Works like [`NameStore::change_names`], for changes that must not apply twice. When this returns, the request
+    /// can no longer take effect. [`ClientError::OutcomeUnknown`] means that it may already have been applied.
     fn change_names_once(
         &self,
         changes: &[StampedChange],
@@ -168,7 +169,8 @@ pub trait NameStore: BlobStore {
         let changes: Vec<NameChange> = changes.iter().map(|stamped| stamped.change.clone()).collect();
         async move { self.change_names(&changes).await }
     }
-    /// As [`BlobStore::commit`], and changes names before. Answers what became of each change. If the commit fails, none is made.
+    /// Applies `changes` and then commits a blob. Returns the new entry and the result of each change. If the commit
+    /// fails, no change is applied.
     fn commit_after(
         &self,
         changes: &[NameChange],
@@ -179,53 +181,54 @@ pub trait NameStore: BlobStore {
 
 /// A watch of all keys.
 pub trait StoreWatch: Send + 'static {
-    /// The next event, as long as it takes.
+    /// Waits for the next event, without a timeout.
     fn next(&mut self) -> impl Future<Output = Result<WatchEvent, ClientError>> + Send;
 }
 
-/// One segment being written. Rows count from 0, may be sent in any order and again before the seal; at the
-/// seal rows 0 to some n must have been sent, all but the last of them full.
+/// A segment that is being written. Rows are numbered from 0, and may be sent in any order and resent until the seal.
+/// At the seal, the rows must have no gaps and all but the last must be full.
 pub trait OpenSegment: Send + 'static {
-    /// How it is cut and coded.
+    /// Returns the segment's layout.
     fn layout(&self) -> Layout;
-    /// Its id.
+    /// Returns the segment's ID.
     fn id(&self) -> SegmentId;
-    /// A number for the file that is written, should it be a new one; 0 if the store gives none.
+    /// Returns the file number to use if the commit creates a new file, or 0 if the store assigns none.
     fn new_file(&self) -> u64;
-    /// Sends a row.
+    /// Writes one row of the segment.
     fn write_row(&mut self, row: u64, data: Bytes) -> impl Future<Output = Result<(), ClientError>> + Send;
-    /// Reads back the first `length` bytes of a row sent before.
+    /// Reads back the first `length` bytes of a row that was written earlier.
     fn read_row(&mut self, row: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
-    /// Makes every row durable, for a commit that is to follow.
+    /// Makes all rows durable in preparation for `commit`.
     fn seal(self, commit: &BlobCommit) -> impl Future<Output = Result<Segment, ClientError>> + Send;
-    /// As [`OpenSegment::seal`], but the rows stay readable until this is dropped, even if the commit is refused because the
-    /// key has changed. Returns `None` if the store cannot do that; the segment is then still unsealed.
+    /// Works like [`OpenSegment::seal`], but the rows stay readable until the segment is dropped, even if the commit is
+    /// refused because the key has changed. Returns `None`, and leaves the segment unsealed, if the store does not
+    /// support this.
     fn seal_readable(
         &mut self,
         _commit: &BlobCommit,
     ) -> impl Future<Output = Result<Option<Segment>, ClientError>> + Send {
         ready(Ok(None))
     }
-    /// Gives the segment up.
+    /// Aborts the segment and discards its rows.
     fn abort(self) -> impl Future<Output = ()> + Send;
 }
 
 /// A committed blob open for reading.
 pub trait OpenBlob: Send + Sync + 'static {
-    /// What the key pointed at when the blob was opened.
+    /// Returns the key's entry at the time the blob was opened.
     fn entry(&self) -> KeyEntry;
     /// Returns [`OpenBlob::entry`] with the file's change time.
     fn stamped_entry(&self) -> StampedEntry {
         self.entry().into()
     }
-    /// Where its bytes are.
+    /// Returns the extents that make up the blob.
     fn extents(&self) -> Vec<Extent>;
-    /// Layout of its extents; `None` for an empty blob.
+    /// Returns the layout of the blob's extents, or `None` for an empty blob.
     fn layout(&self) -> Option<Layout>;
-    /// Where its chunks are.
+    /// Returns a summary of the nodes that store the blob's chunks.
     fn placement(&self) -> Placement;
-    /// Sum of its rows' digests.
+    /// Returns the blob's digest, which is the sum of its row digests.
     fn digest(&self) -> Digest;
-    /// The bytes of `[offset, offset + length)`, cut off at its end.
+    /// Reads `length` bytes at `offset`, or fewer at the end of the blob.
     fn read(&self, offset: u64, length: usize) -> impl Future<Output = Result<Bytes, ClientError>> + Send;
 }

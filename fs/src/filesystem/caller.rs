@@ -1,5 +1,5 @@
-//! Whether anybody still waits for an operation. One that takes too long is answered without it and goes on to its end, but
-//! what its caller was told had failed must not happen later.
+//! Cancellation of operations whose caller has timed out. Such an operation keeps running, but it must not make a
+//! visible change after the caller has received the error.
 
 use tokio_util::sync::CancellationToken;
 
@@ -7,26 +7,27 @@ use super::FsError;
 use crate::client::ClientError;
 
 tokio::task_local! {
-    /// Cancelled when the caller of the operation that runs was answered without it.
-    static ANSWERED: CancellationToken;
+    /// Cancelled when the caller of the current operation has been sent a timeout error.
+    static CALLER_TIMED_OUT: CancellationToken;
 }
 
-/// Runs an operation for a caller who gets another answer once `answered` is cancelled.
-pub async fn run_for_caller<T>(answered: CancellationToken, operation: impl Future<Output = T>) -> T {
-    ANSWERED.scope(answered, operation).await
+/// Runs `operation` on behalf of a caller. Cancelling `timed_out` signals that the caller has been sent an error and is
+/// no longer waiting.
+pub async fn run_for_caller<T>(timed_out: CancellationToken, operation: impl Future<Output = T>) -> T {
+    CALLER_TIMED_OUT.scope(timed_out, operation).await
 }
 
-/// To be asked before a step that others see and that cannot be undone. If nothing waits from there to the end of the
-/// operation, its caller gets to know of it.
+/// Fails with [`FsError::Abandoned`] if the caller has timed out. Call this before any visible, irreversible step. If
+/// the operation does not wait again afterwards, the caller is guaranteed to receive its result.
 pub(super) fn check_caller() -> Result<(), FsError> {
-    let is_answered = ANSWERED.try_with(CancellationToken::is_cancelled).unwrap_or(false);
-    if is_answered { Err(FsError::Abandoned) } else { Ok(()) }
+    let has_timed_out = CALLER_TIMED_OUT.try_with(CancellationToken::is_cancelled).unwrap_or(false);
+    if has_timed_out { Err(FsError::Abandoned) } else { Ok(()) }
 }
 
-/// Asks the store for something only as long as the caller waits for it.
+/// Runs a store request, and cancels it with [`FsError::Abandoned`] if the caller times out.
 pub(super) async fn while_caller_waits<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, FsError> {
-    let Ok(answered) = ANSWERED.try_with(CancellationToken::clone) else { return Ok(request.await?) };
-    answered.run_until_cancelled(request).await.map_or(Err(FsError::Abandoned), |answer| Ok(answer?))
+    let Ok(timed_out) = CALLER_TIMED_OUT.try_with(CancellationToken::clone) else { return Ok(request.await?) };
+    timed_out.run_until_cancelled(request).await.map_or(Err(FsError::Abandoned), |answer| Ok(answer?))
 }
 
 #[cfg(test)]
@@ -39,12 +40,12 @@ mod tests {
 
     #[tokio::test]
     async fn abandoned_operation_is_neither_started_nor_continued() {
-        assert_eq!(check_caller(), Ok(()), "nobody has to wait");
-        let answered = CancellationToken::new();
-        let operation = run_for_caller(answered.clone(), async {
+        assert_eq!(check_caller(), Ok(()), "an operation without a caller is never abandoned");
+        let timed_out = CancellationToken::new();
+        let operation = run_for_caller(timed_out.clone(), async {
             assert_eq!(check_caller(), Ok(()));
             assert_eq!(while_caller_waits(async { Ok(7) }).await, Ok(7));
-            answered.cancel();
+            timed_out.cancel();
             assert_eq!(check_caller(), Err(FsError::Abandoned));
             while_caller_waits(pending::<Result<(), _>>()).await
         });

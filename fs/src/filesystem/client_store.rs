@@ -1,4 +1,4 @@
-//! The client library as the store under the file system.
+//! The [`BlobStore`] implementation that is backed by a cluster client.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::client::{
     SegmentWriter, StampedChange, StampedPage, WatchEvent,
 };
 
-/// Where the key-value service has what was set of the directory.
+/// The key under which the key-value service stores the directory's attributes.
 const DIRECTORY_KEY: &str = "cairn/directory";
 
-/// The keys of a cluster that begin with a prefix, under the names that follow it. The prefix may be empty.
+/// A store that exposes the cluster's keys under a prefix, with the prefix removed. The prefix may be empty.
 #[derive(Debug, Clone)]
 pub struct ClientStore {
     client: Client,
     prefix: Arc<str>,
 }
 
-/// A committed blob and the reader of one handle.
+/// An open blob, with a separate reader for each file handle.
 pub struct ClientBlob {
     stamped: StampedEntry,
     found: Arc<FoundBlob>,
@@ -41,33 +41,33 @@ pub struct ClientSegment {
     store: ClientStore,
 }
 
-/// A watch of the keys of a store.
+/// A watch of the keys under a store's prefix.
 pub struct ClientWatch {
     watch: KeyWatch,
     store: ClientStore,
 }
 
 impl ClientStore {
-    /// The keys of the client's cluster that begin with `prefix`.
+    /// Creates a store for the keys that begin with `prefix`.
     pub fn new(client: Client, prefix: &str) -> Self {
         client.keep_open_files();
         Self { client, prefix: prefix.into() }
     }
 
-    /// The key that a name stands for.
-    fn full(&self, name: &Key) -> Result<Key, ClientError> {
+    /// Returns the cluster key for `name` by prepending the prefix.
+    fn prefixed(&self, name: &Key) -> Result<Key, ClientError> {
         if self.prefix.is_empty() { Ok(name.clone()) } else { Ok(format!("{}{name}", self.prefix).try_into()?) }
     }
 
-    /// The name of a key; none for one that is just the prefix.
-    fn name(&self, key: &Key) -> Option<Key> {
+    /// Strips the prefix from `key`. Returns `None` if no name remains.
+    fn strip_prefix(&self, key: &Key) -> Option<Key> {
         if self.prefix.is_empty() {
             return Some(key.clone());
         }
         key.as_str().strip_prefix(&*self.prefix).and_then(|name| name.try_into().ok())
     }
 
-    /// Matches the keys of this store.
+    /// Returns a glob pattern that matches the keys under the prefix.
     fn pattern(&self) -> String {
         let is_special = |character: &char| ['*', '?', '[', ']', '{', '}', '\\'].contains(character);
         let mut pattern = String::new();
@@ -80,16 +80,17 @@ impl ClientStore {
 
     fn directory_key(&self) -> Key {
         let key = format!("{}{DIRECTORY_KEY}", self.prefix);
-        // With the longest prefixes there is no room for it.
-        Key::try_from(key).unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("a mount checks its prefix"))
+        // With a very long prefix the key would exceed the length limit, so the prefix itself is used.
+        Key::try_from(key)
+            .unwrap_or_else(|_| Key::try_from(&*self.prefix).expect("the prefix is validated before mounting"))
     }
 
-    fn full_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
-        changes.iter().map(|change| change.with_keys(|name| self.full(name))).collect()
+    fn prefixed_changes(&self, changes: &[NameChange]) -> Result<Vec<NameChange>, ClientError> {
+        changes.iter().map(|change| change.with_keys(|name| self.prefixed(name))).collect()
     }
 
-    fn full_commit(&self, commit: &BlobCommit) -> Result<BlobCommit, ClientError> {
-        Ok(BlobCommit { key: self.full(&commit.key)?, ..commit.clone() })
+    fn prefixed_commit(&self, commit: &BlobCommit) -> Result<BlobCommit, ClientError> {
+        Ok(BlobCommit { key: self.prefixed(&commit.key)?, ..commit.clone() })
     }
 }
 
@@ -99,15 +100,15 @@ impl BlobStore for ClientStore {
     type Watch = ClientWatch;
 
     fn known_entry(&self, key: &Key) -> Option<KeyEntry> {
-        self.client.known_entry(&self.full(key).ok()?)
+        self.client.known_entry(&self.prefixed(key).ok()?)
     }
 
     async fn entry(&self, key: &Key) -> Result<Option<KeyEntry>, ClientError> {
-        self.client.entry(&self.full(key)?).await
+        self.client.entry(&self.prefixed(key)?).await
     }
 
     async fn open(&self, key: &Key) -> Result<Option<ClientBlob>, ClientError> {
-        let Some(found) = self.client.look_up(&self.full(key)?).await? else { return Ok(None) };
+        let Some(found) = self.client.look_up(&self.prefixed(key)?).await? else { return Ok(None) };
         let found = Arc::new(found);
         Ok(Some(ClientBlob { stamped: found.stamped_entry(), reader: self.client.reader(found.clone()), found }))
     }
@@ -117,7 +118,7 @@ impl BlobStore for ClientStore {
     }
 
     async fn check_rights(&self, key: &Key, rights: &[Right]) -> Result<(), ClientError> {
-        self.client.check_rights(&self.full(key)?, rights).await
+        self.client.check_rights(&self.prefixed(key)?, rights).await
     }
 
     async fn list(&self, start_after: Option<&Key>, limit: u32) -> Result<ListPage, ClientError> {
@@ -125,13 +126,16 @@ impl BlobStore for ClientStore {
     }
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        let start_after = start_after.map(|name| self.full(name)).transpose()?;
+        let start_after = start_after.map(|name| self.prefixed(name)).transpose()?;
         let page = self.client.list_stamped(&self.pattern(), start_after.as_ref(), limit).await?;
         if self.prefix.is_empty() {
             return Ok(page);
         }
-        let keys = page.keys.into_iter().filter_map(|(key, entry)| Some((self.name(&key)?, entry)));
-        Ok(StampedPage { keys: keys.collect(), continue_after: page.continue_after.and_then(|key| self.name(&key)) })
+        let keys = page.keys.into_iter().filter_map(|(key, entry)| Some((self.strip_prefix(&key)?, entry)));
+        Ok(StampedPage {
+            keys: keys.collect(),
+            continue_after: page.continue_after.and_then(|key| self.strip_prefix(&key)),
+        })
     }
 
     async fn begin(
@@ -143,12 +147,12 @@ impl BlobStore for ClientStore {
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        let writer = self.client.begin(&self.full(key)?, precondition, layout).await?;
+        let writer = self.client.begin(&self.prefixed(key)?, precondition, layout).await?;
         Ok(ClientSegment { writer, store: self.clone() })
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        self.client.commit_file(self.full_commit(&commit)?, file).await
+        self.client.commit_file(self.prefixed_commit(&commit)?, file).await
     }
 
     async fn discard(&self, sealed: &Segment) {
@@ -156,11 +160,11 @@ impl BlobStore for ClientStore {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
-        self.client.delete(&self.full(key)?, Precondition::None).await
+        self.client.delete(&self.prefixed(key)?, Precondition::None).await
     }
 
     async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        self.client.rename(&self.full(from)?, &self.full(to)?, no_replace).await
+        self.client.rename(&self.prefixed(from)?, &self.prefixed(to)?, no_replace).await
     }
 
     async fn set_attributes(
@@ -169,7 +173,7 @@ impl BlobStore for ClientStore {
         entry: &KeyEntry,
         attributes: Attributes,
     ) -> Result<KeyEntry, ClientError> {
-        self.client.set_attributes(&self.full(key)?, entry.blob, attributes).await
+        self.client.set_attributes(&self.prefixed(key)?, entry.blob, attributes).await
     }
 
     async fn capacity(&self) -> Result<Capacity, ClientError> {
@@ -181,13 +185,13 @@ impl BlobStore for ClientStore {
         let key = self.directory_key();
         let Some(kept) = self.client.get_value(&key).await? else { return Ok(DirectoryAttributes::default()) };
         Ok(serde_json::from_slice(&kept).unwrap_or_else(|error| {
-            tracing::warn!(%key, %error, "what the directory is like cannot be read; it is as this mount says");
+            tracing::warn!(%key, %error, "cannot parse the stored directory attributes; using the mount's defaults");
             DirectoryAttributes::default()
         }))
     }
 
     async fn set_directory(&self, attributes: DirectoryAttributes) -> Result<(), ClientError> {
-        let text = serde_json::to_vec(&attributes).expect("numbers are always JSON");
+        let text = serde_json::to_vec(&attributes).expect("integers always serialize to JSON");
         self.client.put_value(&self.directory_key(), text.into()).await
     }
 
@@ -204,11 +208,11 @@ impl BlobStore for ClientStore {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        self.client.known_stamped_entry(&self.full(key).ok()?)
+        self.client.known_stamped_entry(&self.prefixed(key).ok()?)
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        self.client.stamped_entry(&self.full(key)?).await
+        self.client.stamped_entry(&self.prefixed(key)?).await
     }
 
     async fn set_attributes_stamped(
@@ -217,7 +221,7 @@ impl BlobStore for ClientStore {
         current: &StampedEntry,
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
-        self.client.set_attributes_stamped(&self.full(key)?, current.entry.blob, attributes).await
+        self.client.set_attributes_stamped(&self.prefixed(key)?, current.entry.blob, attributes).await
     }
 }
 
@@ -248,19 +252,19 @@ impl NameStore for ClientStore {
         commit: BlobCommit,
         file: FileChange,
     ) -> Result<(KeyEntry, Vec<Result<(), ClientError>>), ClientError> {
-        let changes = self.full_changes(changes)?;
-        self.client.commit_after(&changes, self.full_commit(&commit)?, file).await
+        let changes = self.prefixed_changes(changes)?;
+        self.client.commit_after(&changes, self.prefixed_commit(&commit)?, file).await
     }
 
     async fn owns(&self, keys: &[&Key]) -> bool {
-        match keys.iter().map(|key| self.full(key)).collect::<Result<Vec<_>, _>>() {
+        match keys.iter().map(|key| self.prefixed(key)).collect::<Result<Vec<_>, _>>() {
             Ok(keys) => self.client.owns(&keys.iter().collect::<Vec<_>>()).await,
             Err(_) => false,
         }
     }
 
     async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
-        match self.full_changes(changes) {
+        match self.prefixed_changes(changes) {
             Ok(changes) => self.client.change_names(&changes).await,
             Err(error) => vec![Err(error); changes.len()],
         }
@@ -268,7 +272,10 @@ impl NameStore for ClientStore {
 
     async fn change_names_once(&self, changes: &[StampedChange]) -> Vec<Result<(), ClientError>> {
         let full = |stamped: &StampedChange| {
-            Ok(StampedChange { change: stamped.change.with_keys(|name| self.full(name))?, changed: stamped.changed })
+            Ok(StampedChange {
+                change: stamped.change.with_keys(|name| self.prefixed(name))?,
+                changed: stamped.changed,
+            })
         };
         match changes.iter().map(full).collect::<Result<Vec<_>, ClientError>>() {
             Ok(changes) => self.client.change_names_once(&changes).await,
@@ -281,7 +288,7 @@ impl StoreWatch for ClientWatch {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = self.watch.next().await?;
         let WatchEvent::Changes { changes, applied_index } = event else { return Ok(event) };
-        let named = |change: KeyChange| Some(KeyChange { key: self.store.name(&change.key)?, ..change });
+        let named = |change: KeyChange| Some(KeyChange { key: self.store.strip_prefix(&change.key)?, ..change });
         Ok(WatchEvent::Changes { changes: changes.into_iter().filter_map(named).collect(), applied_index })
     }
 }
@@ -310,13 +317,13 @@ impl OpenSegment for ClientSegment {
     }
 
     async fn seal(self, commit: &BlobCommit) -> Result<Segment, ClientError> {
-        let commit = self.store.full_commit(commit)?;
+        let commit = self.store.prefixed_commit(commit)?;
         let _transfer = Transfer::begin();
         self.writer.seal_for(&commit).await
     }
 
     async fn seal_readable(&mut self, commit: &BlobCommit) -> Result<Option<Segment>, ClientError> {
-        let commit = self.store.full_commit(commit)?;
+        let commit = self.store.prefixed_commit(commit)?;
         let _transfer = Transfer::begin();
         self.writer.seal_readable(&commit).await.map(Some)
     }

@@ -1,4 +1,5 @@
-//! The bytes of a file being written: which rows are sent, which one is in memory, and what a commit makes of them.
+//! The data of a file that is being written: the location of each row, the buffered row, and the extents for the next
+//! commit.
 
 mod length;
 mod open_segment;
@@ -19,29 +20,29 @@ use super::row_budget::RowBudget;
 use super::row_map::RowMap;
 use crate::client::{BlobCommit, ClientError, Precondition};
 
-/// Largest hole that is filled with zeros although nobody reserved it.
+/// The largest hole that is zero-filled without a reservation by `fallocate`.
 const HOLE_LIMIT_BYTES: u64 = 1 << 30;
 
-/// What the next commit is to change.
+/// The key and the precondition of the next commit.
 #[derive(Debug, Clone)]
 pub(super) struct CommitTarget {
     pub(super) key: Key,
     pub(super) precondition: Precondition,
-    /// Every change since the last commit is an `O_APPEND` write, so they can be reapplied on another version.
+    /// Whether all changes since the last commit are `O_APPEND` writes, which can be reapplied on another version.
     pub(super) only_appends: bool,
 }
 
 impl CommitTarget {
-    /// What a further transaction is opened with. The first one of a file that must be new may hold the name still, also after
-    /// it was given up; whether the name is free shows at the commit.
-    const fn further(&self) -> Precondition {
+    /// Returns the precondition for opening another transaction. The first transaction of an exclusive create may still
+    /// reserve the name, even after it was aborted, so absence is only checked at the commit.
+    const fn reopen_precondition(&self) -> Precondition {
         match self.precondition {
             Precondition::Absent => Precondition::None,
             known => known,
         }
     }
 
-    /// Opens a further transaction. `accepts_any_version`: a key that has changed is no reason to fail.
+    /// Opens another transaction. If `accepts_any_version` is set, it succeeds even if the key has changed.
     pub(super) async fn begin<S: BlobStore>(
         &self,
         store: &S,
@@ -49,7 +50,7 @@ impl CommitTarget {
         accepts_any_version: bool,
     ) -> Result<S::Segment, ClientError> {
         // The precondition comes first: without it, a write-once cluster refuses a file's own later commits.
-        match store.begin(&self.key, self.further(), layout).await {
+        match store.begin(&self.key, self.reopen_precondition(), layout).await {
             Err(ClientError::KeyChanged { .. }) if accepts_any_version => {
                 store.begin(&self.key, Precondition::None, layout).await
             }
@@ -58,44 +59,46 @@ impl CommitTarget {
     }
 }
 
-/// What a commit says about the bytes.
+/// The extents, size and digest to commit.
 #[derive(Debug)]
-pub(super) struct Frozen {
+pub(super) struct FrozenContents {
     pub(super) extents: Vec<Extent>,
     pub(super) size_bytes: u64,
     pub(super) digest: Digest,
 }
 
-/// The bytes of a file being written. After an error it must not be used any further.
+/// The data of a file that is being written. It must not be used after an error.
 ///
-/// Invariants between calls: the first `filled_bytes` of the file are in rows 0 to n, the rest is zeros that nobody has
-/// made yet; these rows are placed without a gap, and only the last may be without a place, being `current`; every row
-/// but the last is full; `digest` is the sum over all rows except `current`; of the open segment's rows only `partial` is
-/// not full, and at the seal it is the last.
+/// Invariants between calls:
+/// - The first `filled_bytes` are stored in rows. The rest of the file is implicit zeros.
+/// - Rows have locations without gaps. Only the last row may lack a location, and then it is `current`.
+/// - Every row except the last is full.
+/// - `digest` is the sum over all rows except `current`.
+/// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
 pub(super) struct Contents<S: BlobStore> {
     store: Arc<S>,
     budget: Arc<RowBudget>,
     layout: Layout,
     size_bytes: u64,
     filled_bytes: u64,
-    /// So long the file was asked to be by somebody who reserved room for it.
+    /// The file size reserved by `fallocate`.
     reserved_bytes: u64,
     rows: RowMap,
     current: Option<CurrentRow>,
     digest: Digest,
     segment: Option<S::Segment>,
-    /// When the segment was begun, if that was before there was a row for it.
+    /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
     next_open_row: u64,
     partial: Option<u64>,
-    /// Reads the rows that are sealed: the blob of the last commit, or that they are shared with.
+    /// The blob from which sealed rows are read: the last commit, or the source of a copy.
     source: Option<Arc<S::Blob>>,
     /// The blob of the last commit.
     committed: Option<BlobId>,
 }
 
 impl<S: BlobStore> Contents<S> {
-    /// An empty file, with a segment that was opened for it.
+    /// Creates an empty file that writes to `segment`.
     pub(super) fn empty(store: Arc<S>, budget: Arc<RowBudget>, segment: S::Segment) -> Self {
         let layout = segment.layout();
         Self { segment: Some(segment), ..Self::without_segment(store, budget, layout) }
@@ -121,12 +124,12 @@ impl<S: BlobStore> Contents<S> {
         }
     }
 
-    /// The bytes of a committed blob. They can be read; [`Contents::adopt`] lets them be changed.
-    pub(super) fn of_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
+    /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
+    pub(super) fn from_blob(store: Arc<S>, budget: Arc<RowBudget>, blob: Arc<S::Blob>) -> Self {
         Self {
             size_bytes: blob.entry().size_bytes,
             filled_bytes: blob.entry().size_bytes,
-            rows: RowMap::of_extents(&blob.extents()),
+            rows: RowMap::from_extents(&blob.extents()),
             digest: blob.digest(),
             committed: Some(blob.entry().blob),
             ..Self::without_segment(store, budget, blob.layout().unwrap_or_default())
@@ -134,9 +137,9 @@ impl<S: BlobStore> Contents<S> {
         .with_source(blob)
     }
 
-    /// Returns the contents of `blob`, with the store and the memory budget of these.
+    /// Creates the contents of `blob` with the same store and memory budget as `self`.
     pub(super) fn with_blob(&self, blob: Arc<S::Blob>) -> Self {
-        let mut contents = Self::of_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
+        let mut contents = Self::from_blob(Arc::clone(&self.store), Arc::clone(&self.budget), blob);
         // An empty blob has no layout.
         contents.layout = contents.fixed_layout().unwrap_or(self.layout);
         contents
@@ -150,16 +153,16 @@ impl<S: BlobStore> Contents<S> {
         self.size_bytes
     }
 
-    /// Whether memory is held that could be given back.
+    /// Returns true if a row is buffered in memory.
     pub(super) const fn holds_memory(&self) -> bool {
         self.current.is_some()
     }
 
-    /// Writes `data` at `offset`, with zeros in front where there was nothing.
+    /// Writes `data` at `offset`, and fills any gap before it with zeros.
     pub(super) async fn write(&mut self, target: &CommitTarget, offset: u64, mut data: Bytes) -> Result<(), FsError> {
         let end = offset.saturating_add(data.len() as u64);
         self.check_size(end)?;
-        // What is missing in the row of `offset` itself becomes zeros when that row is written.
+        // A gap within the row that contains `offset` is zero-filled when that row is written.
         self.fill(target, offset - offset % self.row_size() as u64).await?;
         let mut at = offset;
         while !data.is_empty() {
@@ -178,7 +181,7 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Bytes `[offset, offset + length)`, cut off at the end of the file.
+    /// Reads `length` bytes at `offset`, or fewer at the end of the file.
     pub(super) async fn read(&mut self, target: &CommitTarget, offset: u64, length: usize) -> Result<Bytes, FsError> {
         let end = offset.saturating_add(length as u64).min(self.size_bytes);
         let mut pieces = Vec::new();
@@ -187,17 +190,18 @@ impl<S: BlobStore> Contents<S> {
             let (row, within) = self.split(at);
             let piece = if at < self.filled_bytes {
                 let wanted = self.layout.row_length(end.min(self.filled_bytes), row) - within;
-                self.row_piece(target, row, within, wanted).await?
+                self.read_row_range(target, row, within, wanted).await?
             } else {
-                Bytes::from(vec![0; usize::try_from(end - at).expect("at most the length that was asked for")])
+                Bytes::from(vec![0; usize::try_from(end - at).expect("the remainder is at most the requested length")])
             };
             at += piece.len() as u64;
             pieces.push(piece);
         }
-        Ok(joined(pieces))
+        Ok(concatenate(pieces))
     }
 
-    /// Appends the bytes that `other` has at and after `from`, a row at a time. They must be in its open segment or in memory.
+    /// Appends the bytes of `other` from offset `from` on, one row at a time. These bytes must be in the open segment
+    /// or the buffered row of `other`.
     pub(super) async fn append_from(
         &mut self,
         target: &CommitTarget,
@@ -215,13 +219,13 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Sends the row in memory away and gives its memory back.
+    /// Writes the buffered row to the open segment if it is dirty, and releases its memory.
     pub(super) async fn evict_row(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         let Some(mut current) = self.current.take() else { return Ok(()) };
         self.digest.add(&row_digest(current.row(), current.bytes()));
         if current.is_dirty() {
             let bytes = current.send();
-            // Counted as memory of the client from here on, which has a limit of its own.
+            // From here on the bytes count against the client's own memory limit.
             let row = current.row();
             drop(current);
             self.send(target, row, bytes).await?;
@@ -229,18 +233,19 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Forgets the row in memory of a file that has nothing uncommitted.
+    /// Drops the buffered row. The file must have no uncommitted changes.
     pub(super) fn release_buffers(&mut self) {
         if let Some(current) = self.current.take() {
-            debug_assert!(!current.is_dirty(), "only committed files come to rest");
+            debug_assert!(!current.is_dirty(), "buffers are released only after a commit");
             self.digest.add(&row_digest(current.row(), current.bytes()));
         }
     }
 
-    /// Sends all bytes that are not sent yet; [`Contents::seal`] makes them durable. Takes no memory of the budget.
-    pub(super) async fn freeze(&mut self, target: &CommitTarget) -> Result<Frozen, FsError> {
+    /// Writes all remaining data to the open segment and returns the description for the commit. [`Contents::seal`]
+    /// then makes the data durable. Needs no memory from the row budget.
+    pub(super) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
         self.check_hole(self.size_bytes)?;
-        self.fill_up(target).await?;
+        self.zero_fill_to_size(target).await?;
         if let Some(current) = self.current.as_mut().filter(|current| current.is_dirty()) {
             let (row, bytes) = (current.row(), current.send());
             self.send(target, row, bytes).await?;
@@ -249,7 +254,7 @@ impl<S: BlobStore> Contents<S> {
             self.rewrite(target).await?;
         }
         if self.rows.uses_open_segment() {
-            self.fill_partial().await?;
+            self.pad_partial_row().await?;
         } else {
             self.abort_segment().await;
         }
@@ -259,16 +264,16 @@ impl<S: BlobStore> Contents<S> {
         }
         let open = self.segment.as_ref().map(OpenSegment::id);
         let extents = self.rows.extents(self.size_bytes, self.row_size() as u64, open);
-        Ok(Frozen { extents, size_bytes: self.size_bytes, digest })
+        Ok(FrozenContents { extents, size_bytes: self.size_bytes, digest })
     }
 
-    /// The blob that has the rows which were sealed before.
+    /// Returns the ID of the blob that contains the previously sealed rows.
     pub(super) fn source(&self) -> Option<BlobId> {
         self.source.as_ref().map(|blob| blob.entry().blob).or(self.committed)
     }
 
     /// Records that the rows which [`Contents::seal`] made durable were committed as `blob`.
-    pub(super) fn committed(&mut self, blob: BlobId, sealed: Option<&Segment>) {
+    pub(super) fn mark_committed(&mut self, blob: BlobId, sealed: Option<&Segment>) {
         if let Some(sealed) = sealed {
             self.rows.seal(sealed.id);
             (self.segment, self.next_open_row, self.partial) = (None, 0, None);
@@ -277,35 +282,35 @@ impl<S: BlobStore> Contents<S> {
         self.source = None;
     }
 
-    /// Opens the blob that has the sealed rows, so that they stay readable whatever happens to its key.
-    pub(super) async fn hold_source(&mut self, target: &CommitTarget) -> Result<Option<Arc<S::Blob>>, FsError> {
+    /// Opens the blob that contains the sealed rows, so that they stay readable if the key is replaced or deleted.
+    pub(super) async fn pin_source_blob(&mut self, target: &CommitTarget) -> Result<Option<Arc<S::Blob>>, FsError> {
         let (None, Some(committed)) = (&self.source, self.committed) else { return Ok(self.source.clone()) };
         let blob = self.store.open(&target.key).await?;
         let blob = blob.filter(|blob| blob.entry().blob == committed);
-        self.source = Some(Arc::new(blob.ok_or_else(|| replaced(&target.key))?));
+        self.source = Some(Arc::new(blob.ok_or_else(|| replaced_error(&target.key))?));
         Ok(self.source.clone())
     }
 
-    /// Makes an empty file the same as `blob`, which shares its rows: no byte moves.
+    /// Makes an empty file a copy of `blob` by sharing its rows, without transferring data.
     pub(super) async fn share(&mut self, blob: Arc<S::Blob>) {
         self.clear().await;
         if let Some(layout) = blob.layout().filter(|layout| *layout != self.layout) {
             self.abort_segment().await;
             self.layout = layout;
         }
-        self.rows = RowMap::of_extents(&blob.extents());
+        self.rows = RowMap::from_extents(&blob.extents());
         self.size_bytes = blob.entry().size_bytes;
         self.filled_bytes = self.size_bytes;
         self.digest = blob.digest();
         self.source = Some(blob);
     }
 
-    /// Layout of its rows, if it has any: a further segment must have the same.
+    /// Returns the layout of the existing rows, if there are any. Later segments must use the same layout.
     pub(super) fn fixed_layout(&self) -> Option<Layout> {
         (self.rows.rows() > 0 || self.current.is_some()).then_some(self.layout)
     }
 
-    /// Gives up what was written since the last commit.
+    /// Discards everything written since the last commit.
     pub(super) async fn abandon(&mut self) {
         self.current = None;
         self.source = None;
@@ -316,24 +321,24 @@ impl<S: BlobStore> Contents<S> {
         self.layout.row_size_bytes()
     }
 
-    /// The row that `offset` is in, and where in it.
+    /// Splits a file offset into a row number and an offset within that row.
     fn split(&self, offset: u64) -> (u64, usize) {
         let row_size = self.row_size() as u64;
-        let within = usize::try_from(offset % row_size).expect("less than a row, which fits in memory");
+        let within = usize::try_from(offset % row_size).expect("an offset within a row fits in usize");
         (offset / row_size, within)
     }
 
-    /// Memory of `length` bytes of a row: whole cells.
-    fn cells(&self, length: usize) -> usize {
+    /// Returns the buffer size for `length` bytes of a row, rounded up to whole cells.
+    fn buffer_size(&self, length: usize) -> usize {
         length.max(1).next_multiple_of(self.layout.cell_size_bytes()).min(self.row_size())
     }
 }
 
-fn replaced(key: &Key) -> FsError {
+fn replaced_error(key: &Key) -> FsError {
     FsError::Replaced { key: key.to_string() }
 }
 
-fn joined(mut pieces: Vec<Bytes>) -> Bytes {
+fn concatenate(mut pieces: Vec<Bytes>) -> Bytes {
     if pieces.len() <= 1 {
         return pieces.pop().unwrap_or_default();
     }

@@ -1,21 +1,21 @@
-//! The row of a file that is in memory.
+//! The write buffer for one row of a file.
 
 use bytes::Bytes;
 
 use super::row_budget::RowMemory;
 
-/// The one row of a file that is in memory. It overrides what was sent of it.
+/// The single row of a file that is buffered in memory. It takes precedence over any stored copy of that row.
 #[derive(Debug)]
 pub(super) struct CurrentRow {
     row: u64,
     bytes: RowBytes,
-    /// Whether it has bytes that were not sent.
+    /// Whether the buffer has changes that have not been sent.
     dirty: bool,
     reserved_bytes: usize,
     memory: RowMemory,
 }
 
-/// Bytes that are being changed, or that were sent and kept.
+/// A row buffer, either mutable or frozen after it was sent.
 #[derive(Debug)]
 enum RowBytes {
     Changing(Vec<u8>),
@@ -23,7 +23,7 @@ enum RowBytes {
 }
 
 impl CurrentRow {
-    /// A row as it was read back, or an empty one, in `reserved_bytes` of `memory`.
+    /// Creates a buffer of `reserved_bytes` that starts with `stored`, the row's existing data.
     pub(super) fn new(row: u64, stored: &[u8], reserved_bytes: usize, memory: RowMemory) -> Self {
         let mut bytes = Vec::with_capacity(reserved_bytes);
         bytes.extend_from_slice(stored);
@@ -49,13 +49,13 @@ impl CurrentRow {
         }
     }
 
-    /// Takes a larger share of memory.
+    /// Grows the buffer's reservation to `reserved_bytes` by adding `more`.
     pub(super) fn reserve(&mut self, reserved_bytes: usize, more: RowMemory) {
         self.memory.add(more);
         self.reserved_bytes = reserved_bytes;
     }
 
-    /// Writes `data` at `within`, with zeros in front where there was nothing.
+    /// Writes `data` at offset `within`, and fills any gap before it with zeros.
     pub(super) fn write(&mut self, within: usize, data: &[u8]) {
         let bytes = self.change();
         if bytes.len() < within {
@@ -66,12 +66,12 @@ impl CurrentRow {
         bytes.extend_from_slice(&data[overlap..]);
     }
 
-    /// Makes it `length` bytes long, with zeros where there was nothing.
+    /// Truncates or zero-extends the row to `length` bytes.
     pub(super) fn resize(&mut self, length: usize) {
         self.change().resize(length, 0);
     }
 
-    /// Its bytes to be sent; they stay in memory too, and count as sent.
+    /// Marks the row as clean and returns its bytes for sending. The bytes also stay buffered.
     pub(super) fn send(&mut self) -> Bytes {
         self.dirty = false;
         let bytes = match std::mem::replace(&mut self.bytes, RowBytes::Sent(Bytes::new())) {
@@ -96,7 +96,7 @@ impl CurrentRow {
                 }
                 bytes
             }
-            RowBytes::Sent(_) => unreachable!("it was made changeable just above"),
+            RowBytes::Sent(_) => unreachable!("the buffer was made mutable above"),
         }
     }
 }

@@ -25,40 +25,40 @@ use super::attributes::next_change_time;
 use super::blob_store::{BlobStore, Capacity, NameStore, OpenBlob};
 use super::progress::StoreActivity;
 use crate::client::{BlobCommit, ClientError, FileChange, ListPage, Precondition, StampedPage};
-use change::DeferredChange;
-use queue::{PATIENCE, Queue, Shown};
+use change::{DeferredChange, DeferredState};
+use queue::{MAX_QUEUE_AGE, Queue};
 use watch::DeferringWatch;
 
 /// How long an operation waits for earlier deferred changes before it fails without having been sent.
-const ORDERING_LIMIT: Duration = Duration::from_secs(30);
+const ORDERING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A store that acknowledges deletions and attribute changes before the masters have applied them.
 ///
-/// Each is applied once, in order. Lookups show their result immediately. Commits and renames are never deferred, and are
-/// sent after all earlier changes are settled.
+/// Each is applied once, in order. Lookups show their result immediately. Commits and renames are never deferred, and
+/// are sent after all earlier changes are settled.
 pub struct DeferredNames<S: NameStore> {
     store: Arc<S>,
-    pending: Arc<Pending>,
+    pending: Arc<SharedQueue>,
     _sender: AbortOnDropHandle<()>,
 }
 
 /// The queue and its signals, shared with the sender and the watch.
-struct Pending {
+struct SharedQueue {
     queue: Mutex<Queue>,
-    /// A change was queued.
+    /// Notified when a change is queued.
     queued: Notify,
-    /// The next batch should be sent without delay.
-    wanted: Notify,
-    /// A batch was settled.
+    /// Notified when the next batch should be sent without delay.
+    flush_requested: Notify,
+    /// Notified when every change of a batch has been applied or has failed.
     settled: Notify,
-    /// The watch is connected, so cached entries are current.
+    /// Whether the watch is connected, which means that cached entries are current.
     is_watching: AtomicBool,
 }
 
 impl<S: NameStore> DeferredNames<S> {
-    /// Over `store`. Must be called within a runtime.
+    /// Wraps `store` and starts the sender task. Must be called within a Tokio runtime.
     pub fn new(store: S) -> Self {
-        let (store, pending) = (Arc::new(store), Arc::new(Pending::new()));
+        let (store, pending) = (Arc::new(store), Arc::new(SharedQueue::new()));
         let sender = tokio::spawn(sender::send(Arc::clone(&store), Arc::clone(&pending)));
         Self { store, pending, _sender: AbortOnDropHandle::new(sender) }
     }
@@ -68,39 +68,39 @@ impl<S: NameStore> DeferredNames<S> {
         self.pending.is_watching.load(Ordering::Relaxed) && self.store.owns(&[key]).await
     }
 
-    /// Waits until the queued changes of `key` are settled. Fails after [`ORDERING_LIMIT`].
-    async fn settle_key(&self, key: &Key) -> Result<(), ClientError> {
-        within_ordering_limit(self.pending.wait_for_key(key)).await
+    /// Waits until the queued changes of `key` are settled. Fails after [`ORDERING_TIMEOUT`].
+    async fn wait_for_key_changes(&self, key: &Key) -> Result<(), ClientError> {
+        with_ordering_timeout(self.pending.wait_for_key(key)).await
     }
 
-    /// Waits until all queued changes are settled. Fails after [`ORDERING_LIMIT`].
-    async fn settle_all(&self) -> Result<(), ClientError> {
-        within_ordering_limit(self.pending.wait_for_all()).await
+    /// Waits until all queued changes are settled. Fails after [`ORDERING_TIMEOUT`].
+    async fn wait_for_all_changes(&self) -> Result<(), ClientError> {
+        with_ordering_timeout(self.pending.wait_for_all()).await
     }
 }
 
-async fn within_ordering_limit(settled: impl Future<Output = ()>) -> Result<(), ClientError> {
-    timeout(ORDERING_LIMIT, settled).await.map_err(|_| ClientError::Unavailable {
+async fn with_ordering_timeout(settled: impl Future<Output = ()>) -> Result<(), ClientError> {
+    timeout(ORDERING_TIMEOUT, settled).await.map_err(|_| ClientError::Unavailable {
         what: "send the request",
         why: "no master has confirmed earlier deletions or attribute changes".to_owned(),
     })
 }
 
-impl Pending {
+impl SharedQueue {
     fn new() -> Self {
-        let (queued, wanted, settled) = (Notify::new(), Notify::new(), Notify::new());
-        Self { queue: Mutex::default(), queued, wanted, settled, is_watching: AtomicBool::new(false) }
+        let (queued, flush_requested, settled) = (Notify::new(), Notify::new(), Notify::new());
+        Self { queue: Mutex::default(), queued, flush_requested, settled, is_watching: AtomicBool::new(false) }
     }
 
-    /// Queues a change as soon as the queue has room.
+    /// Queues a change, and waits first if the queue is full.
     async fn push(&self, change: DeferredChange) {
         loop {
             let settled = self.settled.notified();
             {
                 let mut queue = self.queue.lock();
-                if queue.has_room(Instant::now()) {
+                if queue.has_capacity(Instant::now()) {
                     if queue.push(change, Instant::now()) {
-                        self.wanted.notify_one();
+                        self.flush_requested.notify_one();
                     }
                     self.queued.notify_one();
                     return;
@@ -117,7 +117,7 @@ impl Pending {
             if self.queue.lock().is_settled(number) {
                 return;
             }
-            self.wanted.notify_one();
+            self.flush_requested.notify_one();
             settled.await;
         }
     }
@@ -133,7 +133,7 @@ impl Pending {
     }
 
     /// Waits until [`Queue::invalidations`] differs from `known`, and returns it.
-    async fn invalidations_beyond(&self, known: u64) -> u64 {
+    async fn wait_for_invalidation(&self, known: u64) -> u64 {
         loop {
             let settled = self.settled.notified();
             let invalidations = self.queue.lock().invalidations();
@@ -144,12 +144,12 @@ impl Pending {
         }
     }
 
-    fn shown(&self, key: &Key) -> Option<Shown> {
-        self.queue.lock().shown(key)
+    fn deferred_state(&self, key: &Key) -> Option<DeferredState> {
+        self.queue.lock().deferred_state(key)
     }
 }
 
-fn missing(key: &Key) -> ClientError {
+fn key_not_found(key: &Key) -> ClientError {
     ClientError::KeyNotFound { key: key.to_string() }
 }
 
@@ -163,9 +163,9 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     fn known_stamped_entry(&self, key: &Key) -> Option<StampedEntry> {
-        match self.pending.shown(key) {
-            Some(Shown::Entry(stamped)) => Some(stamped),
-            Some(Shown::Removed) => None,
+        match self.pending.deferred_state(key) {
+            Some(DeferredState::Entry(stamped)) => Some(stamped),
+            Some(DeferredState::Removed) => None,
             None => self.store.known_stamped_entry(key),
         }
     }
@@ -175,23 +175,23 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn stamped_entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
-        match self.pending.shown(key) {
-            Some(Shown::Entry(stamped)) => Ok(Some(stamped)),
-            Some(Shown::Removed) => Ok(None),
+        match self.pending.deferred_state(key) {
+            Some(DeferredState::Entry(stamped)) => Ok(Some(stamped)),
+            Some(DeferredState::Removed) => Ok(None),
             None => self.store.stamped_entry(key).await,
         }
     }
 
     async fn open(&self, key: &Key) -> Result<Option<S::Blob>, ClientError> {
-        match self.pending.shown(key) {
-            Some(Shown::Removed) => return Ok(None),
+        match self.pending.deferred_state(key) {
+            Some(DeferredState::Removed) => return Ok(None),
             // Readers do not wait for new attributes: rsync opens each file between setting its times and its mode.
-            Some(Shown::Entry(shown)) => {
+            Some(DeferredState::Entry(shown)) => {
                 let blob = self.store.open(key).await?.map(|blob| S::with_stamped_entry(blob, shown));
                 if blob.as_ref().is_some_and(|blob| blob.entry() == shown.entry) {
                     return Ok(blob);
                 }
-                self.settle_key(key).await?;
+                self.wait_for_key_changes(key).await?;
             }
             None => {}
         }
@@ -211,7 +211,7 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn list_stamped(&self, start_after: Option<&Key>, limit: u32) -> Result<StampedPage, ClientError> {
-        if timeout(PATIENCE, self.pending.wait_for_all()).await.is_err() {
+        if timeout(MAX_QUEUE_AGE, self.pending.wait_for_all()).await.is_err() {
             // During an outage the listing fails within seconds, while the changes keep waiting.
             tracing::debug!("listing without waiting for deferred changes");
             self.pending.queue.lock().invalidate_when_settled();
@@ -226,16 +226,16 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         layout: Option<Layout>,
     ) -> Result<S::Segment, ClientError> {
         if precondition != Precondition::None {
-            self.settle_key(key).await?;
+            self.wait_for_key_changes(key).await?;
         }
         self.store.begin(key, precondition, layout).await
     }
 
     async fn commit(&self, commit: BlobCommit, file: FileChange) -> Result<KeyEntry, ClientError> {
-        self.settle_all().await?;
+        self.wait_for_all_changes().await?;
         let key = commit.key.clone();
         let committed = self.store.commit(commit, file).await?;
-        // A commit stores all attributes, so an earlier failure no longer concerns the file under this key.
+        // A commit stores all attributes, so it supersedes an earlier failed attribute change.
         self.pending.queue.lock().failures.take_for_key(&key);
         Ok(committed)
     }
@@ -245,23 +245,23 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
     }
 
     async fn delete(&self, key: &Key) -> Result<(), ClientError> {
-        if let Some(Shown::Removed) = self.pending.shown(key) {
-            return Err(missing(key));
+        if let Some(DeferredState::Removed) = self.pending.deferred_state(key) {
+            return Err(key_not_found(key));
         }
         if !self.may_defer(key).await {
-            self.settle_all().await?;
+            self.wait_for_all_changes().await?;
             return self.store.delete(key).await;
         }
         let target = match self.known_entry(key) {
             Some(known) => known,
-            None => self.entry(key).await?.ok_or_else(|| missing(key))?,
+            None => self.entry(key).await?.ok_or_else(|| key_not_found(key))?,
         };
-        self.pending.push(DeferredChange { key: key.clone(), target, result: Shown::Removed }).await;
+        self.pending.push(DeferredChange { key: key.clone(), target, result: DeferredState::Removed }).await;
         Ok(())
     }
 
     async fn rename(&self, from: &Key, to: &Key, no_replace: bool) -> Result<(), ClientError> {
-        self.settle_all().await?;
+        self.wait_for_all_changes().await?;
         self.store.rename(from, to, no_replace).await?;
         self.pending.queue.lock().failures.rename(from, to);
         Ok(())
@@ -283,20 +283,22 @@ impl<S: NameStore> BlobStore for DeferredNames<S> {
         current: &StampedEntry,
         attributes: Attributes,
     ) -> Result<StampedEntry, ClientError> {
-        let previous = match self.pending.shown(key) {
-            Some(Shown::Removed) => return Err(missing(key)),
-            Some(Shown::Entry(shown)) if shown.entry.blob != current.entry.blob => {
+        let previous = match self.pending.deferred_state(key) {
+            Some(DeferredState::Removed) => return Err(key_not_found(key)),
+            Some(DeferredState::Entry(shown)) if shown.entry.blob != current.entry.blob => {
                 return Err(ClientError::KeyChanged { key: key.to_string() });
             }
-            Some(Shown::Entry(shown)) => shown.changed.max(current.changed),
+            Some(DeferredState::Entry(shown)) => shown.changed.max(current.changed),
             None => current.changed,
         };
         if !self.may_defer(key).await {
-            self.settle_all().await?;
+            self.wait_for_all_changes().await?;
             return self.store.set_attributes_stamped(key, current, attributes).await;
         }
         let new = StampedEntry { entry: KeyEntry { attributes, ..current.entry }, changed: next_change_time(previous) };
-        self.pending.push(DeferredChange { key: key.clone(), target: current.entry, result: Shown::Entry(new) }).await;
+        self.pending
+            .push(DeferredChange { key: key.clone(), target: current.entry, result: DeferredState::Entry(new) })
+            .await;
         Ok(new)
     }
 

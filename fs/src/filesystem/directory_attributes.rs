@@ -4,23 +4,23 @@ use cairn_proto::records::Attributes;
 
 use super::attributes::{AttributeChange, PERMISSION_BITS, with_mtime};
 
-/// What somebody has set of the directory, on whatever mount. What nobody has set is as each mount says.
+/// The stored attributes of the directory, shared by all mounts. Unset fields fall back to each mount's options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DirectoryAttributes {
-    /// Permissions.
+    /// The permission bits.
     pub mode: Option<u32>,
-    /// Owner.
+    /// The owner's user ID.
     pub uid: Option<u32>,
-    /// Group.
+    /// The group ID.
     pub gid: Option<u32>,
-    /// Modification time: seconds since 1970, and nanoseconds behind them.
+    /// The modification time, as seconds and nanoseconds since the Unix epoch.
     pub mtime: Option<(i64, u32)>,
 }
 
 impl DirectoryAttributes {
-    /// With a change. Unlike that of a file, a change of owner keeps all permissions.
-    pub(super) fn changed_by(self, change: &AttributeChange) -> Self {
+    /// Returns these attributes with `change` applied. Unlike for files, changing the owner keeps all permission bits.
+    pub(super) fn with_change(self, change: &AttributeChange) -> Self {
         let mtime = change.mtime.map(|time| with_mtime(Attributes::default(), time));
         Self {
             mode: change.mode.map(|mode| mode & PERMISSION_BITS).or(self.mode),
@@ -30,8 +30,8 @@ impl DirectoryAttributes {
         }
     }
 
-    /// All attributes, where a mount gives it `given`.
-    pub(super) fn over(self, given: Attributes) -> Attributes {
+    /// Returns the complete attributes, taking unset fields from `given`.
+    pub(super) fn with_defaults(self, given: Attributes) -> Attributes {
         let (mtime_seconds, mtime_nanoseconds) = self.mtime.unwrap_or((given.mtime_seconds, given.mtime_nanoseconds));
         Attributes {
             mode: self.mode.unwrap_or(given.mode),

@@ -4,47 +4,51 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use super::FsError;
 use super::blob_store::BlobStore;
-use super::kernel_cache::{ListingRead, ListingUse};
-use super::listing::{DOTS, DirectoryEntry, Listing};
+use super::kernel_cache::{ListingCachePolicy, ListingStats};
+use super::listing::{DOT_ENTRIES, DirectoryEntry, Listing};
 use super::session_table::SessionTable;
 
-/// One open directory: its listing, and how that is read.
+/// The state of an open directory handle.
 pub(super) struct DirectoryReader<S: BlobStore> {
-    listing: ListingUse,
-    state: AsyncMutex<Reading<S>>,
+    listing: ListingCachePolicy,
+    state: AsyncMutex<ListingState<S>>,
 }
 
-struct Reading<S: BlobStore> {
+struct ListingState<S: BlobStore> {
     entries: Listing<S>,
-    read: ListingRead,
+    read: ListingStats,
 }
 
 impl<S: BlobStore> DirectoryReader<S> {
-    pub(super) fn new(listing: ListingUse) -> Self {
-        Self { listing, state: AsyncMutex::new(Reading { entries: Listing::new(), read: ListingRead::default() }) }
+    pub(super) fn new(listing: ListingCachePolicy) -> Self {
+        Self {
+            listing,
+            state: AsyncMutex::new(ListingState { entries: Listing::new(), read: ListingStats::default() }),
+        }
     }
 
-    /// What it may do with the kernel's memory.
-    pub(super) const fn listing(&self) -> ListingUse {
+    /// Returns how this handle may use the kernel's listing cache.
+    pub(super) const fn listing(&self) -> ListingCachePolicy {
         self.listing
     }
 
-    /// The entries from `position` to the end of their page. At the end of the directory none, and how it was read.
+    /// Returns the entries from `position` to the end of their page. At the end of the directory, returns no entries
+    /// and the statistics of the listing.
     pub(super) async fn read(
         &self,
         store: &Arc<S>,
         sessions: &SessionTable<S>,
         position: u64,
         with_attributes: bool,
-    ) -> Result<(Vec<Arc<DirectoryEntry<S>>>, Option<ListingRead>), FsError> {
-        tracing::trace!(position, with_attributes, "entries of the directory are asked for");
+    ) -> Result<(Vec<Arc<DirectoryEntry<S>>>, Option<ListingStats>), FsError> {
+        tracing::trace!(position, with_attributes, "reading directory entries");
         let mut state = self.state.lock().await;
         let entries = state.entries.read(store, sessions, position).await?;
         if position == 0 {
-            state.read = ListingRead::default();
+            state.read = ListingStats::default();
         }
         if entries.is_empty() {
-            return Ok((entries, Some(ListingRead { entries: position.saturating_sub(DOTS), ..state.read })));
+            return Ok((entries, Some(ListingStats { entries: position.saturating_sub(DOT_ENTRIES), ..state.read })));
         }
         if with_attributes {
             state.read.with_attributes += 1;

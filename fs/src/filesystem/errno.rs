@@ -1,4 +1,4 @@
-//! What a program sees of a failure. Exhaustive on purpose: a new error must choose its errno here.
+//! The mapping from errors to errno values. The matches are exhaustive so that each new error must choose an errno.
 
 use nix::errno::Errno;
 
@@ -24,23 +24,23 @@ impl From<&FsError> for Errno {
             FsError::LookAgain | FsError::Replaced { .. } => Self::ESTALE,
             FsError::Unfinished | FsError::Internal { .. } => Self::EIO,
             FsError::DeadlinePassed { .. } | FsError::Abandoned => Self::ETIMEDOUT,
-            FsError::Store(error) => of_store(error),
+            FsError::Store(error) => store_errno(error),
         }
     }
 }
 
-fn of_store(error: &ClientError) -> Errno {
+fn store_errno(error: &ClientError) -> Errno {
     match error {
-        // Nobody to talk to, be it the masters or the storage nodes that the layout needs: no fault of the file.
-        // Programs print "No route to host"; the log names who is missing.
+        // The masters or the nodes that the layout needs are unreachable, and the file itself is fine. Programs print
+        // "No route to host", and the log names the missing servers.
         ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::TooFewNodes { .. } => {
             Errno::EHOSTUNREACH
         }
-        // It may have happened: a program that tries again on its own must look first.
+        // The request may have been applied, so a program must check before it retries.
         ClientError::OutcomeUnknown { .. } => Errno::ETIMEDOUT,
         ClientError::KeyExists { .. } => Errno::EEXIST,
         ClientError::KeyNotFound { .. } => Errno::ENOENT,
-        // A handle open on a blob keeps it, so its absence is a loss and not a missing name.
+        // An open handle keeps its blob alive, so a missing blob means a stale handle and not a missing name.
         ClientError::KeyChanged { .. } | ClientError::BlobNotFound { .. } => Errno::ESTALE,
         ClientError::InvalidKey { .. }
         | ClientError::InvalidLayout { .. }
@@ -59,7 +59,7 @@ fn of_store(error: &ClientError) -> Errno {
 }
 
 impl FsError {
-    /// What a program sees of it.
+    /// Returns the errno that is reported to programs for this error.
     #[must_use]
     pub fn errno(&self) -> Errno {
         self.into()
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_nodes_are_named_in_the_text() {
+    fn too_few_nodes_error_names_missing_nodes() {
         let error = FsError::Store(ClientError::TooFewNodes {
             needed: "5".to_owned(),
             serving: "4".to_owned(),

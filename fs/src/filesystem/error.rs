@@ -1,111 +1,111 @@
 use crate::client::ClientError;
 
-/// Why an operation of the file system failed. `errno.rs` says what a program sees of it.
+/// An error from a file system operation. [`FsError::errno`] maps it to the errno that programs receive.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FsError {
-    /// No such name.
+    /// The file does not exist.
     #[error("no such file")]
     NotFound,
-    /// The name exists and must not.
-    #[error("the file exists")]
+    /// The file already exists.
+    #[error("file already exists")]
     Exists,
-    /// A name that is too long for a directory entry.
-    #[error("a file name has at most {limit_bytes} bytes, this one {length_bytes}")]
+    /// The name is too long for a directory entry.
+    #[error("file name is too long: {length_bytes} bytes, but the limit is {limit_bytes}")]
     NameTooLong {
-        /// Bytes of the name.
+        /// The length of the name.
         length_bytes: usize,
-        /// Bytes that a name may have.
+        /// The maximum length of a name.
         limit_bytes: usize,
     },
-    /// A name that is not UTF-8.
-    #[error("file names are UTF-8, this one is not")]
+    /// The name is not valid UTF-8.
+    #[error("file name is not valid UTF-8")]
     NameNotUtf8,
-    /// A name that can be no key.
-    #[error("no valid file name: {why}")]
+    /// The name is not a valid key.
+    #[error("invalid file name: {why}")]
     InvalidName {
-        /// What is wrong with it.
+        /// The reason why the name is invalid.
         why: String,
     },
-    /// What this file system never does.
-    #[error("{what}: the directory is flat and keeps regular files only")]
+    /// The operation would create something other than a regular file.
+    #[error("cannot create {what}: the directory is flat and holds only regular files")]
     NotPermitted {
-        /// What was asked for.
+        /// The kind of file that was requested.
         what: &'static str,
     },
-    /// What this file system does not do.
+    /// The operation is not supported.
     #[error("{what} is not supported")]
     Unsupported {
-        /// What was asked for.
+        /// The unsupported feature.
         what: &'static str,
     },
-    /// A file without such an extended attribute.
+    /// The file has no extended attribute with this name.
     #[error("no such attribute")]
     NoAttribute,
-    /// The process that wrote the file was killed, and the mount keeps nothing of such files.
-    #[error("signal {signal} killed the writer; what it wrote since the last commit is given up")]
+    /// The writing process was killed, and the mount is configured to discard its uncommitted data.
+    #[error("the writer was killed by signal {signal}; data written since the last commit was discarded")]
     WriterKilled {
-        /// The signal.
+        /// The number of the signal that killed the writer.
         signal: u32,
     },
-    /// An argument without meaning.
+    /// An argument is invalid.
     #[error("{why}")]
     InvalidArgument {
-        /// What is wrong with it.
+        /// The reason why the argument is invalid.
         why: &'static str,
     },
-    /// A file, or a hole in it, larger than can be written.
-    #[error("{length_bytes} bytes are more than the {limit_bytes} that {what} may have")]
+    /// A file or a hole would exceed its size limit.
+    #[error("{what} of {length_bytes} bytes exceeds the limit of {limit_bytes} bytes")]
     TooLarge {
-        /// File or hole.
+        /// The object that is too large: "a file" or "a hole".
         what: &'static str,
-        /// The length asked for.
+        /// The requested length.
         length_bytes: u64,
-        /// The largest length.
+        /// The maximum length.
         limit_bytes: u64,
     },
-    /// No such handle, or one that was not opened for this.
-    #[error("the handle is not open for this")]
+    /// The handle does not exist or was not opened for this operation.
+    #[error("the handle is not open for this operation")]
     BadHandle,
-    /// The directory, where a file is needed.
-    #[error("it is the directory")]
+    /// The operation needs a file but was given the directory.
+    #[error("is a directory")]
     IsDirectory,
-    /// A file, where the directory is needed.
-    #[error("it is not the directory")]
+    /// The operation needs the directory but was given a file.
+    #[error("not a directory")]
     NotDirectory,
-    /// The name may stand for another file now. The kernel looks the name up again by itself and repeats the call.
-    #[error("the name may stand for another file now; look it up again")]
+    /// The inode is stale. The kernel responds by looking the name up again and repeating the call.
+    #[error("stale inode: the name may now refer to another file; look it up again")]
     LookAgain,
-    /// Someone else re-pointed the key, so what was written here cannot be committed.
-    #[error("key {key:?} was changed by someone else; write the file again")]
+    /// Another client changed the key, so the data written on this mount cannot be committed.
+    #[error("key {key:?} was changed by another client; reopen the file and write it again")]
     Replaced {
-        /// The key.
+        /// The key that was changed.
         key: String,
     },
-    /// An earlier operation on the file broke off half way.
-    #[error("an earlier operation on the file broke off half way; write it again")]
+    /// An earlier operation on the file was interrupted and left it in an unknown state.
+    #[error("an earlier operation on the file was interrupted; reopen the file and write it again")]
     Unfinished,
-    /// The request took longer than its deadline; it goes on, and its outcome is unknown.
-    #[error("no answer in {deadline_ms} ms; the operation goes on, its outcome is unknown")]
+    /// The request timed out. The operation keeps running, and its outcome is unknown.
+    #[error("request timed out after {deadline_ms} ms; the operation is still running and its outcome is unknown")]
     DeadlinePassed {
-        /// The deadline.
+        /// The timeout in milliseconds.
         deadline_ms: u64,
     },
-    /// Its caller was answered without it in the meantime, so that it was not carried out.
-    #[error("nobody waits for it any more; it was not carried out")]
+    /// The operation was cancelled because its caller had already timed out.
+    #[error("the operation was cancelled because its caller timed out")]
     Abandoned,
-    /// The operation panicked.
+    /// The operation panicked or found an inconsistent state.
     #[error("internal error: {why}")]
     Internal {
-        /// What is known of it.
+        /// A description of the fault.
         why: String,
     },
-    /// The store below says no.
+    /// The backing store returned an error.
     #[error(transparent)]
     Store(#[from] ClientError),
 }
 
 impl FsError {
-    /// Whether it is no failure but an everyday answer, which goes into no log.
+    /// Returns true for errors that occur in normal operation and are not logged.
     #[must_use]
     pub fn is_ordinary(&self) -> bool {
         matches!(self, Self::NotFound | Self::Exists | Self::LookAgain | Self::NoAttribute)

@@ -1,8 +1,8 @@
-//! What a blob is and where, as extended attributes that can only be read.
+//! Read-only extended attributes that report a blob's ID, layout, nodes and health.
 
 use super::blob_store::{OpenBlob, Placement};
 
-/// Names of all attributes.
+/// The names of all supported extended attributes.
 pub const NAMES: [&str; 4] = [UUID, LAYOUT, NODES, HEALTH];
 
 const UUID: &str = "user.cairn.uuid";
@@ -10,7 +10,7 @@ const LAYOUT: &str = "user.cairn.layout";
 const NODES: &str = "user.cairn.nodes";
 const HEALTH: &str = "user.cairn.health";
 
-/// The value of an attribute; `None`: a blob has no such one.
+/// Returns the value of the attribute `name`, or `None` if the blob has no such attribute.
 pub(super) fn value(name: &str, blob: &impl OpenBlob) -> Option<String> {
     match name {
         UUID => Some(blob.entry().blob.to_string()),
@@ -24,6 +24,8 @@ pub(super) fn value(name: &str, blob: &impl OpenBlob) -> Option<String> {
 fn health(placement: &Placement) -> String {
     match placement {
         Placement { chunks: 0, .. } => "kept by the masters".to_owned(),
+        Placement { unreadable: 0, chunks: 1, .. } => "the only chunk can be read".to_owned(),
+        Placement { chunks: 1, .. } => "the only chunk cannot be read".to_owned(),
         Placement { unreadable: 0, chunks, .. } => format!("all of {chunks} chunks can be read"),
         Placement { unreadable, chunks, .. } => format!("{unreadable} of {chunks} chunks cannot be read"),
     }
@@ -34,10 +36,12 @@ mod tests {
     use super::{Placement, health};
 
     #[test]
-    fn health_tells_how_many_chunks_are_out_of_reach() {
+    fn health_reports_unreadable_chunks() {
         let placement = |chunks, unreadable| Placement { nodes: Vec::new(), chunks, unreadable };
         assert_eq!(health(&placement(6, 0)), "all of 6 chunks can be read");
         assert_eq!(health(&placement(6, 2)), "2 of 6 chunks cannot be read");
+        assert_eq!(health(&placement(1, 0)), "the only chunk can be read");
+        assert_eq!(health(&placement(1, 1)), "the only chunk cannot be read");
         assert_eq!(health(&placement(0, 0)), "kept by the masters");
     }
 }

@@ -1,4 +1,4 @@
-//! A store in memory for tests: it checks what a cluster would check, and fails where it is told to.
+//! An in-memory store for tests. It enforces the same rules as a cluster and supports fault injection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::client::{
     BlobCommit, ClientError, FileChange, ListPage, NameChange, NameChangeKind, Precondition, WatchEvent,
 };
 
-/// What a fault can be put on.
+/// A store call that tests can count, pause or fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Call {
     Entry,
@@ -36,34 +36,34 @@ pub(crate) enum Call {
     Read,
 }
 
-/// A store in memory. Clones share it, as mounts share a cluster.
+/// An in-memory store. Clones share their state, like several mounts of one cluster.
 #[derive(Clone)]
 pub(crate) struct FakeStore(Arc<Mutex<FakeStoreState>>);
 
 struct FakeStoreState {
     layout: Layout,
-    keys: BTreeMap<Key, (KeyEntry, Arc<Stored>)>,
+    keys: BTreeMap<Key, (KeyEntry, Arc<StoredBlob>)>,
     segments: HashMap<SegmentId, Arc<Vec<Bytes>>>,
     next_serial: u64,
     next_sequence: u64,
     faults: Vec<(Call, ClientError)>,
-    /// Of commits that are carried out.
-    lost_answers: Vec<ClientError>,
+    /// Errors to return from commits that are applied anyway.
+    lost_responses: Vec<ClientError>,
     calls: BTreeMap<Call, usize>,
     open_segments: usize,
     write_once: bool,
-    takes_changes: bool,
+    allows_deferred_changes: bool,
     watches: FakeWatches,
     known: BTreeMap<Key, KeyEntry>,
-    knows_opened: bool,
-    calls_to_halt: Option<usize>,
-    /// The first call that waits.
+    caches_opened_entries: bool,
+    calls_before_pause: Option<usize>,
+    /// The first call that is paused.
     halted: watch::Sender<Option<Call>>,
     directory: DirectoryAttributes,
 }
 
 /// A committed blob.
-struct Stored {
+struct StoredBlob {
     extents: Vec<Extent>,
     digest: Digest,
     bytes: Bytes,
@@ -82,7 +82,7 @@ pub(crate) struct FakeSegment {
 pub(crate) struct FakeBlob {
     store: FakeStore,
     entry: KeyEntry,
-    stored: Arc<Stored>,
+    stored: Arc<StoredBlob>,
 }
 
 impl FakeStore {
@@ -94,47 +94,47 @@ impl FakeStore {
             next_serial: 1,
             next_sequence: 1,
             faults: Vec::new(),
-            lost_answers: Vec::new(),
+            lost_responses: Vec::new(),
             calls: BTreeMap::new(),
             open_segments: 0,
             write_once: false,
-            takes_changes: false,
+            allows_deferred_changes: false,
             watches: FakeWatches::default(),
             known: BTreeMap::new(),
-            knows_opened: false,
-            calls_to_halt: None,
+            caches_opened_entries: false,
+            calls_before_pause: None,
             halted: watch::Sender::default(),
             directory: DirectoryAttributes::default(),
         })))
     }
 
-    /// From now on, no key that exists can be written again.
+    /// Forbids overwriting existing keys from now on.
     pub(crate) fn write_once(&self) {
         self.0.lock().write_once = true;
     }
 
-    /// From now on, changes of names need not be waited for.
-    pub(crate) fn take_changes(&self) {
-        self.0.lock().takes_changes = true;
+    /// Allows deletions and attribute changes to be deferred from now on.
+    pub(crate) fn allow_deferred_changes(&self) {
+        self.0.lock().allows_deferred_changes = true;
     }
 
-    /// All who watch are told of it.
-    pub(crate) fn tell(&self, event: &Result<WatchEvent, ClientError>) {
-        self.0.lock().watches.tell(event);
+    /// Sends `event` to all watches.
+    pub(crate) fn send_event(&self, event: &Result<WatchEvent, ClientError>) {
+        self.0.lock().watches.send_event(event);
     }
 
-    /// Whether anybody watches.
+    /// Returns true if a watch is open.
     pub(crate) fn is_watched(&self) -> bool {
         !self.0.lock().watches.is_empty()
     }
 
-    /// The command at `index` was made through this store.
-    pub(crate) fn own_change(&self, index: u64) {
+    /// Marks the command at `index` as sent through this store.
+    pub(crate) fn mark_own_change(&self, index: u64) {
         self.0.lock().watches.own_changes.push(index);
     }
 
-    /// What `key` points at now is known from now on without asking, or not any more.
-    pub(crate) fn know(&self, key: &str, is_known: bool) {
+    /// Adds the current entry of `key` to the entry cache, or removes it.
+    pub(crate) fn set_cached(&self, key: &str, is_known: bool) {
         let (mut state, key) = (self.0.lock(), key_of(key));
         state.known.remove(&key);
         if is_known {
@@ -143,38 +143,38 @@ impl FakeStore {
         }
     }
 
-    /// What is opened is known from then on without asking.
-    pub(crate) fn know_what_is_opened(&self) {
-        self.0.lock().knows_opened = true;
+    /// Makes every later open add its entry to the entry cache.
+    pub(crate) fn cache_opened_entries(&self) {
+        self.0.lock().caches_opened_entries = true;
     }
 
-    /// The next such call fails.
+    /// Makes the next `call` fail with `error`.
     pub(crate) fn fail_next(&self, call: Call, error: ClientError) {
         self.0.lock().faults.push((call, error));
     }
 
-    /// The next commit is carried out, and its answer does not come.
-    pub(crate) fn lose_answer_of_commit(&self, error: ClientError) {
-        self.0.lock().lost_answers.push(error);
+    /// Makes the next commit apply but return `error`, as if its response was lost.
+    pub(crate) fn lose_next_commit_response(&self, error: ClientError) {
+        self.0.lock().lost_responses.push(error);
     }
 
-    /// Whether each fault was met.
-    pub(crate) fn all_faults_met(&self) -> bool {
+    /// Returns true if every injected fault has been triggered.
+    pub(crate) fn all_faults_triggered(&self) -> bool {
         let state = self.0.lock();
-        state.faults.is_empty() && state.lost_answers.is_empty()
+        state.faults.is_empty() && state.lost_responses.is_empty()
     }
 
-    /// Calls so far.
+    /// Returns how many times `call` has been made.
     pub(crate) fn calls(&self, call: Call) -> usize {
         self.0.lock().calls.get(&call).copied().unwrap_or(0)
     }
 
-    /// Segments that were begun and neither sealed nor given up.
+    /// Returns the number of segments that are neither sealed nor aborted.
     pub(crate) fn open_segments(&self) -> usize {
         self.0.lock().open_segments
     }
 
-    /// What everybody else reads under `key`.
+    /// Returns the committed data under `key`.
     pub(crate) fn bytes(&self, key: &str) -> Option<Bytes> {
         self.0.lock().keys.get(&key_of(key)).map(|(_, stored)| stored.bytes.clone())
     }
@@ -191,7 +191,7 @@ impl FakeStore {
         self.0.lock().keys.get(&key_of(key)).map(|(_, stored)| stored.killed_by)
     }
 
-    /// Puts a whole file there, as another mount does.
+    /// Commits a whole file, as another mount would.
     pub(crate) fn put(&self, key: &str, bytes: &[u8]) {
         let mut state = self.0.lock();
         let layout = state.layout;
@@ -202,7 +202,7 @@ impl FakeStore {
         let extent = Extent { segment: id, first_row: 0, rows: rows.len() as u64, length_bytes: bytes.len() as u64 };
         let extents = if bytes.is_empty() { Vec::new() } else { vec![extent] };
         state.segments.insert(id, Arc::new(rows));
-        let stored = Stored { extents, digest, bytes: Bytes::copy_from_slice(bytes), killed_by: 0 };
+        let stored = StoredBlob { extents, digest, bytes: Bytes::copy_from_slice(bytes), killed_by: 0 };
         let attributes = Attributes { mode: 0o644, ..Attributes::default() };
         state.publish(key_of(key), BlobId::generate(), stored, attributes, FileChange::default());
     }
@@ -215,33 +215,33 @@ impl FakeStore {
         self.0.lock().keys.keys().map(ToString::to_string).collect()
     }
 
-    /// So many calls more are answered; the others wait for [`FakeStore::go_on`].
-    pub(crate) fn halt_after(&self, calls: usize) {
-        self.0.lock().calls_to_halt = Some(calls);
+    /// Lets `calls` more calls complete, and pauses later calls until [`FakeStore::resume`].
+    pub(crate) fn pause_after(&self, calls: usize) {
+        self.0.lock().calls_before_pause = Some(calls);
     }
 
-    /// The call that waits first because of [`FakeStore::halt_after`].
-    pub(crate) fn halted_call(&self) -> Option<Call> {
+    /// Returns the first call that [`FakeStore::pause_after`] has paused.
+    pub(crate) fn paused_call(&self) -> Option<Call> {
         *self.0.lock().halted.borrow()
     }
 
-    pub(crate) fn go_on(&self) {
+    pub(crate) fn resume(&self) {
         let mut state = self.0.lock();
-        state.calls_to_halt = None;
+        state.calls_before_pause = None;
         state.halted.send_replace(None);
     }
 
     async fn call(&self, call: Call) -> Result<(), ClientError> {
         let mut halted = {
             let state = &mut *self.0.lock();
-            match &mut state.calls_to_halt {
+            match &mut state.calls_before_pause {
                 Some(0) if state.halted.borrow().is_none() => drop(state.halted.send_replace(Some(call))),
                 Some(0) | None => {}
                 Some(left) => *left -= 1,
             }
             state.halted.subscribe()
         };
-        halted.wait_for(Option::is_none).await.expect("the store has the sender");
+        halted.wait_for(Option::is_none).await.expect("the store owns the sender");
         let mut state = self.0.lock();
         *state.calls.entry(call).or_default() += 1;
         match state.faults.iter().position(|(at, _)| *at == call) {
@@ -270,19 +270,19 @@ impl FakeStoreState {
         }
     }
 
-    /// The bytes that the extents name, with all that a cluster demands of them.
+    /// Assembles a commit's data from its extents, and asserts the rules that a cluster enforces.
     fn gather(&self, commit: &BlobCommit) -> Bytes {
         let row_size = self.layout.row_size_bytes();
         assert!(commit.extents.len() <= 64, "too many extents");
         let mut bytes = BytesMut::new();
         let mut digest = Digest::ZERO;
         for (index, extent) in commit.extents.iter().enumerate() {
-            let segment = self.segments.get(&extent.segment).expect("an extent names a sealed segment");
+            let segment = self.segments.get(&extent.segment).expect("every extent must refer to a sealed segment");
             let mut left = usize::try_from(extent.length_bytes).unwrap();
             if index + 1 < commit.extents.len() {
-                assert_eq!(left, row_size * usize::try_from(extent.rows).unwrap(), "only the last row is part-filled");
+                assert_eq!(left, row_size * usize::try_from(extent.rows).unwrap(), "only the last row may be partial");
             }
-            assert_eq!(left.div_ceil(row_size) as u64, extent.rows, "rows and bytes agree");
+            assert_eq!(left.div_ceil(row_size) as u64, extent.rows, "the row count must match the extent's length");
             for row in extent.first_row..extent.first_row + extent.rows {
                 let length = left.min(row_size);
                 let stored = segment[usize::try_from(row).unwrap()].slice(..length);
@@ -291,8 +291,8 @@ impl FakeStoreState {
                 left -= length;
             }
         }
-        assert_eq!(bytes.len() as u64, commit.size_bytes, "the size is the sum of the extents");
-        assert_eq!(digest, commit.digest, "the digest is the sum over the rows");
+        assert_eq!(bytes.len() as u64, commit.size_bytes, "the size must be the sum of the extent lengths");
+        assert_eq!(digest, commit.digest, "the digest must be the sum of the row digests");
         bytes.freeze()
     }
 
@@ -308,7 +308,7 @@ impl FakeStoreState {
             NameChangeKind::Attributes(_, attributes) => entry.attributes = *attributes,
             NameChangeKind::Delete(_) => drop(self.keys.remove(key)),
             NameChangeKind::Rename(_, to) => {
-                let moved = self.keys.remove(key).expect("it was found");
+                let moved = self.keys.remove(key).expect("the key was found above");
                 self.keys.insert(to.clone(), moved);
             }
         }
@@ -324,14 +324,14 @@ impl FakeStoreState {
         &mut self,
         key: Key,
         blob: BlobId,
-        stored: Stored,
+        stored: StoredBlob,
         attributes: Attributes,
         change: FileChange,
     ) -> KeyEntry {
         let (size_bytes, serial) = (stored.bytes.len() as u64, self.next_serial());
         let (file, grown_since) = match self.keys.get(&key) {
             Some((old, before)) if change.appends => {
-                assert!(stored.bytes.starts_with(&before.bytes), "it begins with the bytes of the one before");
+                assert!(stored.bytes.starts_with(&before.bytes), "an append must preserve the previous data");
                 (old.file, old.grown_since)
             }
             Some((old, _)) => (old.file, serial),
@@ -361,7 +361,7 @@ impl BlobStore for FakeStore {
         self.call(Call::Open).await?;
         let mut state = self.0.lock();
         let found = state.keys.get(key).cloned();
-        if let Some((entry, _)) = found.as_ref().filter(|_| state.knows_opened) {
+        if let Some((entry, _)) = found.as_ref().filter(|_| state.caches_opened_entries) {
             state.known.insert(key.clone(), *entry);
         }
         Ok(found.map(|(entry, stored)| FakeBlob { store: self.clone(), entry, stored }))
@@ -389,7 +389,7 @@ impl BlobStore for FakeStore {
         layout: Option<Layout>,
     ) -> Result<FakeSegment, ClientError> {
         self.call(Call::Begin).await?;
-        // Others get a turn, as they do while a master is asked.
+        // Yield to other tasks, as a real request to a master would.
         tokio::task::yield_now().await;
         let mut state = self.0.lock();
         state.check(key, precondition)?;
@@ -494,14 +494,18 @@ impl NameStore for FakeStore {
             return Err(refused);
         }
         let bytes = state.gather(&commit);
-        let stored =
-            Stored { extents: commit.extents, digest: commit.digest, bytes, killed_by: commit.writer_killed_by_signal };
+        let stored = StoredBlob {
+            extents: commit.extents,
+            digest: commit.digest,
+            bytes,
+            killed_by: commit.writer_killed_by_signal,
+        };
         let entry = state.publish(commit.key, commit.blob, stored, commit.attributes, file);
-        state.lost_answers.pop().map_or(Ok((entry, answers)), Err)
+        state.lost_responses.pop().map_or(Ok((entry, answers)), Err)
     }
 
     async fn owns(&self, _keys: &[&Key]) -> bool {
-        self.0.lock().takes_changes
+        self.0.lock().allows_deferred_changes
     }
 
     async fn change_names(&self, changes: &[NameChange]) -> Vec<Result<(), ClientError>> {
@@ -552,11 +556,11 @@ impl OpenSegment for FakeSegment {
         self.store.call(Call::Seal).await?;
         let rows = self.rows.clone();
         let count = rows.len() as u64;
-        assert_eq!(rows.keys().copied().collect::<Vec<_>>(), (0..count).collect::<Vec<_>>(), "rows without a gap");
+        assert_eq!(rows.keys().copied().collect::<Vec<_>>(), (0..count).collect::<Vec<_>>(), "rows must have no gaps");
         let full = self.layout.row_size_bytes();
         assert!(
             rows.iter().all(|(row, bytes)| *row + 1 == count || bytes.len() == full),
-            "only the last is part-filled"
+            "only the last row may be partial"
         );
         let length_bytes = rows.values().map(|bytes| bytes.len() as u64).sum();
         self.store.0.lock().segments.insert(self.id, Arc::new(rows.into_values().collect()));

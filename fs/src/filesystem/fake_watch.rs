@@ -3,13 +3,13 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use super::blob_store::StoreWatch;
 use crate::client::{ClientError, WatchEvent};
 
-/// What a watch has still to tell in a test, at most.
+/// The maximum number of events that a fake watch buffers.
 const EVENTS_LIMIT: usize = 64;
 
-/// A watch that tells what a test says.
+/// A watch that reports the events that a test injects.
 pub(crate) struct FakeWatch(Receiver<Result<WatchEvent, ClientError>>);
 
-/// The watches of a store, and what was changed through it.
+/// The watches of a fake store, and the log indexes of the store's own changes.
 #[derive(Default)]
 pub(super) struct FakeWatches {
     watches: Vec<Sender<Result<WatchEvent, ClientError>>>,
@@ -28,9 +28,9 @@ impl FakeWatches {
         self.watches.iter().all(Sender::is_closed)
     }
 
-    pub(super) fn tell(&self, event: &Result<WatchEvent, ClientError>) {
+    pub(super) fn send_event(&self, event: &Result<WatchEvent, ClientError>) {
         for watch in &self.watches {
-            watch.try_send(event.clone()).expect("somebody watches, and keeps up");
+            watch.try_send(event.clone()).expect("the watch must be open and its buffer not full");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From keys to names in the directory, and back.
+//! Conversion between keys and file names.
 
 use std::ffi::OsStr;
 
@@ -6,10 +6,10 @@ use cairn_proto::records::Key;
 
 use super::FsError;
 
-/// Bytes that a name in a directory may have.
+/// The maximum length of a file name.
 pub(super) const NAME_LIMIT_BYTES: usize = 255;
 
-/// A name as the kernel gives it: the key of the same text.
+/// Converts a file name from the kernel to the key with the same text.
 pub(super) fn key_of(name: &OsStr) -> Result<Key, FsError> {
     if name.len() > NAME_LIMIT_BYTES {
         return Err(FsError::NameTooLong { length_bytes: name.len(), limit_bytes: NAME_LIMIT_BYTES });
@@ -18,19 +18,19 @@ pub(super) fn key_of(name: &OsStr) -> Result<Key, FsError> {
     Key::try_from(text).map_err(|error| FsError::InvalidName { why: error.to_string() })
 }
 
-/// The name that a key is shown under; `None` if it has none (too long, even where nothing is escaped).
+/// Returns the file name for `key`, escaped if necessary, or `None` if the name would be too long.
 pub(super) fn name_of(key: &Key) -> Option<String> {
     let text = key.as_str();
     let name = if is_file_name(text) { text.to_owned() } else { escape(text) };
     (name.len() <= NAME_LIMIT_BYTES).then_some(name)
 }
 
-/// Whether the key is shown under a name other than itself.
+/// Returns true if `key` is not a valid file name and must be escaped.
 pub(super) fn is_escaped(key: &Key) -> bool {
     !is_file_name(key.as_str())
 }
 
-/// The key that is shown under `name` by escaping; `None` if `name` is no such name.
+/// Returns the key whose escaped form is `name`, or `None` if `name` is not an escaped key.
 pub(super) fn escaped_key(name: &Key) -> Option<Key> {
     let key = Key::try_from(unescape(name.as_str())?).ok()?;
     (is_escaped(&key) && name_of(&key)? == name.as_str()).then_some(key)
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_no_names_are_shown_escaped() {
+    fn keys_that_are_invalid_names_are_escaped() {
         for (text, name) in [("a/b", "a%2Fb"), (".", "%2E"), ("..", "%2E%2E"), ("a/100%", "a%2F100%25")] {
             assert_eq!(name_of(&key(text)).as_deref(), Some(name));
             assert_eq!(escaped_key(&key(name)), Some(key(text)));
@@ -99,13 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_too_long_for_a_name_has_none() {
+    fn overlong_key_has_no_file_name() {
         assert_eq!(name_of(&key(&"k".repeat(256))), None);
         assert!(name_of(&key(&"k".repeat(255))).is_some());
     }
 
     #[test]
-    fn invalid_names_are_told_apart() {
+    fn invalid_names_have_distinct_errors() {
         assert!(matches!(key_of(OsStr::new(&"k".repeat(256))), Err(FsError::NameTooLong { .. })));
         assert_eq!(key_of(OsStr::from_bytes(&[0xff])), Err(FsError::NameNotUtf8));
     }

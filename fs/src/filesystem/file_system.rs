@@ -1,18 +1,11 @@
-//! The operations of the directory and its files.
+//! The [`FileSystem`] type. Its operations are grouped by topic in the submodules.
 
-mod attribute_operations;
-mod beginning;
-mod closing;
-mod copying;
+mod attributes;
 mod directory;
-mod following;
-mod input_output;
-mod locking;
-mod names;
-mod opening;
-mod reading;
-mod reserving;
-mod versions;
+mod file_io;
+mod invalidation;
+mod locks;
+mod open;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,21 +25,19 @@ use super::kernel_cache::{KernelCache, NameCache};
 use super::lock_table::LockTable;
 use super::name_locks::NameLocks;
 use super::options::FileSystemOptions;
-use super::recent_look_ups::RecentLookUps;
+use super::recent_lookups::RecentLookups;
 use super::repeated_opens::RepeatedOpens;
 use super::row_budget::RowBudget;
 use super::session_table::SessionTable;
 
-pub use closing::{Drained, LostFile};
-pub use copying::CopyRange;
-pub use names::OpenedDirectory;
-pub use opening::{Created, OpenMode, Opened};
+pub use directory::OpenedDirectory;
+pub use file_io::{CopyRange, Drained, LostFile};
+pub use open::{CreatedFile, OpenedFile};
 
-/// How long the cluster's capacity is taken as known.
-const CAPACITY_AGE: Duration = Duration::from_secs(1);
+/// How long the cluster's capacity is cached.
+const CAPACITY_TTL: Duration = Duration::from_secs(1);
 
-/// A flat directory of blobs. All operations may run at the same time; those on one file being written follow one
-/// another.
+/// A flat directory of blobs. All operations may run concurrently. Operations on the same write session are serialized.
 pub struct FileSystem<S: BlobStore> {
     store: Arc<S>,
     options: FileSystemOptions,
@@ -56,27 +47,27 @@ pub struct FileSystem<S: BlobStore> {
     budget: Arc<RowBudget>,
     capacity: AsyncMutex<Option<(Instant, Capacity)>>,
     directory: Mutex<Attributes>,
-    /// Held by who changes the directory.
-    directory_turn: AsyncMutex<()>,
+    /// Serializes changes to the directory's attributes.
+    directory_update_lock: AsyncMutex<()>,
     lost_files: Mutex<Vec<LostFile>>,
     kernel: Arc<KernelCache>,
-    recent: Arc<RecentLookUps<S::Blob>>,
+    recent: Arc<RecentLookups<S::Blob>>,
     name_locks: NameLocks,
     repeated_opens: RepeatedOpens,
     locks: Mutex<LockTable>,
     /// Notified when a lock or a pinned reader is released. Lock requests wait for both.
     released: Notify,
-    _relief: AbortOnDropHandle<()>,
-    _letting_go: AbortOnDropHandle<()>,
+    _memory_reclaimer: AbortOnDropHandle<()>,
+    _lookup_expiry: AbortOnDropHandle<()>,
 }
 
 impl<S: BlobStore> FileSystem<S> {
-    /// The directory of `store`. Must be called within a runtime.
+    /// Creates a file system on top of `store`. Must be called within a Tokio runtime.
     pub fn new(store: S, options: FileSystemOptions) -> Self {
         let kernel = Arc::new(KernelCache::new(options.inode_limit));
         let sessions = Arc::new(SessionTable::new(Arc::clone(&kernel)));
         let budget = Arc::new(RowBudget::new(options.row_memory_bytes));
-        let recent = Arc::new(RecentLookUps::new());
+        let recent = Arc::new(RecentLookups::new());
         let directory =
             Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() };
         Self {
@@ -84,8 +75,8 @@ impl<S: BlobStore> FileSystem<S> {
             inodes: Arc::new(InodeTable::new(options.inode_limit)),
             options,
             handles: HandleTable::new(),
-            _relief: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
-            _letting_go: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
+            _memory_reclaimer: AbortOnDropHandle::new(tokio::spawn(sessions.clone().reclaim_memory(budget.clone()))),
+            _lookup_expiry: AbortOnDropHandle::new(tokio::spawn(recent.clone().expire())),
             recent,
             name_locks: NameLocks::default(),
             repeated_opens: RepeatedOpens::default(),
@@ -95,22 +86,22 @@ impl<S: BlobStore> FileSystem<S> {
             budget,
             capacity: AsyncMutex::new(None),
             directory: Mutex::new(directory),
-            directory_turn: AsyncMutex::new(()),
+            directory_update_lock: AsyncMutex::new(()),
             lost_files: Mutex::new(Vec::new()),
             kernel,
         }
     }
 
-    /// Tells who keeps names in memory. Only the first call counts.
+    /// Registers the kernel cache that receives invalidations. Calls after the first are ignored.
     pub fn set_name_cache(&self, cache: Arc<dyn NameCache>) {
         self.kernel.set_kernel(cache);
     }
 
-    /// Room in the cluster, not older than a second.
+    /// Returns the cluster's total and free space, cached for up to one second.
     pub async fn capacity(&self) -> Result<Capacity, FsError> {
         let mut known = self.capacity.lock().await;
         match *known {
-            Some((at, capacity)) if at.elapsed() < CAPACITY_AGE => Ok(capacity),
+            Some((at, capacity)) if at.elapsed() < CAPACITY_TTL => Ok(capacity),
             _ => {
                 let capacity = self.store.capacity().await?;
                 *known = Some((Instant::now(), capacity));
@@ -119,12 +110,12 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Inodes that the kernel has.
+    /// Returns the number of inodes in the inode table.
     pub fn inode_count(&self) -> usize {
         self.inodes.count()
     }
 
-    /// What `key` points at, as far as is known; else the store is asked.
+    /// Returns the entry of `key` from the cache, or fetches it from the store.
     async fn entry(&self, key: &Key) -> Result<Option<StampedEntry>, ClientError> {
         match self.store.known_stamped_entry(key) {
             Some(known) => Ok(Some(known)),
@@ -138,17 +129,17 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Asks the kernel to forget an inode for each new one above the limit.
+    /// Asks the kernel to evict the oldest inode if the inode limit is exceeded.
     fn limit_inodes(&self) {
-        if let Some(key) = self.inodes.surplus() {
+        if let Some(key) = self.inodes.eviction_candidate() {
             self.forget_name(&key);
         }
     }
 }
 
-/// A key that was re-pointed or removed before anything was written to it is no failure: the operation goes to what
-/// is there now.
-fn look_again(error: FsError) -> FsError {
+/// Maps a changed or deleted key to [`FsError::LookAgain`]. Nothing has been written yet, so the kernel can repeat the
+/// operation on the current file.
+fn stale_if_key_changed(error: FsError) -> FsError {
     match error {
         FsError::Store(ClientError::KeyChanged { .. } | ClientError::KeyNotFound { .. }) => FsError::LookAgain,
         FsError::Store(ClientError::KeyExists { .. }) => FsError::Exists,

@@ -1,4 +1,4 @@
-//! Open handles.
+//! The table of open file and directory handles.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,41 +9,41 @@ use tokio::sync::Notify;
 
 use super::blob_store::BlobStore;
 use super::directory_reader::DirectoryReader;
-use super::kernel_pages::WriterUse;
+use super::kernel_pages::WriterRecord;
 use super::reader::Reader;
 use super::session::WriteSession;
 use super::{FsError, Inode};
 
 /// An open file or directory.
 pub(super) enum Handle<S: BlobStore> {
-    /// It only reads.
+    /// A read-only file handle.
     Reader {
-        /// The inode that it was opened by.
+        /// The inode through which the file was opened.
         inode: Inode,
-        /// What it reads.
+        /// The reader's state, shared with the inode table.
         reader: Arc<Reader<S::Blob>>,
-        /// The file as it is being written here, if it was when this was opened.
+        /// The write session that was active when the handle was opened, if any.
         session: Option<Arc<WriteSession<S>>>,
     },
-    /// It writes.
+    /// A writable file handle.
     Writer(Writer<S>),
-    /// The directory.
+    /// A directory handle.
     Directory(DirectoryReader<S>),
 }
 
 /// A writable handle.
 pub(super) struct Writer<S: BlobStore> {
     pub(super) session: Arc<WriteSession<S>>,
-    /// The inode that it was opened by. The session may move to another.
+    /// The inode through which the file was opened. The session may later move to another inode.
     pub(super) inode: Inode,
-    pub(super) usage: WriterUse,
+    pub(super) usage: WriterRecord,
 }
 
-/// Handles by number.
+/// The open handles, indexed by handle number.
 pub(super) struct HandleTable<S: BlobStore> {
     next: AtomicU64,
     handles: RwLock<HashMap<u64, Arc<Handle<S>>>>,
-    /// Told when the last handle is closed.
+    /// Notified when the last handle is closed.
     emptied: Notify,
 }
 
@@ -75,10 +75,10 @@ impl<S: BlobStore> HandleTable<S> {
         self.handles.read().len()
     }
 
-    /// Returns when no handle is open.
+    /// Waits until no handle is open.
     pub(super) async fn all_closed(&self) {
         loop {
-            // Hears of what happens from here on, so that nothing is missed between look and wait.
+            // Register before checking, so that no notification is missed.
             let emptied = self.emptied.notified();
             if self.count() == 0 {
                 return;

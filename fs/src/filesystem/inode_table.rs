@@ -1,10 +1,10 @@
 //! The inodes that the kernel knows, and the version of a file that each one shows.
 //!
-//! A file normally has one kernel inode, its *home*, whose number is the file's. While a reader is pinned to an overwritten
-//! version there, the new version gets another inode. All inodes of a file form its *family*.
+//! A file normally has one kernel inode, its *home*, whose number is the file's. While a reader is pinned to an
+//! overwritten version there, the new version gets another inode. All inodes of a file form its *family*.
 //!
-//! The table only decides. Each change of the bytes that an inode shows marks its pages as stale, and the file system
-//! drops them before the kernel gets the new length or a new handle.
+//! The table does no I/O. When the bytes that an inode shows change, the table marks its pages as stale, and the file
+//! system drops them before the kernel gets the new length or a new handle.
 
 mod readers;
 mod record;
@@ -19,13 +19,13 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use super::attributes::FileAttributes;
 use super::blob_store::BlobStore;
-use super::kernel_cache::Forgotten;
+use super::kernel_cache::Invalidation;
 use super::kernel_pages::{StalePages, extends};
 use super::{FsError, Inode};
 use record::InodeRecord;
 
 pub(super) use readers::ReadSource;
-pub(super) use record::{Cause, InodeFile, VersionSwitch};
+pub(super) use record::{InodeFile, SwitchCause, VersionSwitch};
 
 /// The inodes of a mount.
 pub(super) struct InodeTable<S: BlobStore> {
@@ -35,13 +35,13 @@ pub(super) struct InodeTable<S: BlobStore> {
 
 struct InodeRecords<S: BlobStore> {
     by_inode: HashMap<Inode, InodeRecord<S>>,
-    /// The inode last shown under a key.
+    /// The inode that each key last resolved to.
     by_key: HashMap<Key, Inode>,
-    /// For each home, the other inodes of its family.
+    /// The additional inodes of each file, indexed by the file's home inode.
     extra_inodes: HashMap<Inode, Vec<Inode>>,
-    /// Inodes in the order in which they became known; some may be forgotten since.
+    /// The inodes in insertion order. May still contain inodes that have been removed.
     order: VecDeque<Inode>,
-    next_own: u64,
+    next_local_number: u64,
 }
 
 impl<S: BlobStore> InodeTable<S> {
@@ -51,14 +51,14 @@ impl<S: BlobStore> InodeTable<S> {
             by_key: HashMap::new(),
             extra_inodes: HashMap::new(),
             order: VecDeque::new(),
-            next_own: 0,
+            next_local_number: 0,
         };
         Self { limit, nodes: Mutex::new(nodes) }
     }
 
-    /// Allocates an inode number that only this mount knows.
-    pub(super) fn own(&self) -> Inode {
-        self.nodes.lock().own()
+    /// Allocates an inode number that is local to this mount.
+    pub(super) fn allocate_local(&self) -> Inode {
+        self.nodes.lock().allocate_local()
     }
 
     pub(super) fn get(&self, inode: Inode) -> Option<InodeFile<S>> {
@@ -70,27 +70,28 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().by_inode.get(&inode).ok_or(FsError::LookAgain)?.file_attributes(inode)
     }
 
-    /// Records a change time of the file that `inode` shows, and returns the latest one. Late responses change nothing.
-    pub(super) fn stamp(&self, inode: Inode, changed: ChangeTime) -> ChangeTime {
+    /// Records a change time for `inode` and returns the latest known one, so that a late response cannot lower it.
+    pub(super) fn update_change_time(&self, inode: Inode, changed: ChangeTime) -> ChangeTime {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return changed };
         record.changed = record.changed.max(changed);
         record.changed
     }
 
-    /// Returns the home of the file, which identifies it for locks.
+    /// Returns the file's home inode, which identifies the file for locking.
     pub(super) fn home(&self, inode: Inode) -> Inode {
         self.nodes.lock().by_inode.get(&inode).map_or(inode, |record| record.home)
     }
 
-    /// Makes `inode` show `entry`, a version of its file, if no pinned reader prevents it. `blob` is that version.
+    /// Switches `inode` to the version `entry`, unless a pinned reader prevents it. `blob` is that version, if it is
+    /// open.
     pub(super) fn show(
         &self,
         inode: Inode,
         key: &Key,
         entry: KeyEntry,
         blob: Option<&Arc<S::Blob>>,
-        cause: Cause,
+        cause: SwitchCause,
     ) -> VersionSwitch {
         let mut nodes = self.nodes.lock();
         nodes.by_inode.get_mut(&inode).map_or(VersionSwitch::Occupied, |record| record.show(key, entry, blob, cause))
@@ -107,49 +108,55 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().count_committed(key, entry, blob)
     }
 
-    /// Counts a listed file as a lookup. A listing cannot wait for pages to be dropped, so for a file that is open or
-    /// known in a later version it repeats what the kernel knows, marked as not to be cached.
+    /// Increments the lookup count of a listed file. A listing cannot wait for pages to be dropped, so if the file is
+    /// open or known in a later version, this returns the attributes that the kernel already has, marked as
+    /// uncacheable.
     pub(super) fn count_listed(&self, key: &Key, entry: KeyEntry) -> Result<FileAttributes, FsError> {
         let home = Inode::of_file(entry.file)?;
         let mut nodes = self.nodes.lock();
         for inode in nodes.candidates(key, home) {
             if let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| record.ignores_listed(&entry)) {
                 record.lookups += 1;
-                return record.settled_attributes(inode);
+                return record.uncached_attributes(inode);
             }
         }
         let counted = nodes.count_committed(key, entry, None)?;
         counted.ok_or_else(|| FsError::Internal { why: format!("listed key {key} has readers of another version") })
     }
 
-    /// Returns what the kernel must forget after another client committed `entry` under `key`.
-    pub(super) fn outdated_by(&self, key: &Key, name: Option<Forgotten>, entry: &KeyEntry) -> Vec<Forgotten> {
+    /// Returns the invalidations that are required after another client committed `entry` under `key`.
+    pub(super) fn invalidations_for_commit(
+        &self,
+        key: &Key,
+        name: Option<Invalidation>,
+        entry: &KeyEntry,
+    ) -> Vec<Invalidation> {
         let nodes = self.nodes.lock();
         let Some(named) = nodes.by_key.get(key).copied() else { return name.into_iter().collect() };
         let (mut keeps_name, mut outdated) = (false, Vec::new());
         for inode in nodes.family(named) {
             let record = &nodes.by_inode[&inode];
             let known = record.node.entry().filter(|known| known.file == entry.file);
-            let stays = known.is_some() && record.pages.kept().is_some_and(|kept| !extends(entry, &kept));
+            let stays = known.is_some() && record.pages.retained_version().is_some_and(|kept| !extends(entry, &kept));
             keeps_name |= inode == named && known.is_some() && !stays;
-            // A needless invalidation makes the kernel discard a length that is on its way to it.
+            // An unnecessary invalidation would make the kernel discard the length in a reply that is in flight.
             if !stays && known != Some(*entry) {
-                outdated.push(Forgotten::Attributes(inode));
+                outdated.push(Invalidation::Attributes(inode));
             }
         }
         name.filter(|_| !keeps_name).into_iter().chain(outdated).collect()
     }
 
-    /// Returns the lock to hold while the stale pages of `inode` are dropped; `None` if there is nothing to drop.
-    /// `if_in_use` leaves pages that no open handle can read to the next open.
-    pub(super) fn drop_turn(&self, inode: Inode, if_in_use: bool) -> Option<Arc<AsyncMutex<()>>> {
+    /// Returns the lock to hold while dropping the stale pages of `inode`, or `None` if there is nothing to drop. With
+    /// `if_in_use`, pages that no open handle can read are left for the next open.
+    pub(super) fn invalidation_lock(&self, inode: Inode, if_in_use: bool) -> Option<Arc<AsyncMutex<()>>> {
         let mut nodes = self.nodes.lock();
         let pages = &mut nodes.by_inode.get_mut(&inode)?.pages;
-        if if_in_use && !pages.are_in_use() { None } else { pages.drop_turn() }
+        if if_in_use && !pages.are_in_use() { None } else { pages.invalidation_lock() }
     }
 
-    /// Returns the stale pages of `inode`, and its length unless a session is overwriting it: a truncation could overtake
-    /// that length on its way to the kernel.
+    /// Returns the stale pages of `inode` and the file's length. The length is omitted while a session is overwriting
+    /// the file, because a truncation could reach the kernel first.
     pub(super) fn stale_pages(&self, inode: Inode) -> Option<(StalePages, Option<u64>)> {
         let nodes = self.nodes.lock();
         let record = nodes.by_inode.get(&inode)?;
@@ -180,12 +187,12 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
-    /// Returns the inode last shown under `key`.
-    pub(super) fn of_key(&self, key: &Key) -> Option<Inode> {
+    /// Returns the inode that `key` last resolved to.
+    pub(super) fn inode_for_key(&self, key: &Key) -> Option<Inode> {
         self.nodes.lock().by_key.get(key).copied()
     }
 
-    /// Returns every key under which a file was shown.
+    /// Returns the keys of all inodes in the table.
     pub(super) fn keys(&self) -> Vec<Key> {
         self.nodes.lock().by_key.keys().cloned().collect()
     }
@@ -201,8 +208,9 @@ impl<S: BlobStore> InodeTable<S> {
         self.nodes.lock().by_inode.len()
     }
 
-    /// Returns the key of the oldest inode if there are more than the limit. The kernel is to forget it.
-    pub(super) fn surplus(&self) -> Option<Key> {
+    /// Returns the key of the oldest inode if the table exceeds its limit, so that the caller can have the kernel evict
+    /// it.
+    pub(super) fn eviction_candidate(&self) -> Option<Key> {
         let mut nodes = self.nodes.lock();
         while nodes.by_inode.len() > self.limit {
             let oldest = nodes.order.pop_front()?;
@@ -217,12 +225,12 @@ impl<S: BlobStore> InodeTable<S> {
 }
 
 impl<S: BlobStore> InodeRecords<S> {
-    const fn own(&mut self) -> Inode {
-        self.next_own += 1;
-        Inode::own(self.next_own)
+    const fn allocate_local(&mut self) -> Inode {
+        self.next_local_number += 1;
+        Inode::mount_local(self.next_local_number)
     }
 
-    /// Returns the known inodes that may show the file whose number is that of `home`, the preferred one first.
+    /// Returns the existing inodes that may show the file identified by `home`, in order of preference.
     fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<S> {
         let is_of_file = |inode: &Inode| self.by_inode.get(inode).is_some_and(|record| record.node.is_of(home));
         let named = self.by_key.get(key).copied().filter(|named| *named != home);
@@ -232,7 +240,7 @@ impl<S: BlobStore> InodeRecords<S> {
     /// Chooses an unused inode for a file that no candidate can show. Returns it with the home of its family.
     fn unused_inode(&mut self, key: &Key, home: Inode) -> (Inode, Inode) {
         let family = self.candidates(key, home).next().map_or(home, |known| self.by_inode[&known].home);
-        (if self.by_inode.contains_key(&home) { self.own() } else { home }, family)
+        (if self.by_inode.contains_key(&home) { self.allocate_local() } else { home }, family)
     }
 
     /// Returns the known inodes of the file that `inode` shows.
@@ -251,7 +259,7 @@ impl<S: BlobStore> InodeRecords<S> {
         let home = Inode::of_file(entry.file)?;
         let mut shown = None;
         for inode in self.candidates(key, home) {
-            match self.record(inode).show(key, entry, blob, Cause::Access) {
+            match self.record(inode).show(key, entry, blob, SwitchCause::Access) {
                 VersionSwitch::Done { .. } => {
                     shown = Some(inode);
                     break;
@@ -275,7 +283,7 @@ impl<S: BlobStore> InodeRecords<S> {
         self.by_inode.get_mut(&inode).expect("the inode was found under the same lock")
     }
 
-    /// Makes `key` lead to `inode`. The whole family gets the key, so that older versions still find the file.
+    /// Maps `key` to `inode`. All inodes of the file get the key, so that older versions can still find the file.
     fn set_key(&mut self, inode: Inode, key: &Key) {
         if self.by_key.get(key) == Some(&inode) && self.record(inode).has_key(key) {
             return;
@@ -291,7 +299,7 @@ impl<S: BlobStore> InodeRecords<S> {
     }
 
     fn insert(&mut self, inode: Inode, home: Inode, node: InodeFile<S>) {
-        // Forgotten inodes leave the order once they make up most of it.
+        // Compact the queue once most of its inodes have been removed.
         if self.order.len() > 2 * self.by_inode.len() + 64 {
             let by_inode = &self.by_inode;
             self.order.retain(|inode| by_inode.contains_key(inode));

@@ -1,9 +1,10 @@
-//! What the kernel may keep of the directory, and for how long it may believe it.
+//! Decides whether, and for how long, the kernel may cache directory entries and listings.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -13,16 +14,16 @@ use tokio::sync::watch;
 
 use super::Inode;
 
-/// How long the kernel serves a listing by itself. Shorter than the entries of a listing are believed: a kept listing whose
-/// entries were forgotten would be looked up name by name.
-const LISTING_AGE: Duration = Duration::from_mins(5);
-/// Of so many requests of a listing, one may be without attributes for it to count as one with them.
+/// How long the kernel may serve a cached listing. This is shorter than the cache timeout of the entries, because a
+/// cached listing with expired entries causes one lookup per name.
+const LISTING_TTL: Duration = Duration::from_mins(5);
+/// A listing counts as read with attributes if it had at least this many READDIRPLUS requests per READDIR request.
 const REQUESTS_WITH_ATTRIBUTES: u64 = 10;
 
-/// Something that the kernel is to forget.
+/// An item to invalidate in the kernel's caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Forgotten {
-    /// What a name stands for.
+pub enum Invalidation {
+    /// The directory entry with this name.
     Name(String),
     /// The attributes of an inode.
     Attributes(Inode),
@@ -30,82 +31,93 @@ pub enum Forgotten {
     Listing,
 }
 
-/// Whoever keeps names in memory and must drop one: the kernel of a mount.
+impl fmt::Display for Invalidation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => write!(formatter, "name {name:?}"),
+            Self::Attributes(inode) => write!(formatter, "attributes of inode {inode}"),
+            Self::Listing => formatter.write_str("directory listing"),
+        }
+    }
+}
+
+/// The interface for invalidating the kernel's caches of a mount.
 pub trait NameCache: Send + Sync {
-    /// `name` may stand for another file from now on. Must not wait.
+    /// Invalidates the directory entry `name` without blocking. The invalidation may be dropped under load.
     fn forget_name(&self, name: &str);
 
-    /// Has it forget something; waits until that has its place in the queue.
-    fn forget(&self, what: Forgotten) -> BoxFuture<'_, ()>;
+    /// Queues an invalidation, and waits if the queue is full.
+    fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()>;
 
-    /// Has it drop the pages of an inode from an offset on, and its attributes. When this returns, that is done.
+    /// Drops the attributes of `inode` and its cached pages from offset `from` on. Completes when the kernel has
+    /// dropped them.
     fn drop_pages(&self, inode: Inode, from: u64) -> BoxFuture<'_, ()>;
 
     /// Raises the kernel's length of `inode` to at least `size_bytes`.
     fn extend(&self, _inode: Inode, _size_bytes: u64) {}
 }
 
-/// A moment, as far as changes of the directory are concerned.
+/// A snapshot of the directory's change counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp(u64);
+pub(super) struct ChangeStamp(u64);
 
-/// What a reader of the directory may do with the kernel's memory of it.
+/// The ways in which a directory handle may use the kernel's listing cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ListingUse {
-    /// What it reads may be kept.
+pub(super) struct ListingCachePolicy {
+    /// Whether the kernel may cache the listing that this handle reads.
     pub(super) caches: bool,
-    /// What was kept before is still so.
+    /// Whether the previously cached listing is still valid.
     pub(super) keeps: bool,
     generation: u64,
 }
 
-/// How a listing was read to its end.
+/// Statistics of a listing that was read to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct ListingRead {
-    /// Entries in it.
+pub(super) struct ListingStats {
+    /// The number of entries in the listing.
     pub(super) entries: u64,
-    /// Requests that gave entries with their attributes.
+    /// The number of READDIRPLUS requests that returned entries.
     pub(super) with_attributes: u64,
-    /// Requests that gave entries without.
+    /// The number of READDIR requests that returned entries.
     pub(super) without_attributes: u64,
 }
 
-/// Keeps account of it.
+/// Tracks changes to the directory in order to decide what the kernel may cache.
 pub(super) struct KernelCache {
     inode_limit: usize,
     state: Mutex<DirectoryState>,
     kernel: OnceLock<Arc<dyn NameCache>>,
-    /// Changes of the store are told as they happen. Changed and asked for under the lock of the state.
-    followed: watch::Sender<bool>,
+    /// Whether the watch is connected. Read and written under the lock of `state`.
+    is_watched: watch::Sender<bool>,
 }
 
 #[derive(Default)]
 struct DirectoryState {
-    /// Grows with every change that is made here or told.
+    /// Incremented by every local change and every change that the watch reports.
     stamp: u64,
-    /// Grows with every change of the set of names.
+    /// Incremented whenever a name is added or removed.
     generation: u64,
-    kept: Option<Kept>,
-    /// Readers whose listing may be kept, by the generation they began in.
+    kept: Option<CachedListing>,
+    /// The number of directory handles whose listing may be cached, by the generation in which they were opened.
     readers: BTreeMap<u64, usize>,
 }
 
-/// The listing in the kernel's memory, if it was read to its end.
-struct Kept {
+/// The listing in the kernel's cache. It is only reused if it was read to its end.
+struct CachedListing {
     generation: u64,
     since: Instant,
-    is_worth_it: bool,
+    is_worth_keeping: bool,
 }
 
 impl KernelCache {
     pub(super) fn new(inode_limit: usize) -> Self {
-        Self { inode_limit, state: Mutex::default(), kernel: OnceLock::new(), followed: watch::Sender::default() }
+        Self { inode_limit, state: Mutex::default(), kernel: OnceLock::new(), is_watched: watch::Sender::default() }
     }
 
-    /// Tells who keeps names in memory. Only the first call counts.
+    /// Registers the receiver of invalidations. Calls after the first are ignored.
     pub(super) fn set_kernel(&self, kernel: Arc<dyn NameCache>) {
         if self.kernel.set(kernel).is_err() {
-            tracing::debug!("the file system has a name cache already");
+            tracing::debug!("ignoring a second name cache for this file system");
         }
     }
 
@@ -113,76 +125,76 @@ impl KernelCache {
         self.kernel.get()
     }
 
-    /// To be taken before the store is asked.
-    pub(super) fn stamp(&self) -> Stamp {
-        Stamp(self.state.lock().stamp)
+    /// Returns the current change counter. Call this before sending a request to the store.
+    pub(super) fn stamp(&self) -> ChangeStamp {
+        ChangeStamp(self.state.lock().stamp)
     }
 
-    /// Whether nothing was changed or told since, and everything will be told from now on: an answer of the store that was
-    /// asked for after `stamp` may then be believed for long.
-    pub(super) fn is_told_since(&self, stamp: Stamp) -> bool {
+    /// Returns true if the watch is connected and nothing has changed since `stamp`. The response to a request sent
+    /// after `stamp` may then be cached with the long timeout.
+    pub(super) fn is_unchanged_since(&self, stamp: ChangeStamp) -> bool {
         let state = self.state.lock();
-        *self.followed.borrow() && state.stamp == stamp.0
+        *self.is_watched.borrow() && state.stamp == stamp.0
     }
 
-    /// A name stands for something else, or has other attributes.
+    /// Records that a file's version or attributes changed.
     pub(super) fn entry_changed(&self) {
         self.state.lock().stamp += 1;
     }
 
-    /// There is a name more or less. To be called after it is so.
+    /// Records that a name was added or removed. Call this after the change.
     pub(super) fn names_changed(&self) {
         self.state.lock().names_changed();
     }
 
-    /// Whether changes of the store are told from now on. What was told before is over either way.
-    pub(super) fn set_followed(&self, is_followed: bool) {
+    /// Records whether the watch is connected. Either way, earlier stamps and cached listings become invalid.
+    pub(super) fn set_watched(&self, is_watched: bool) {
         let mut state = self.state.lock();
         state.names_changed();
-        self.followed.send_replace(is_followed);
+        self.is_watched.send_replace(is_watched);
     }
 
-    /// Returns once changes of the store are told.
-    pub(super) async fn followed(&self) {
-        let mut followed = self.followed.subscribe();
-        // The sender lives as long as this does.
-        if followed.wait_for(|is_followed| *is_followed).await.is_err() {
-            tracing::debug!("the directory is gone");
+    /// Waits until the watch is connected.
+    pub(super) async fn wait_for_watch(&self) {
+        let mut followed = self.is_watched.subscribe();
+        // `self` owns the sender, so this cannot fail.
+        if followed.wait_for(|is_watched| *is_watched).await.is_err() {
+            tracing::debug!("the file system was dropped while waiting for the watch");
         }
     }
 
-    pub(super) fn is_followed(&self) -> bool {
-        *self.followed.borrow()
+    pub(super) fn is_watched(&self) -> bool {
+        *self.is_watched.borrow()
     }
 
-    /// Somebody begins to read the directory. While files `are_written` here, their names are in no listing that is kept:
-    /// they may fail and be gone without a word.
-    pub(super) fn begin_listing(&self, now: Instant, are_written: bool) -> ListingUse {
+    /// Registers a new directory handle and decides how it may use the listing cache. Listings are not cached while
+    /// files `are_written` on this mount, because a failed file disappears without an event.
+    pub(super) fn begin_listing(&self, now: Instant, are_written: bool) -> ListingCachePolicy {
         let mut state = self.state.lock();
         let generation = state.generation;
         let has_older_reader = state.readers.range(..generation).next().is_some();
-        // An older reader may still fill the kernel's memory with what it reads.
-        let caches = *self.followed.borrow() && !are_written && !has_older_reader;
-        let keeps = caches && state.kept.as_ref().is_some_and(|kept| kept.serves(generation, now));
+        // An older handle may still fill the kernel's cache with an outdated listing.
+        let caches = *self.is_watched.borrow() && !are_written && !has_older_reader;
+        let keeps = caches && state.kept.as_ref().is_some_and(|kept| kept.is_valid(generation, now));
         if caches {
             *state.readers.entry(generation).or_default() += 1;
         }
         if !keeps {
-            state.kept = caches.then_some(Kept { generation, since: now, is_worth_it: false });
+            state.kept = caches.then_some(CachedListing { generation, since: now, is_worth_keeping: false });
         }
-        ListingUse { caches, keeps, generation }
+        ListingCachePolicy { caches, keeps, generation }
     }
 
-    /// A reader came to the end of the directory.
-    pub(super) fn listing_read(&self, listing: ListingUse, read: ListingRead) {
+    /// Records that a handle has read the directory to its end.
+    pub(super) fn listing_read(&self, listing: ListingCachePolicy, read: ListingStats) {
         let mut state = self.state.lock();
         if let Some(kept) = state.kept.as_mut().filter(|kept| listing.caches && kept.generation == listing.generation) {
-            kept.is_worth_it = is_worth_keeping(read, self.inode_limit);
+            kept.is_worth_keeping = is_worth_keeping(read, self.inode_limit);
         }
     }
 
-    /// A reader of the directory is gone.
-    pub(super) fn end_listing(&self, listing: ListingUse) {
+    /// Unregisters a directory handle.
+    pub(super) fn end_listing(&self, listing: ListingCachePolicy) {
         if !listing.caches {
             return;
         }
@@ -195,7 +207,7 @@ impl KernelCache {
         }
     }
 
-    /// Whether somebody has the directory open, and may read it from the beginning again.
+    /// Returns true if a caching directory handle is open, which could rewind and read the cached listing.
     pub(super) fn has_readers(&self) -> bool {
         !self.state.lock().readers.is_empty()
     }
@@ -208,15 +220,16 @@ impl DirectoryState {
     }
 }
 
-impl Kept {
-    fn serves(&self, generation: u64, now: Instant) -> bool {
-        self.is_worth_it && self.generation == generation && now.duration_since(self.since) < LISTING_AGE
+impl CachedListing {
+    fn is_valid(&self, generation: u64, now: Instant) -> bool {
+        self.is_worth_keeping && self.generation == generation && now.duration_since(self.since) < LISTING_TTL
     }
 }
 
-/// Whoever reads a kept listing gets no attributes with it. That is no loss where the kernel has them, nor where there are
-/// more files than it could keep; in between, reading the directory anew costs less than a look-up for each name.
-fn is_worth_keeping(read: ListingRead, inode_limit: usize) -> bool {
+/// Returns true if caching the listing saves requests. A cached listing has no attributes. That costs nothing if the
+/// kernel already has them, or if there are too many files to cache them. Otherwise, listing the directory again is
+/// cheaper than one lookup per name.
+fn is_worth_keeping(read: ListingStats, inode_limit: usize) -> bool {
     let has_attributes = read.without_attributes * REQUESTS_WITH_ATTRIBUTES <= read.with_attributes;
     let fits = usize::try_from(read.entries).is_ok_and(|entries| entries <= inode_limit);
     has_attributes == fits

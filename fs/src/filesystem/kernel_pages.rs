@@ -1,7 +1,7 @@
 //! The kernel's page cache of one inode, and the handles that use it.
 //!
-//! All handles of a kernel inode share its pages and its length, and a cached read never reaches the mount. So the inode,
-//! not the handle, decides which bytes a READ request gets.
+//! All handles of a kernel inode share its pages and its length, and a cached read never reaches the mount. So the
+//! inode, not the handle, decides which bytes a READ request gets.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use tokio::sync::Mutex as AsyncMutex;
 use super::blob_store::OpenBlob;
 use super::reader::Reader;
 
-/// How a handle uses the kernel's page cache.
+/// The way in which a handle uses the kernel's page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pages {
-    /// It uses the cache. The mount has dropped all outdated pages.
+    /// The handle uses the page cache. The mount has dropped all stale pages.
     Kept,
-    /// Each read and write is a request.
+    /// The handle bypasses the page cache, so each read and write is a FUSE request.
     Bypassed,
 }
 
-/// A writable handle, as its inode records it.
+/// An inode's record of one writable handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct WriterUse {
+pub(super) struct WriterRecord {
     /// The thread that opened the handle, or 0.
     pub(super) caller: u32,
     pub(super) pages: Pages,
@@ -43,12 +43,12 @@ pub(super) struct KernelPages<B> {
     /// The last commit that the pages belong to. Held only while there are readers, and always while one is pinned.
     blob: Option<Arc<B>>,
     readers: Vec<Arc<Reader<B>>>,
-    writers: Vec<WriterUse>,
+    writers: Vec<WriterRecord>,
     stale: Option<StalePages>,
     generation: u64,
-    /// Held while stale pages are dropped, so that concurrent requests share one drop.
-    drop_turn: Option<Arc<AsyncMutex<()>>>,
-    /// A writer of a newer version has made the kernel's length longer than the version that is shown here.
+    /// Held while stale pages are dropped, so that concurrent requests share one invalidation.
+    invalidation_lock: Option<Arc<AsyncMutex<()>>>,
+    /// Whether a writer of a newer version has raised the kernel's length beyond that of the version shown here.
     has_foreign_length: bool,
 }
 
@@ -60,13 +60,13 @@ impl<B> Default for KernelPages<B> {
             writers: Vec::new(),
             stale: None,
             generation: 0,
-            drop_turn: None,
+            invalidation_lock: None,
             has_foreign_length: false,
         }
     }
 }
 
-/// Whether `new` has all bytes of `old` at the same offsets.
+/// Returns true if `new` has all bytes of `old` at the same offsets.
 pub(super) fn extends(new: &KeyEntry, old: &KeyEntry) -> bool {
     new.blob == old.blob || new.begins_with(old)
 }
@@ -76,7 +76,7 @@ impl<B: OpenBlob> KernelPages<B> {
         self.blob.as_ref()
     }
 
-    /// Sets the blob that readers get. `None` makes the next read fetch the current version.
+    /// Sets the blob that readers read from. `None` makes the next read fetch the current version.
     pub(super) fn set_blob(&mut self, blob: Option<Arc<B>>) {
         self.blob = blob.filter(|_| !self.readers.is_empty());
     }
@@ -94,7 +94,7 @@ impl<B: OpenBlob> KernelPages<B> {
     }
 
     /// Returns the version that a reader keeps when another client overwrites the file.
-    pub(super) fn kept(&self) -> Option<KeyEntry> {
+    pub(super) fn retained_version(&self) -> Option<KeyEntry> {
         let blob = self.blob.as_ref()?;
         self.readers.iter().any(|reader| !reader.follows_all()).then(|| blob.entry())
     }
@@ -116,11 +116,11 @@ impl<B: OpenBlob> KernelPages<B> {
         }
     }
 
-    pub(super) fn add_writer(&mut self, writer: WriterUse) {
+    pub(super) fn add_writer(&mut self, writer: WriterRecord) {
         self.writers.push(writer);
     }
 
-    pub(super) fn remove_writer(&mut self, writer: WriterUse) {
+    pub(super) fn remove_writer(&mut self, writer: WriterRecord) {
         if let Some(at) = self.writers.iter().position(|known| *known == writer) {
             self.writers.swap_remove(at);
         }
@@ -143,7 +143,7 @@ impl<B: OpenBlob> KernelPages<B> {
         !self.readers.is_empty() || self.has_writers()
     }
 
-    /// Whether an open handle may read the pages. Otherwise stale pages can stay until the next open.
+    /// Returns true if an open handle can read the cached pages. Otherwise stale pages can stay until the next open.
     pub(super) fn are_in_use(&self) -> bool {
         !self.readers.is_empty() || self.has_cached_writers()
     }
@@ -169,8 +169,8 @@ impl<B: OpenBlob> KernelPages<B> {
     }
 
     /// Returns the lock to hold while stale pages are dropped; `None` if there are none.
-    pub(super) fn drop_turn(&mut self) -> Option<Arc<AsyncMutex<()>>> {
-        self.stale.map(|_| Arc::clone(self.drop_turn.get_or_insert_default()))
+    pub(super) fn invalidation_lock(&mut self) -> Option<Arc<AsyncMutex<()>>> {
+        self.stale.map(|_| Arc::clone(self.invalidation_lock.get_or_insert_default()))
     }
 
     /// Records that the kernel has dropped `dropped`. Pages that became stale in the meantime remain marked.
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn pages_that_become_stale_during_a_drop_stay_marked() {
         let mut pages = KernelPages::<FakeBlob>::default();
-        assert!(pages.drop_turn().is_none());
+        assert!(pages.invalidation_lock().is_none());
         pages.mark_stale(100, 100);
         let first = pages.stale().unwrap();
         pages.mark_stale(200, 200);

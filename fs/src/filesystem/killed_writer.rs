@@ -1,45 +1,46 @@
-//! Which signal ends the process that closes a file, as its own process directory shows it.
+//! Detects, through `/proc`, whether the process that closes a file is being killed by a signal.
 
-/// The flag of a process that is ending.
-const ENDING: u64 = 0x4;
-/// Fields of `stat` behind the command name, which is in parentheses: `flags` and `exit_code`.
+/// The `PF_EXITING` process flag.
+const PF_EXITING: u64 = 0x4;
+/// The positions of `flags` and `exit_code` in `/proc/PID/stat`, counted after the parenthesized command name.
 const FLAGS_FIELD: usize = 6;
 const EXIT_CODE_FIELD: usize = 49;
-/// Bits of an exit code that hold the signal.
+/// The bits of an exit code that hold the signal number.
 const SIGNAL_BITS: u32 = 0x7f;
 
-/// A line of `status` that every process has but one that has given its memory back, as it does before its files.
+/// A line of `/proc/PID/status` that disappears when an exiting process releases its memory, which happens before it
+/// closes its files.
 const MEMORY_LINE: &str = "VmSize:";
 
-/// Signal that ends process `pid`; 0 if it is not ending, or not by a signal, or cannot be seen from here (as in
-/// another process namespace).
+/// Returns the signal that is killing process `pid`. Returns 0 if the process is not being killed by a signal or is not
+/// visible, for example in another PID namespace.
 ///
-/// `stat` is read of a process that ends, and of no other: it waits for one that is just executing another program,
-/// and that waits for its descriptors to be closed, which is what asks here.
-pub(super) fn signal_ending(pid: u32) -> u32 {
+/// `/proc/PID/stat` is read only for an exiting process. For a process in `execve` the read would deadlock: it waits
+/// for `execve`, which waits for the flush that called this function.
+pub(super) fn terminating_signal(pid: u32) -> u32 {
     if pid == 0 {
         return 0;
     }
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok();
     let ending = read("status").filter(|status| has_no_memory(status));
-    ending.and_then(|_| read("stat")).and_then(|stat| signal_in(&stat)).unwrap_or(0)
+    ending.and_then(|_| read("stat")).and_then(|stat| parse_exit_signal(&stat)).unwrap_or(0)
 }
 
 fn has_no_memory(status: &str) -> bool {
     !status.lines().any(|line| line.starts_with(MEMORY_LINE))
 }
 
-fn signal_in(stat: &str) -> Option<u32> {
+fn parse_exit_signal(stat: &str) -> Option<u32> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace();
     let flags: u64 = fields.nth(FLAGS_FIELD)?.parse().ok()?;
     let exit_code: u32 = fields.nth(EXIT_CODE_FIELD - FLAGS_FIELD - 1)?.parse().ok()?;
-    (flags & ENDING != 0).then_some(exit_code & SIGNAL_BITS)
+    (flags & PF_EXITING != 0).then_some(exit_code & SIGNAL_BITS)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{has_no_memory, signal_ending, signal_in};
+    use super::{has_no_memory, parse_exit_signal, terminating_signal};
 
     fn stat(flags: u64, exit_code: u32) -> String {
         let mut fields = vec!["0".to_owned(); 52];
@@ -49,22 +50,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_process_that_ends_has_a_signal() {
-        assert_eq!(signal_in(&stat(0x4, 9)), Some(9));
-        assert_eq!(signal_in(&stat(0x4, 0x8f)), Some(15));
-        assert_eq!(signal_in(&stat(0x4, 0x100)), Some(0));
-        assert_eq!(signal_in(&stat(0x40_0040, 9)), None);
+    fn only_exiting_process_has_signal() {
+        assert_eq!(parse_exit_signal(&stat(0x4, 9)), Some(9));
+        assert_eq!(parse_exit_signal(&stat(0x4, 0x8f)), Some(15));
+        assert_eq!(parse_exit_signal(&stat(0x4, 0x100)), Some(0));
+        assert_eq!(parse_exit_signal(&stat(0x40_0040, 9)), None);
     }
 
     #[test]
-    fn only_a_process_that_ends_has_no_memory() {
+    fn only_exiting_process_has_no_memory() {
         assert!(has_no_memory("Name:\tcat\nState:\tX (dead)\nThreads:\t1\n"));
         assert!(!has_no_memory("Name:\tcat\nState:\tR (running)\nVmPeak:\t 8 kB\nVmSize:\t 8 kB\n"));
         assert!(!has_no_memory(&std::fs::read_to_string("/proc/self/status").unwrap()));
     }
 
     #[test]
-    fn a_process_that_runs_has_no_signal() {
-        assert_eq!(signal_ending(std::process::id()), 0);
+    fn running_process_has_no_signal() {
+        assert_eq!(terminating_signal(std::process::id()), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! One reader's listing of the directory, fetched page by page.
+//! The directory listing of one handle, fetched page by page.
 
 use std::sync::Arc;
 
@@ -9,68 +9,69 @@ use super::attributes::FileAttributes;
 use super::blob_store::BlobStore;
 use super::file_name::{is_escaped, name_of};
 use super::inode_table::InodeFile;
-use super::kernel_cache::Stamp;
-use super::page_ahead::PageAhead;
+use super::kernel_cache::ChangeStamp;
+use super::listing_prefetch::PrefetchedPage;
 use super::session_table::SessionTable;
 use crate::client::StampedPage;
 
-/// Keys fetched at a time.
+/// The number of keys fetched per request.
 const PAGE_KEYS: u32 = 1000;
-/// Positions of `.` and `..`, which come first.
-pub(super) const DOTS: u64 = 2;
+/// The number of positions taken by `.` and `..`, which are listed first.
+pub(super) const DOT_ENTRIES: u64 = 2;
 
-/// One entry of the directory.
+/// An entry of a directory listing.
 pub struct DirectoryEntry<S: BlobStore> {
-    /// Where a reader goes on behind it.
+    /// The position of the next entry.
     pub next_position: u64,
-    /// Its name.
+    /// The file name.
     pub name: String,
-    /// What `stat` shows of it.
+    /// The file's attributes.
     pub file: FileAttributes,
-    /// What the kernel gets to know when it gets the entry; none for `.` and `..`.
+    /// The version to record in the inode table when the kernel receives the entry. `None` for `.` and `..`.
     pub(super) node: Option<InodeFile<S>>,
-    /// When it was read.
-    pub(super) stamp: Stamp,
+    /// The directory's change counter from before the entry was fetched.
+    pub(super) stamp: ChangeStamp,
 }
 
 impl<S: BlobStore> DirectoryEntry<S> {
-    /// Whether it is a file, and not `.` or `..`.
+    /// Returns true for a file, and false for `.` and `..`.
     #[must_use]
     pub const fn is_file(&self) -> bool {
         self.node.is_some()
     }
 }
 
-/// Part of the directory, in key order.
+/// One page of a directory listing, in key order.
 struct DirectoryPage<S: BlobStore> {
     first_position: u64,
     entries: Vec<Arc<DirectoryEntry<S>>>,
     continue_after: Option<Key>,
 }
 
-/// A listing as one handle reads it. Positions count its entries, so they mean nothing to another handle.
+/// The listing of one directory handle. Positions count entries of this listing, so they are not valid for other
+/// handles.
 pub(super) struct Listing<S: BlobStore> {
-    /// Position and predecessor of the first key of each page that was read.
+    /// The first position and the `start_after` key of each page fetched so far.
     starts: Vec<(u64, Option<Key>)>,
     page: Option<DirectoryPage<S>>,
-    ahead: Option<PageAhead>,
+    prefetched: Option<PrefetchedPage>,
 }
 
 impl<S: BlobStore> Listing<S> {
     pub(super) const fn new() -> Self {
-        Self { starts: Vec::new(), page: None, ahead: None }
+        Self { starts: Vec::new(), page: None, prefetched: None }
     }
 
-    /// The entries from `position` to the end of their page; none at the end of the directory.
+    /// Returns the entries from `position` to the end of their page, or none at the end of the directory.
     pub(super) async fn read(
         &mut self,
         store: &Arc<S>,
         sessions: &SessionTable<S>,
         position: u64,
     ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
-        let position = position.max(DOTS);
-        if position == DOTS {
-            // From the beginning: the directory as it is now.
+        let position = position.max(DOT_ENTRIES);
+        if position == DOT_ENTRIES {
+            // A rewind starts a fresh listing.
             *self = Self::new();
         }
         let mut page = match self.page.take() {
@@ -101,7 +102,7 @@ impl<S: BlobStore> Listing<S> {
     ) -> Result<DirectoryPage<S>, FsError> {
         let behind = self.starts.partition_point(|(start, _)| *start <= position);
         self.starts.truncate(behind);
-        let (start, after) = self.starts.pop().unwrap_or((DOTS, None));
+        let (start, after) = self.starts.pop().unwrap_or((DOT_ENTRIES, None));
         self.fetch(store, sessions, start, after).await
     }
 
@@ -116,7 +117,7 @@ impl<S: BlobStore> Listing<S> {
         let mut files = Vec::with_capacity(listed.keys.len());
         for (key, stamped) in listed.keys {
             let node = InodeFile::Committed { key: key.clone(), entry: stamped.entry };
-            files.push((key, (FileAttributes::of_stamped(&stamped)?, node)));
+            files.push((key, (FileAttributes::from_stamped(&stamped)?, node)));
         }
         for (key, session) in sessions.between(after.as_ref(), listed.continue_after.as_ref()) {
             let file = (session.file_attributes(), InodeFile::Session(session));
@@ -137,33 +138,35 @@ impl<S: BlobStore> Listing<S> {
         Ok(DirectoryPage { first_position, entries, continue_after: listed.continue_after })
     }
 
-    /// The committed keys behind `after`, and the stamp from before they were asked for. Asks for those behind them too.
+    /// Returns the page of committed keys after `after`, with the change counter from before the request. Also starts
+    /// prefetching the next page.
     async fn list(
         &mut self,
         store: &Arc<S>,
         sessions: &SessionTable<S>,
         after: Option<&Key>,
-    ) -> Result<(StampedPage, Stamp), FsError> {
-        let ahead = match (self.ahead.take(), after) {
-            (Some(ahead), Some(after)) => ahead.take(after, || sessions.stamp()).await,
+    ) -> Result<(StampedPage, ChangeStamp), FsError> {
+        let prefetched = match (self.prefetched.take(), after) {
+            (Some(prefetched), Some(after)) => prefetched.take(after, || sessions.stamp()).await,
             _ => None,
         };
-        let (listed, stamp) = if let Some(found) = ahead {
+        let (listed, stamp) = if let Some(found) = prefetched {
             found
         } else {
             let stamp = sessions.stamp();
             (store.list_stamped(after, PAGE_KEYS).await?, stamp)
         };
         if let Some(after) = listed.continue_after.clone() {
-            self.ahead = Some(PageAhead::ask(store, after, PAGE_KEYS, sessions.stamp()));
-            // A new task waits for the thread that spawned it. The request should leave before this page is worked on.
+            self.prefetched = Some(PrefetchedPage::start(store, after, PAGE_KEYS, sessions.stamp()));
+            // A spawned task does not run until this thread yields. The prefetch should be sent before this page is
+            // processed.
             tokio::task::yield_now().await;
         }
         Ok((listed, stamp))
     }
 }
 
-/// The name of a key in the directory; `None` if it has none, or another key has that name.
+/// Returns the file name of `key`, or `None` if the name is too long or is taken by another key.
 async fn shown_name<S: BlobStore>(store: &S, sessions: &SessionTable<S>, key: &Key) -> Result<Option<String>, FsError> {
     let Some(name) = name_of(key) else { return Ok(None) };
     if !is_escaped(key) {
@@ -174,14 +177,14 @@ async fn shown_name<S: BlobStore>(store: &S, sessions: &SessionTable<S>, key: &K
     Ok((!is_taken).then_some(name))
 }
 
-/// `.` and `..` from `position` on, which come before all keys.
+/// Returns the entries `.` and `..` that are at or after `position`.
 pub(super) fn dots<S: BlobStore>(
     directory: FileAttributes,
-    stamp: Stamp,
+    stamp: ChangeStamp,
     position: u64,
 ) -> Vec<Arc<DirectoryEntry<S>>> {
     let dot = |(next_position, name): (u64, &str)| {
         Arc::new(DirectoryEntry { next_position, name: name.to_owned(), file: directory, node: None, stamp })
     };
-    [(1, "."), (DOTS, "..")].into_iter().filter(|(next, _)| *next > position).map(dot).collect()
+    [(1, "."), (DOT_ENTRIES, "..")].into_iter().filter(|(next, _)| *next > position).map(dot).collect()
 }

@@ -9,9 +9,9 @@ use nix::errno::Errno;
 
 use super::Inode;
 
-/// Locked ranges of one file. Each operation scans them.
+/// The maximum number of locked ranges per file. Each operation scans all of them.
 const LOCKS_PER_FILE_LIMIT: usize = 16_384;
-/// Locked ranges of all files.
+/// The maximum number of locked ranges per mount.
 const LOCKS_LIMIT: usize = 1 << 20;
 
 /// The system call that took a lock. As on Linux, locks of different families never conflict.
@@ -21,7 +21,7 @@ pub(crate) enum LockFamily {
     Fcntl,
 }
 
-/// A process for a POSIX lock; an open file description for any other.
+/// The owner of a lock: a process for POSIX locks, and an open file description for all other locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct LockOwner {
     pub(crate) family: LockFamily,
@@ -34,7 +34,7 @@ pub(crate) enum LockKind {
     Exclusive,
 }
 
-/// The bytes `first..=last`.
+/// The inclusive byte range `first..=last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LockRange {
     pub(crate) first: u64,
@@ -49,18 +49,18 @@ pub(crate) struct Lock {
     pub(crate) range: LockRange,
     /// The process that `F_GETLK` reports.
     pub(crate) pid: u32,
-    /// The handle that it was requested through. Releasing the handle releases the lock.
+    /// The handle through which the lock was requested. Releasing the handle releases the lock.
     pub(crate) handle: u64,
 }
 
-/// Why a lock was not granted.
+/// The reason why a lock was not granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LockError {
     #[error("another owner holds a conflicting lock")]
     Conflict,
     #[error("waiting for the lock would deadlock")]
     Deadlock,
-    #[error("too many locks: a file may have {LOCKS_PER_FILE_LIMIT} and a mount {LOCKS_LIMIT}")]
+    #[error("too many locks: the limit is {LOCKS_PER_FILE_LIMIT} per file and {LOCKS_LIMIT} per mount")]
     TooMany,
     #[error("a signal interrupted the wait for the lock")]
     Interrupted,
@@ -72,7 +72,7 @@ pub(crate) enum LockError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct WaitTicket(u64);
 
-/// The locks of all files, and the requests that wait for one.
+/// The locks of all files, and the lock requests that are waiting.
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     /// The ranges of one owner never overlap, and adjacent ones differ in kind.
@@ -80,7 +80,7 @@ pub(super) struct LockTable {
     count: usize,
     waiting: HashMap<WaitTicket, (Inode, Lock)>,
     last_ticket: u64,
-    /// Handles with locks of which a descriptor was closed. Their release may be on its way.
+    /// Handles that hold locks and have had a descriptor closed. The kernel may be about to release these handles.
     closed_handles: HashSet<u64>,
 }
 
@@ -125,7 +125,7 @@ impl Lock {
 }
 
 impl LockTable {
-    /// Returns the locks on `file` that prevent `request`.
+    /// Returns the locks on `file` that conflict with `request`.
     pub(super) fn conflicts(&self, file: Inode, request: &Lock) -> impl Iterator<Item = &Lock> {
         self.locks(file).iter().filter(move |held| held.conflicts_with(request))
     }
@@ -140,8 +140,8 @@ impl LockTable {
 
     /// Grants `request`, which replaces the owner's locks in its range.
     ///
-    /// Like Linux, it gives up the owner's `flock` of the other kind even if the request then fails. Otherwise two holders of
-    /// a shared lock that both convert it would wait for each other.
+    /// As on Linux, converting a `flock` releases the owner's old lock even if the request then fails. Otherwise two
+    /// holders of a shared lock that both convert it would wait for each other.
     pub(super) fn lock(&mut self, file: Inode, request: Lock) -> Result<(), LockError> {
         if request.owner.family == LockFamily::Flock {
             self.retain(file, |held| held.owner != request.owner || held.kind == request.kind);
@@ -180,7 +180,7 @@ impl LockTable {
         }
     }
 
-    /// Whether every lock that prevents `request` belongs to a handle that may already be closed.
+    /// Returns true if every lock that conflicts with `request` belongs to a handle that may already be closed.
     pub(super) fn may_be_released(&self, file: Inode, request: &Lock) -> bool {
         self.conflicts(file, request).all(|held| self.closed_handles.contains(&held.handle))
     }
@@ -191,7 +191,8 @@ impl LockTable {
         self.retain(file, |held| held.handle != handle)
     }
 
-    /// Registers a request that waits. Fails if it is an `fcntl` lock whose holders wait, directly or not, for its owner.
+    /// Registers a waiting request. Fails with a deadlock error for an `fcntl` lock whose holders are waiting, directly
+    /// or indirectly, for the requester.
     pub(super) fn wait(&mut self, file: Inode, request: Lock) -> Result<WaitTicket, LockError> {
         if request.owner.family == LockFamily::Fcntl && self.would_deadlock(file, &request) {
             return Err(LockError::Deadlock);
@@ -225,7 +226,7 @@ impl LockTable {
         self.files.get(&file).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the locks of `file` without those parts of the locks of `owner` that are in `range`.
+    /// Returns the locks of `file`, with `range` removed from the locks of `owner`.
     fn without(&self, file: Inode, owner: LockOwner, range: LockRange) -> Vec<Lock> {
         let mut locks = Vec::new();
         for held in self.locks(file) {
@@ -252,7 +253,7 @@ impl LockTable {
         Ok(())
     }
 
-    /// Returns true if a lock was removed.
+    /// Removes the locks of `file` for which `keeps` returns false. Returns true if any lock was removed.
     fn retain(&mut self, file: Inode, keeps: impl Fn(&Lock) -> bool) -> bool {
         let Some(locks) = self.files.get_mut(&file) else { return false };
         let before = locks.len();

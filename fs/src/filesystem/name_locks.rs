@@ -1,7 +1,7 @@
-//! Serializes the operations that decide which file a key leads to on this mount.
+//! Per-key locks that serialize the operations that change which file a key refers to on this mount.
 //!
-//! The kernel orders renames and deletions, but not opens. Without this lock, an open could fetch a key's file, lose the
-//! key to a rename, and then bind its session to the old name.
+//! The kernel orders renames and deletions, but not opens. Without this lock, an open could fetch a key's file, lose
+//! the key to a rename, and then bind its session to the old name.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ struct NameLock {
     users: usize,
 }
 
-/// Holds the lock of a key. Take it before a session's lock.
+/// A guard that holds the lock of one key. Acquire it before any session lock.
 pub(super) struct NameGuard<'a> {
     locks: &'a NameLocks,
     key: Key,
@@ -35,13 +35,13 @@ impl NameLocks {
             entry.users += 1;
             Arc::clone(&entry.lock)
         };
-        // Created before the wait, so that a cancelled caller is subtracted too.
+        // Created before the wait, so that the user count is also decremented on cancellation.
         let mut guard = NameGuard { locks: self, key: key.clone(), held: None };
         guard.held = Some(lock.lock_owned().await);
         guard
     }
 
-    /// Locks two different keys, in their order.
+    /// Locks two different keys, in key order to avoid deadlocks.
     pub(super) async fn lock_both(&self, one: &Key, other: &Key) -> [NameGuard<'_>; 2] {
         [self.lock(one.min(other)).await, self.lock(one.max(other)).await]
     }

@@ -4,35 +4,35 @@ use cairn_codec::Layout;
 const ROW_MEMORY_BYTES: usize = 96 << 20;
 /// Default of [`FileSystemOptions::inode_limit`].
 const INODE_LIMIT: usize = 200_000;
-/// Permissions of the directory.
+/// Default of [`FileSystemOptions::directory_mode`].
 const DIRECTORY_MODE: u32 = 0o755;
 
-/// What becomes of what a process wrote that a signal ends.
+/// The policy for uncommitted data of a writer that is killed by a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum KilledWriter {
-    /// It is committed as far as it came, with the signal on record.
+    /// Commit the data written so far, and record the signal with the blob.
     #[default]
     Commits,
-    /// It is given up: the key keeps its last commit.
+    /// Discard the uncommitted data. The key keeps its last commit.
     Aborts,
 }
 
-/// How a [`super::FileSystem`] is set up.
+/// The options of a [`super::FileSystem`].
 #[derive(Debug, Clone)]
 pub struct FileSystemOptions {
-    /// Layout of new files; `None`: the cluster's default.
+    /// The layout of new files. `None` selects the cluster's default.
     pub layout: Option<Layout>,
-    /// Bytes of rows being filled, over all open files. Writers wait while they are used up.
+    /// The memory limit for buffered rows, shared by all open files. Writers wait when it is reached.
     pub row_memory_bytes: usize,
-    /// Inodes above which the kernel is asked to forget the oldest.
+    /// The number of inodes above which the kernel is asked to evict the oldest.
     pub inode_limit: usize,
-    /// What becomes of a file whose writer is killed.
+    /// The policy for files whose writer is killed by a signal.
     pub killed_writer: KilledWriter,
-    /// Owner of the directory.
+    /// The directory's owner, unless one is stored in the cluster.
     pub uid: u32,
-    /// Group of the directory.
+    /// The directory's group, unless one is stored in the cluster.
     pub gid: u32,
-    /// Permissions of the directory.
+    /// The directory's permission bits, unless they are stored in the cluster.
     pub directory_mode: u32,
 }
 

@@ -1,4 +1,4 @@
-//! The facts that distinguish a slow operation from a stuck one.
+//! Progress tracking, which distinguishes a slow operation from a stuck one.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ tokio::task_local! {
     static TRANSFERS: Transfers;
 }
 
-/// Reports what a store as a whole is doing.
+/// Reports a store's data transfers and master outages.
 pub trait StoreActivity: Debug + Send + Sync {
-    /// Returns when file data last moved. Waiting for a bandwidth limit counts as moving.
+    /// Returns the time of the last transfer of file data. Waiting for a bandwidth limit counts as a transfer.
     fn last_transfer(&self) -> Option<Instant>;
-    /// Returns since when no elected master has been reachable; `None` if one is.
+    /// Returns the time since which no elected master has been reachable, or `None` if there is no outage.
     fn outage_since(&self) -> Option<Instant>;
 }
 
@@ -33,8 +33,8 @@ impl Transfers {
     }
 }
 
-/// While this lives, the current operation counts as transferring data between this client and the nodes. Such a transfer
-/// must end by itself if it needs a master and finds none.
+/// A guard that marks the current operation as transferring data to or from the nodes. Such a transfer must time out by
+/// itself if it needs a master and none is reachable.
 #[must_use]
 pub(crate) struct Transfer(Option<Transfers>);
 

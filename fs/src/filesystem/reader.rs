@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 
 use super::blob_store::OpenBlob;
 
-/// The smallest page size of Linux.
+/// The smallest page size on Linux.
 const PAGE_BYTES: u64 = 4096;
-/// Fetches of appended bytes after which a reader follows the file. The kernel's read-ahead can cause the first one while
-/// the program is still far from the end. It does not cause another one before the program has reached the end.
-const FETCHES_OF_A_FOLLOWER: u8 = 2;
+/// The number of fetches of appended data after which a reader follows the file. The kernel's read-ahead can cause the
+/// first fetch while the program is still far from the end, but not a second one.
+const FETCHES_BEFORE_FOLLOWING: u8 = 2;
 
 /// A read-only handle. It is either *pinned* to one version and its appends, or it *follows* changes of the file.
 pub(super) struct Reader<B> {
@@ -24,9 +24,9 @@ struct ReaderState<B> {
     /// The handle's own instance of the blob that it opened, so that each handle has its own read-ahead.
     blob: Option<Arc<B>>,
     role: Role,
-    /// The handle holds a lock and could not be moved to the current version.
+    /// Whether the handle holds a lock but could not be moved to the current version.
     is_stale: bool,
-    /// `fstat` by the opening thread reports the kernel inode, not the file's number.
+    /// Whether `fstat` by the opening thread reports the kernel inode instead of the file's number.
     is_renumbered: bool,
 }
 
@@ -37,12 +37,12 @@ enum Role {
         end: u64,
         appends_fetched: u8,
     },
-    /// It follows this mount's writers. It moves to another client's overwrite only when a lock is taken.
+    /// The reader follows this mount's writers. It moves to another client's overwrite only when a lock is acquired.
     FollowsMount {
         /// The last commit when the handle was opened, if the write session had nothing uncommitted.
         opened_at: Option<BlobId>,
     },
-    /// It has followed appends, and follows every change.
+    /// The reader has followed appends, and now follows every change.
     FollowsAll,
 }
 
@@ -80,7 +80,7 @@ impl<B: OpenBlob> Reader<B> {
         self.state.lock().role = Role::FollowsMount { opened_at: None };
     }
 
-    /// Whether the handle moves to a version that another client wrote over its own.
+    /// Returns true if the handle moves to the new version when another client overwrites the file.
     pub(super) fn follows_all(&self) -> bool {
         matches!(self.state.lock().role, Role::FollowsAll)
     }
@@ -94,18 +94,19 @@ impl<B: OpenBlob> Reader<B> {
         }
     }
 
-    /// Records that a request for `asked` bytes at `offset` returned `returned` bytes. Unpins a handle that follows appends.
-    pub(super) fn note_read(&self, offset: u64, asked: usize, returned: usize) {
+    /// Records that a request for `requested` bytes at `offset` returned `returned` bytes. Unpins a handle that follows
+    /// appends.
+    pub(super) fn note_read(&self, offset: u64, requested: usize, returned: usize) {
         let mut state = self.state.lock();
         let Role::Pinned { end, appends_fetched } = state.role else { return };
         let new_end = offset + returned as u64;
         let starts_in_last_page = offset.saturating_add(PAGE_BYTES) > end;
-        if !starts_in_last_page || new_end <= end || returned == asked {
+        if !starts_in_last_page || new_end <= end || returned == requested {
             return;
         }
         let appends_fetched = appends_fetched + 1;
         // Read-ahead never starts at the first page.
-        state.role = if offset == 0 || appends_fetched == FETCHES_OF_A_FOLLOWER {
+        state.role = if offset == 0 || appends_fetched == FETCHES_BEFORE_FOLLOWING {
             Role::FollowsAll
         } else {
             Role::Pinned { end: new_end, appends_fetched }

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::OpenMode;
 
-/// How long the mount waits for the repetition.
-pub(super) const REPETITION_WAIT: Duration = Duration::from_secs(5);
-/// Opens that are remembered. Each belongs to a thread that is inside `open`.
+/// How long the mount waits for the kernel to repeat an open.
+pub(super) const REPEATED_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of tracked opens. Each belongs to a thread that is inside `open`.
 const OPENS_LIMIT: usize = 1024;
 
-/// The opens whose repetition has not arrived yet, oldest first.
+/// The opens that the kernel has not repeated yet, oldest first.
 #[derive(Default)]
 pub(super) struct RepeatedOpens(Mutex<VecDeque<(Key, OpenMode, Instant)>>);
 
@@ -33,7 +33,7 @@ impl RepeatedOpens {
     /// Returns the mode of the open of `key` that the thread `caller` is repeating.
     pub(super) fn find(&self, key: &Key, caller: u32, now: Instant) -> Option<OpenMode> {
         let mut opens = self.0.lock();
-        opens.retain(|(_, _, at)| now.duration_since(*at) < REPETITION_WAIT);
+        opens.retain(|(_, _, at)| now.duration_since(*at) < REPEATED_OPEN_TIMEOUT);
         opens.iter().find(|(opened, mode, _)| mode.caller == caller && opened == key).map(|(_, mode, _)| *mode)
     }
 

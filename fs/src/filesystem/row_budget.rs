@@ -1,14 +1,15 @@
-//! The memory that rows being filled may take, over all open files.
+//! The memory limit for the buffered rows of all open files.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Unit of account. Buffers grow by cells, which are multiples of it.
+/// The accounting unit. Buffers grow by whole cells, and cell sizes are multiples of this unit.
 const UNIT_BYTES: usize = 4096;
 
-/// Bytes that all sessions share. Who waits here holds nothing of it, so that the rest can always move on.
+/// The memory budget that all write sessions share. A task that waits for memory must hold none, so that other tasks
+/// can always make progress.
 #[derive(Debug)]
 pub(super) struct RowBudget {
     units: Arc<Semaphore>,
@@ -17,7 +18,7 @@ pub(super) struct RowBudget {
     short: Notify,
 }
 
-/// A share of the budget, given back when dropped.
+/// A reservation from the row budget, released on drop.
 #[derive(Debug)]
 pub(super) struct RowMemory(OwnedSemaphorePermit);
 
@@ -32,15 +33,15 @@ impl RowBudget {
         }
     }
 
-    /// A share right now, or none.
+    /// Reserves `bytes` without waiting. Returns `None` if the memory is not available or another task is waiting.
     pub(super) fn try_take(&self, bytes: usize) -> Option<RowMemory> {
-        if self.is_short() {
+        if self.has_waiters() {
             return None;
         }
         self.units.clone().try_acquire_many_owned(self.units_of(bytes)).ok().map(RowMemory)
     }
 
-    /// A share as soon as there is one. The caller must hold none.
+    /// Reserves `bytes`, waiting if necessary. The caller must not hold a reservation.
     pub(super) async fn take(&self, bytes: usize) -> RowMemory {
         if let Some(memory) = self.try_take(bytes) {
             return memory;
@@ -50,24 +51,24 @@ impl RowBudget {
         RowMemory(permit.expect("the semaphore is never closed"))
     }
 
-    /// Whether somebody waits.
-    pub(super) fn is_short(&self) -> bool {
+    /// Returns true if a task is waiting for memory.
+    pub(super) fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Wakes up when somebody begins to wait, or a file came to rest while somebody waits.
-    pub(super) async fn shortage(&self) {
+    /// Waits until a task starts waiting for memory, or a file becomes idle while a task is waiting.
+    pub(super) async fn wait_for_shortage(&self) {
         self.short.notified().await;
     }
 
-    /// Says that a file came to rest, so that its buffer can be sent away.
-    pub(super) fn at_rest(&self) {
-        if self.is_short() {
+    /// Signals that a file has become idle, so that its buffered row can be evicted.
+    pub(super) fn notify_idle(&self) {
+        if self.has_waiters() {
             self.short.notify_one();
         }
     }
 
-    /// A share larger than everything counts as everything.
+    /// Converts bytes to units. A request larger than the budget is capped at the whole budget.
     fn units_of(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.div_ceil(UNIT_BYTES).min(self.limit_units)).expect("the limit fits in 32 bits")
     }
@@ -79,7 +80,7 @@ impl RowMemory {
     }
 }
 
-/// Counts one waiter, also one that is cancelled.
+/// A guard that counts one waiting task, and decrements the count even on cancellation.
 struct WaiterGuard<'a>(&'a RowBudget);
 
 impl<'a> WaiterGuard<'a> {
@@ -108,10 +109,10 @@ mod tests {
         let waiter = budget.take(4 << 10);
         tokio::pin!(waiter);
         assert!(futures_util::poll!(waiter.as_mut()).is_pending());
-        assert!(budget.is_short());
+        assert!(budget.has_waiters());
         drop(all);
         waiter.await;
-        assert!(!budget.is_short());
+        assert!(!budget.has_waiters());
     }
 
     #[tokio::test]

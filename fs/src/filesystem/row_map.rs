@@ -1,26 +1,26 @@
-//! Where each row of a file being written is: in a sealed segment, or in the one being written.
+//! Maps each row of a file being written to its location in a sealed segment or the open segment.
 
 use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Extent;
 
-/// Where a row is.
+/// The location of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    /// In a segment that a commit has sealed.
+pub(super) enum RowLocation {
+    /// A row in a sealed segment.
     Sealed {
-        /// The segment.
+        /// The ID of the segment.
         segment: SegmentId,
-        /// The row in it.
+        /// The row number within the segment.
         row: u64,
     },
-    /// In the segment being written.
+    /// A row in the open segment.
     Open {
-        /// The row in it.
+        /// The row number within the segment.
         row: u64,
     },
 }
 
-impl Place {
+impl RowLocation {
     fn offset(self, rows: u64) -> Self {
         match self {
             Self::Sealed { segment, row } => Self::Sealed { segment, row: row + rows },
@@ -29,12 +29,12 @@ impl Place {
     }
 }
 
-/// Rows that follow one another in the file and where they are.
+/// A run of rows that are consecutive both in the file and in one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     first: u64,
     rows: u64,
-    place: Place,
+    place: RowLocation,
 }
 
 impl Run {
@@ -47,50 +47,50 @@ impl Run {
     }
 }
 
-/// Places of rows 0 to some n, without a gap.
+/// The locations of a file's rows, starting at row 0 and without gaps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RowMap {
     runs: Vec<Run>,
 }
 
 impl RowMap {
-    /// Of a committed blob.
-    pub(super) fn of_extents(extents: &[Extent]) -> Self {
+    /// Builds the map for the extents of a committed blob.
+    pub(super) fn from_extents(extents: &[Extent]) -> Self {
         let mut map = Self::default();
         for extent in extents {
-            let place = Place::Sealed { segment: extent.segment, row: extent.first_row };
+            let place = RowLocation::Sealed { segment: extent.segment, row: extent.first_row };
             map.push(Run { first: map.rows(), rows: extent.rows, place });
         }
         map
     }
 
-    /// Rows that have a place.
+    /// Returns the number of mapped rows.
     pub(super) fn rows(&self) -> u64 {
         self.runs.last().map_or(0, Run::end)
     }
 
-    /// Where `row` is.
-    pub(super) fn place(&self, row: u64) -> Option<Place> {
-        let run = self.runs.get(self.run_behind(row).checked_sub(1)?)?;
+    /// Returns the location of `row`.
+    pub(super) fn place(&self, row: u64) -> Option<RowLocation> {
+        let run = self.runs.get(self.first_run_after(row).checked_sub(1)?)?;
         (row < run.end()).then(|| run.place.offset(row - run.first))
     }
 
-    /// Whether `row` of the segment being written is the place of any row of the file.
+    /// Returns true if the file refers to row `open_row` of the open segment.
     pub(super) fn uses_open_row(&self, open_row: u64) -> bool {
         self.runs.iter().any(|run| match run.place {
-            Place::Open { row } => (row..row + run.rows).contains(&open_row),
-            Place::Sealed { .. } => false,
+            RowLocation::Open { row } => (row..row + run.rows).contains(&open_row),
+            RowLocation::Sealed { .. } => false,
         })
     }
 
-    /// Whether any row is in the segment being written.
+    /// Returns true if any row is in the open segment.
     pub(super) fn uses_open_segment(&self) -> bool {
-        self.runs.iter().any(|run| matches!(run.place, Place::Open { .. }))
+        self.runs.iter().any(|run| matches!(run.place, RowLocation::Open { .. }))
     }
 
-    /// Gives `row` a place: a row that has one already, or the one behind the last.
-    pub(super) fn set(&mut self, row: u64, place: Place) {
-        debug_assert!(row <= self.rows(), "rows get places without a gap");
+    /// Sets the location of `row`, which must be an existing row or the next row after the last.
+    pub(super) fn set(&mut self, row: u64, place: RowLocation) {
+        debug_assert!(row <= self.rows(), "rows must be mapped without gaps");
         let tail = self.split_off(row + 1);
         self.truncate(row);
         self.push(Run { first: row, rows: 1, place });
@@ -104,27 +104,26 @@ impl RowMap {
         drop(self.split_off(rows));
     }
 
-    /// The segment being written was sealed under this id.
+    /// Records that the open segment was sealed as `segment`.
     pub(super) fn seal(&mut self, segment: SegmentId) {
         for run in &mut self.runs {
-            if let Place::Open { row } = run.place {
-                run.place = Place::Sealed { segment, row };
+            if let RowLocation::Open { row } = run.place {
+                run.place = RowLocation::Sealed { segment, row };
             }
         }
     }
 
-    /// Extents that the runs make.
+    /// Returns the number of extents that a commit would have.
     pub(super) fn extent_count(&self) -> usize {
         self.runs.len()
     }
 
-    /// The extents of a file of `size_bytes`, rows being `row_size_bytes` long; `open` is the id of the segment
-    /// being written.
+    /// Returns the extents for a file of `size_bytes`. `open` is the ID of the open segment.
     pub(super) fn extents(&self, size_bytes: u64, row_size_bytes: u64, open: Option<SegmentId>) -> Vec<Extent> {
         let extent = |run: &Run| {
             let (segment, first_row) = match run.place {
-                Place::Sealed { segment, row } => (segment, row),
-                Place::Open { row } => (open?, row),
+                RowLocation::Sealed { segment, row } => (segment, row),
+                RowLocation::Open { row } => (open?, row),
             };
             let length_bytes = (run.end() * row_size_bytes).min(size_bytes) - run.first * row_size_bytes;
             Some(Extent { segment, first_row, rows: run.rows, length_bytes })
@@ -140,7 +139,7 @@ impl RowMap {
     }
 
     fn split_off(&mut self, row: u64) -> Vec<Run> {
-        let behind = self.run_behind(row.saturating_sub(1));
+        let behind = self.first_run_after(row.saturating_sub(1));
         let mut tail = if row == 0 { std::mem::take(&mut self.runs) } else { self.runs.split_off(behind) };
         if let Some(last) = self.runs.last_mut()
             && row < last.end()
@@ -152,8 +151,8 @@ impl RowMap {
         tail
     }
 
-    /// Index of the first run that begins behind `row`.
-    fn run_behind(&self, row: u64) -> usize {
+    /// Returns the index of the first run that starts after `row`.
+    fn first_run_after(&self, row: u64) -> usize {
         self.runs.partition_point(|run| run.first <= row)
     }
 }
@@ -163,7 +162,7 @@ mod tests {
     use cairn_proto::ids::SegmentId;
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 
-    use super::{Place, RowMap};
+    use super::{RowLocation, RowMap};
 
     #[derive(Debug, Clone)]
     enum Step {
@@ -184,12 +183,12 @@ mod tests {
         #[test]
         fn row_map_agrees_with_a_list_of_places(steps in proptest::collection::vec(step(), 1..60)) {
             let mut map = RowMap::default();
-            let mut model: Vec<Place> = Vec::new();
+            let mut model: Vec<RowLocation> = Vec::new();
             for step in steps {
                 match step {
                     Step::Set { row, open_row } => {
                         let row = row.min(model.len() as u64);
-                        let place = Place::Open { row: open_row };
+                        let place = RowLocation::Open { row: open_row };
                         map.set(row, place);
                         let index = usize::try_from(row).unwrap();
                         if index == model.len() { model.push(place) } else { model[index] = place }
@@ -202,7 +201,7 @@ mod tests {
                         let segment = SegmentId::generate();
                         map.seal(segment);
                         for place in &mut model {
-                            if let Place::Open { row } = *place { *place = Place::Sealed { segment, row } }
+                            if let RowLocation::Open { row } = *place { *place = RowLocation::Sealed { segment, row } }
                         }
                     }
                 }

@@ -1,5 +1,5 @@
-//! A write session: one file being written on this mount, from its opening to the release of its last writable
-//! handle. Which commit happens when is decided here; the bytes are in [`Contents`].
+//! Write sessions. A session covers one file on this mount, from its first writable open to the release of its last
+//! writable handle. The session decides when to commit, and [`Contents`] holds the data.
 
 mod commits;
 mod handle_counts;
@@ -13,17 +13,17 @@ use cairn_proto::records::{Attributes, ChangeTime, Key, KeyEntry};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
-use super::attributes::{AttributeChange, FileAttributes, next_change_time, touched, without_privileges};
+use super::attributes::{AttributeChange, FileAttributes, next_change_time, with_current_mtime, without_privileges};
 use super::blob_store::BlobStore;
 use super::contents::{CommitTarget, Contents};
 use super::{FsError, Inode};
 use crate::client::{BlobCommit, ClientError, Precondition};
 use handle_counts::HandleCounts;
 
-/// A file being written. Every handle of its inode on this mount sees it.
+/// A file that is being written. All writable handles of the file on this mount share the session.
 pub(super) struct WriteSession<S: BlobStore> {
     number: u64,
-    /// The inode that lookups lead to. Changed only under the lock of the inode table.
+    /// The inode that lookups resolve to. Changed only under the lock of the inode table.
     inode: Mutex<Inode>,
     shown_inode: Inode,
     failure: Arc<OnceLock<FsError>>,
@@ -32,7 +32,7 @@ pub(super) struct WriteSession<S: BlobStore> {
     handles: Mutex<HandleCounts>,
 }
 
-/// What may be asked while an operation runs.
+/// A copy of the session's state that can be read without waiting for a running operation.
 #[derive(Debug, Clone)]
 struct StatSnapshot {
     size_bytes: u64,
@@ -43,67 +43,68 @@ struct StatSnapshot {
     is_unfinished: bool,
     /// The last commit.
     stored: Option<KeyEntry>,
-    uncommitted: Uncommitted,
+    uncommitted: UncommittedChanges,
 }
 
-/// How the contents differ from the last commit.
+/// The kind of changes made since the last commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Uncommitted {
+enum UncommittedChanges {
     Nothing,
     Appends,
     Overwrites,
 }
 
-/// A change of a session's bytes that the kernel's pages may not have.
+/// A change to a session's data that may have made the kernel's cached pages stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ContentChange {
     /// The offset of the first changed byte.
     pub(super) from: u64,
     pub(super) size_before: u64,
-    /// Whether it did more than append.
+    /// Whether the change modified existing bytes instead of only appending.
     pub(super) overwrites: bool,
 }
 
-/// All that changes while a file is written.
+/// The mutable state of a write session.
 ///
-/// The flags are independent facts, each of which another operation asks for.
+/// The boolean fields are independent of each other, so they are not an enum.
 #[allow(clippy::struct_excessive_bools)]
 pub(super) struct SessionState<S: BlobStore> {
     store: Arc<S>,
     contents: Contents<S>,
     target: CommitTarget,
     attributes: Attributes,
-    /// The blob that holds these contents as of the last commit, or that the session was opened over.
+    /// The blob that the contents are based on: the last commit, or the blob that the session started from.
     committed: Option<BlobId>,
-    /// What the key leads to in the store, as far as the session knows: its last commit, or what it was opened over.
+    /// The key's entry in the store as far as the session knows: its last commit, or the entry that it found at open.
     stored: Option<KeyEntry>,
     /// The change time of `stored`.
     stored_changed: ChangeTime,
-    /// The change time that `stat` shows. That of uncommitted changes is never later than their commit's.
+    /// The change time that `stat` reports. For uncommitted changes it is never later than the time of their commit.
     changed: ChangeTime,
-    /// Whether the key led somewhere else in the store when the session was opened, and still does.
+    /// Whether the session hides an existing file in the store that its first commit will replace.
     shadows: bool,
-    /// Number of the file, should its first commit create it; 0: any.
+    /// The file number to use if the first commit creates the file. With 0, the store chooses.
     new_file: u64,
-    /// So many bytes from the beginning are as in the last commit.
+    /// The length of the prefix that is unchanged since the last commit.
     unchanged_bytes: u64,
-    /// Whether a commit of this session did more than add bytes.
+    /// Whether any commit of this session did more than append.
     has_overwritten: bool,
-    /// Whether the bytes differ from the last commit's.
+    /// Whether the data differs from the last commit.
     is_dirty: bool,
-    /// Whether somebody asked for the file by more than opening it, so that its first flush commits it even empty.
-    is_deliberate: bool,
+    /// Whether the file was truncated, synced or given attributes. A flush then commits it even if it is empty.
+    commits_if_empty: bool,
     is_unlinked: bool,
-    /// The first failure: it stays. Shared with the session, which can set it while an operation holds the lock.
+    /// The first error, which all later operations return. Shared with [`WriteSession`], which can set it while an
+    /// operation holds the lock.
     failure: Arc<OnceLock<FsError>>,
     /// Changes that the inode table has not received yet.
     change: Option<ContentChange>,
-    /// An operation that changes the bytes has begun and not ended.
+    /// Whether an operation that modifies the data has started but not finished.
     is_changing: bool,
 }
 
-/// How a session comes to be.
-pub(super) struct Opening<S: BlobStore> {
+/// The initial state of a new write session.
+pub(super) struct SessionParams<S: BlobStore> {
     pub(super) store: Arc<S>,
     pub(super) contents: Contents<S>,
     pub(super) key: Key,
@@ -111,9 +112,9 @@ pub(super) struct Opening<S: BlobStore> {
     pub(super) attributes: Attributes,
     /// The inode number that programs see.
     pub(super) shown_inode: Inode,
-    /// Number of the file, should its first commit create it; 0: any.
+    /// The file number to use if the first commit creates the file. With 0, the store chooses.
     pub(super) new_file: u64,
-    /// The committed file that it changes.
+    /// The entry of the existing file, if there is one.
     pub(super) stored: Option<KeyEntry>,
     /// The change time of `stored`.
     pub(super) stored_changed: ChangeTime,
@@ -122,8 +123,8 @@ pub(super) struct Opening<S: BlobStore> {
 }
 
 impl<S: BlobStore> WriteSession<S> {
-    pub(super) fn new(number: u64, inode: Inode, opening: Opening<S>) -> Self {
-        let Opening {
+    pub(super) fn new(number: u64, inode: Inode, opening: SessionParams<S>) -> Self {
+        let SessionParams {
             store,
             contents,
             key,
@@ -151,7 +152,7 @@ impl<S: BlobStore> WriteSession<S> {
             committed,
             shadows,
             is_dirty: committed.is_none(),
-            is_deliberate: false,
+            commits_if_empty: false,
             is_unlinked: false,
             failure: Arc::clone(&failure),
             change: None,
@@ -168,7 +169,7 @@ impl<S: BlobStore> WriteSession<S> {
         }
     }
 
-    /// Tells sessions apart, also those of one file.
+    /// Returns a number that is unique among the mount's sessions.
     pub(super) const fn number(&self) -> u64 {
         self.number
     }
@@ -181,22 +182,22 @@ impl<S: BlobStore> WriteSession<S> {
         *self.inode.lock() = inode;
     }
 
-    /// The number that programs see.
+    /// Returns the inode number that programs see.
     pub(super) const fn shown_inode(&self) -> Inode {
         self.shown_inode
     }
 
-    /// Whether it writes the file that a key leads to.
+    /// Returns true if `entry` is a version of the file that this session writes.
     pub(super) fn is_of_file(&self, entry: &KeyEntry) -> bool {
         Inode::of_file(entry.file) == Ok(self.shown_inode)
     }
 
-    /// The key that the next commit points at the file.
+    /// Returns the key under which the next commit stores the file.
     pub(super) fn key(&self) -> Key {
         self.snapshot.lock().key.clone()
     }
 
-    /// What `stat` shows, without waiting for an operation that runs.
+    /// Returns the file's attributes without waiting for a running operation.
     pub(super) fn file_attributes(&self) -> FileAttributes {
         let has_failed = self.has_failed();
         let snapshot = self.snapshot.lock();
@@ -210,11 +211,12 @@ impl<S: BlobStore> WriteSession<S> {
             changed: snapshot.changed,
             has_name: snapshot.has_name,
             is_committed: false,
-            is_followed: false,
+            is_watched: false,
         }
     }
 
-    /// Whether it failed: handles get its failure, and its name leads to what is committed.
+    /// Returns true if the session has failed. Its handles then get the error, and its name resolves to the last
+    /// commit.
     pub(super) fn has_failed(&self) -> bool {
         self.failure.get().is_some() || self.snapshot.lock().is_unfinished
     }
@@ -227,112 +229,113 @@ impl<S: BlobStore> WriteSession<S> {
     /// Returns the last commit if the contents still begin with all its bytes.
     pub(super) fn extended_commit(&self) -> Option<KeyEntry> {
         let snapshot = self.snapshot.lock();
-        snapshot.stored.filter(|_| snapshot.uncommitted != Uncommitted::Overwrites)
+        snapshot.stored.filter(|_| snapshot.uncommitted != UncommittedChanges::Overwrites)
     }
 
     /// Returns the last commit if nothing has changed since.
-    pub(super) fn settled_commit(&self) -> Option<BlobId> {
+    pub(super) fn clean_commit(&self) -> Option<BlobId> {
         let snapshot = self.snapshot.lock();
-        snapshot.stored.filter(|_| snapshot.uncommitted == Uncommitted::Nothing).map(|entry| entry.blob)
+        snapshot.stored.filter(|_| snapshot.uncommitted == UncommittedChanges::Nothing).map(|entry| entry.blob)
     }
 
-    /// Counts one more writable handle, of `caller`, who has not got it yet; false if the session is over.
+    /// Registers a writable handle that `caller` is opening. Returns false if the session has ended.
     pub(super) fn add_writer(&self, caller: u32) -> bool {
         let mut handles = self.handles.lock();
-        if !handles.is_over {
+        if !handles.has_ended {
             handles.writers += 1;
-            handles.arrive(caller);
+            handles.record_repeated_open(caller);
         }
-        !handles.is_over
+        !handles.has_ended
     }
 
-    /// Counts one writable handle less; true if it was the last.
+    /// Unregisters a writable handle. Returns true if it was the last one.
     pub(super) fn remove_writer(&self) -> bool {
         let mut handles = self.handles.lock();
         handles.writers = handles.writers.saturating_sub(1);
         handles.writers == 0
     }
 
-    /// Records that `caller` has repeated its open, to read.
-    pub(super) fn arrive(&self, caller: u32) {
-        self.handles.lock().arrive(caller);
+    /// Records that `caller` has repeated its open.
+    pub(super) fn record_repeated_open(&self, caller: u32) {
+        self.handles.lock().record_repeated_open(caller);
     }
 
-    /// Expects `caller`, who was told to look the name up again; `None` if the session is over.
-    pub(super) fn expect_caller(&self, caller: u32, writes: bool) -> Option<u64> {
+    /// Keeps the session alive for `caller`, whose open failed with ESTALE and will be repeated. Returns a ticket, or
+    /// `None` if the session has ended.
+    pub(super) fn expect_repeated_open(&self, caller: u32, writes: bool) -> Option<u64> {
         let mut handles = self.handles.lock();
-        if handles.is_over {
+        if handles.has_ended {
             return None;
         }
         Some(handles.expect(caller, writes))
     }
 
-    /// Whether `caller` was told to look the name up again and has not come yet.
+    /// Returns true if the session is still waiting for `caller` to repeat its open.
     pub(super) fn expects(&self, caller: u32) -> bool {
         self.handles.lock().expects(caller)
     }
 
-    /// The caller with this ticket has come or will not.
+    /// Stops waiting for the repeated open identified by `ticket`.
     pub(super) fn stop_expecting(&self, ticket: u64) {
         self.handles.lock().stop_expecting(ticket);
     }
 
-    /// From now on it is somebody's: what is in it is committed at its end.
+    /// Marks the session as used, so that its contents are committed when it ends.
     pub(super) fn mark_opened(&self) {
         self.handles.lock().was_opened = true;
     }
 
-    /// Whether anybody ever opened or changed it.
+    /// Returns true if the session was ever opened for writing or modified.
     pub(super) fn was_opened(&self) -> bool {
         self.handles.lock().was_opened
     }
 
-    /// Whether a handle writes.
+    /// Returns true if a writable handle is open.
     pub(super) fn has_writers(&self) -> bool {
         self.handles.lock().writers > 0
     }
 
-    /// Whether a writable handle is open or being opened.
+    /// Returns true if a writable handle is open or being opened.
     pub(super) fn is_written(&self) -> bool {
         self.handles.lock().is_written()
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.handles.lock().is_over
+    pub(super) fn has_ended(&self) -> bool {
+        self.handles.lock().has_ended
     }
 
-    /// Ends the session, unless somebody writes or is about to come.
+    /// Ends the session unless it has a writer or expects a repeated open. Returns true if the session has ended.
     pub(super) fn end_if_unused(&self) -> bool {
         let mut handles = self.handles.lock();
         if handles.is_unused() {
-            handles.is_over = true;
+            handles.has_ended = true;
         }
-        handles.is_over
+        handles.has_ended
     }
 
-    /// Ends the session, whoever writes.
+    /// Ends the session even if it has writers.
     pub(super) fn end(&self) {
-        self.handles.lock().is_over = true;
+        self.handles.lock().has_ended = true;
     }
 
-    /// The state, once no other operation uses it.
-    pub(super) async fn lock(&self) -> Locked<'_, S> {
-        Locked { state: self.state.lock().await, session: self }
+    /// Locks the session's state, waiting for any running operation.
+    pub(super) async fn lock(&self) -> SessionGuard<'_, S> {
+        SessionGuard { state: self.state.lock().await, session: self }
     }
 
-    /// The state, if no other operation uses it.
-    pub(super) fn try_lock(&self) -> Option<Locked<'_, S>> {
-        Some(Locked { state: self.state.try_lock().ok()?, session: self })
+    /// Locks the session's state, or returns `None` if an operation is running.
+    pub(super) fn try_lock(&self) -> Option<SessionGuard<'_, S>> {
+        Some(SessionGuard { state: self.state.try_lock().ok()?, session: self })
     }
 }
 
-/// A session that one operation has to itself. What others may see of it is brought up to date at its end.
-pub(super) struct Locked<'a, S: BlobStore> {
+/// Exclusive access to a session's state. Dropping the guard updates the snapshot that `stat` reads.
+pub(super) struct SessionGuard<'a, S: BlobStore> {
     state: MutexGuard<'a, SessionState<S>>,
     session: &'a WriteSession<S>,
 }
 
-impl<S: BlobStore> std::ops::Deref for Locked<'_, S> {
+impl<S: BlobStore> std::ops::Deref for SessionGuard<'_, S> {
     type Target = SessionState<S>;
 
     fn deref(&self) -> &SessionState<S> {
@@ -340,13 +343,13 @@ impl<S: BlobStore> std::ops::Deref for Locked<'_, S> {
     }
 }
 
-impl<S: BlobStore> std::ops::DerefMut for Locked<'_, S> {
+impl<S: BlobStore> std::ops::DerefMut for SessionGuard<'_, S> {
     fn deref_mut(&mut self) -> &mut SessionState<S> {
         &mut self.state
     }
 }
 
-impl<S: BlobStore> Drop for Locked<'_, S> {
+impl<S: BlobStore> Drop for SessionGuard<'_, S> {
     fn drop(&mut self) {
         *self.session.snapshot.lock() = self.state.snapshot();
     }
@@ -362,10 +365,10 @@ impl<S: BlobStore> SessionState<S> {
             has_name: !self.is_unlinked,
             is_unfinished: self.is_changing,
             stored: self.stored,
-            uncommitted: match (self.is_settled(), self.only_grew()) {
-                (true, _) => Uncommitted::Nothing,
-                (false, true) => Uncommitted::Appends,
-                (false, false) => Uncommitted::Overwrites,
+            uncommitted: match (self.is_clean(), self.has_only_appended()) {
+                (true, _) => UncommittedChanges::Nothing,
+                (false, true) => UncommittedChanges::Appends,
+                (false, false) => UncommittedChanges::Overwrites,
             },
         }
     }

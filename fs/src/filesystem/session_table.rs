@@ -1,4 +1,4 @@
-//! The write sessions of a mount, and the names that lead to them.
+//! The write sessions of a mount, indexed by key.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -10,22 +10,22 @@ use parking_lot::Mutex;
 
 use super::Inode;
 use super::blob_store::BlobStore;
-use super::kernel_cache::{KernelCache, Stamp};
+use super::kernel_cache::{ChangeStamp, KernelCache};
 use super::row_budget::RowBudget;
-use super::session::{Opening, WriteSession};
+use super::session::{SessionParams, WriteSession};
 
-/// Sessions that are not over.
+/// The active write sessions of a mount.
 pub(super) struct SessionTable<S: BlobStore> {
     next_number: AtomicU64,
     sessions: Mutex<LiveSessions<S>>,
-    /// Told of every name that leads to a session, or no longer does.
+    /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
 }
 
 struct LiveSessions<S: BlobStore> {
-    /// Those that a name leads to.
+    /// The sessions that are bound to a key.
     by_key: BTreeMap<Key, Arc<WriteSession<S>>>,
-    /// All, unlinked ones included.
+    /// All sessions by number, including unlinked ones.
     live: HashMap<u64, Arc<WriteSession<S>>>,
 }
 
@@ -38,14 +38,14 @@ impl<S: BlobStore> SessionTable<S> {
         }
     }
 
-    /// A new session under its key, unless another was faster.
-    pub(super) fn open(&self, inode: Inode, opening: Opening<S>) -> Option<Arc<WriteSession<S>>> {
+    /// Creates a session and binds it to its key. Returns `None` if another session already has the key.
+    pub(super) fn open(&self, inode: Inode, opening: SessionParams<S>) -> Option<Arc<WriteSession<S>>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let session = Arc::new(WriteSession::new(number, inode, opening));
         self.bind(&session).then_some(session)
     }
 
-    /// Makes the session's key lead to it, unless another session has the key.
+    /// Binds `session` to its key. Returns false if another session has the key and has not failed.
     pub(super) fn bind(&self, session: &Arc<WriteSession<S>>) -> bool {
         let mut sessions = self.sessions.lock();
         let key = session.key();
@@ -58,12 +58,12 @@ impl<S: BlobStore> SessionTable<S> {
         true
     }
 
-    /// The session that `key` leads to. One that failed has no name any more.
+    /// Returns the session that is bound to `key`, unless that session has failed.
     pub(super) fn bound(&self, key: &Key) -> Option<Arc<WriteSession<S>>> {
         self.sessions.lock().by_key.get(key).filter(|session| !session.has_failed()).cloned()
     }
 
-    /// Makes `key` lead to nothing here, if it leads to this session.
+    /// Unbinds `key` if it is bound to `session`.
     pub(super) fn unbind(&self, key: &Key, session: &WriteSession<S>) {
         let mut sessions = self.sessions.lock();
         if sessions.by_key.get(key).is_some_and(|bound| bound.number() == session.number()) {
@@ -72,7 +72,7 @@ impl<S: BlobStore> SessionTable<S> {
         self.kernel.names_changed();
     }
 
-    /// Makes `to` lead to the session instead of `from`.
+    /// Moves the binding of `session` from the key `from` to the key `to`.
     pub(super) fn rebind(&self, from: &Key, to: &Key, session: &Arc<WriteSession<S>>) {
         let mut sessions = self.sessions.lock();
         if sessions.by_key.get(from).is_some_and(|bound| bound.number() == session.number()) {
@@ -82,28 +82,28 @@ impl<S: BlobStore> SessionTable<S> {
         self.kernel.names_changed();
     }
 
-    /// Forgets a session that is over.
+    /// Removes a session that has ended.
     pub(super) fn remove(&self, session: &WriteSession<S>) {
         self.unbind(&session.key(), session);
         self.sessions.lock().live.remove(&session.number());
     }
 
-    /// The moment as far as changes are concerned, those of sessions included.
-    pub(super) fn stamp(&self) -> Stamp {
+    /// Returns the directory's change counter, which also counts changes to session bindings.
+    pub(super) fn stamp(&self) -> ChangeStamp {
         self.kernel.stamp()
     }
 
-    /// Whether there is any session.
+    /// Returns true if any session is active.
     pub(super) fn has_live(&self) -> bool {
         !self.sessions.lock().live.is_empty()
     }
 
-    /// All sessions.
+    /// Returns all active sessions.
     pub(super) fn live(&self) -> Vec<Arc<WriteSession<S>>> {
         self.sessions.lock().live.values().cloned().collect()
     }
 
-    /// Sessions whose keys are behind `after` and, if given, not behind `until`; in order.
+    /// Returns the sessions whose keys are greater than `after` and at most `until`, in key order.
     pub(super) fn between(&self, after: Option<&Key>, until: Option<&Key>) -> Vec<(Key, Arc<WriteSession<S>>)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let end = until.map_or(Bound::Unbounded, Bound::Included);
@@ -118,19 +118,19 @@ impl<S: BlobStore> SessionTable<S> {
         sound.map(|(key, session)| (key.clone(), session.clone())).collect()
     }
 
-    /// Sends rows in memory away while writers wait for memory. Runs until dropped.
+    /// Evicts the buffered rows of idle files while writers wait for memory. Runs until dropped.
     pub(super) async fn reclaim_memory(self: Arc<Self>, budget: Arc<RowBudget>) {
         loop {
-            budget.shortage().await;
+            budget.wait_for_shortage().await;
             for session in self.live() {
-                if !budget.is_short() {
+                if !budget.has_waiters() {
                     break;
                 }
                 if let Some(mut state) = session.try_lock()
                     && state.holds_memory()
                     && let Err(error) = state.evict_row().await
                 {
-                    tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "a file being written failed");
+                    tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
                 }
             }
         }

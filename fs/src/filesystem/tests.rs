@@ -1,16 +1,16 @@
-//! The file system on a store in memory.
+//! Tests of the file system on an in-memory store.
 
 mod appends;
-mod bounds;
 mod commands;
 mod copies;
 mod directory;
 mod faults;
-mod following;
 mod kernel;
-mod late;
+mod memory_limits;
 mod model;
 mod other_mounts;
 mod readers;
 mod sessions;
+mod timeouts;
+mod watch_events;
 mod write_once;

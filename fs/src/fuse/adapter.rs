@@ -1,12 +1,12 @@
-//! What the kernel asks, as operations of the file system.
+//! Translates FUSE requests into file system operations.
 
-mod agreement;
-mod answers;
 mod extended_attributes;
-mod file_bytes;
+mod file_io;
+mod handshake;
 mod listing;
 mod locks;
 mod names;
+mod replies;
 
 use std::ffi::OsStr;
 use std::io;
@@ -23,74 +23,74 @@ use fuser::{
 use nix::libc::FALLOC_FL_KEEP_SIZE;
 use tokio::sync::watch;
 
-use super::file_users::FileUsers;
+use super::handle_writers::HandleWriters;
 use super::options::ShownAttributes;
-use super::request_runner::{RequestRunner, Subject};
+use super::request_runner::{RequestLabel, RequestRunner};
 use crate::filesystem::{
     self, AttributeChange, BlobStore, CopyRange, FileSystem, FsError, Inode, LockFamily, LockRange, OpenMode,
 };
-use agreement::agree;
-use answers::{answer_attributes, answer_capacity, answer_empty, errno, listing_flags, open_flags};
-use file_bytes::WriteRequest;
+use file_io::WriteRequest;
+use handshake::negotiate;
 use locks::LockRequest;
+use replies::{errno, listing_flags, open_flags, reply_attributes, reply_capacity, reply_empty};
 
 pub(super) use locks::LockWaits;
 
-/// The kernel's side of the file system.
+/// The `fuser` request handler for a [`FileSystem`].
 pub(super) struct Adapter<S: BlobStore> {
     pub(super) files: Arc<FileSystem<S>>,
     pub(super) runner: RequestRunner,
     pub(super) ended: watch::Sender<bool>,
     pub(super) shows_extended_attributes: bool,
     pub(super) shown: ShownAttributes,
-    pub(super) users: Arc<FileUsers>,
+    pub(super) writers_by_handle: Arc<HandleWriters>,
     pub(super) lock_waits: Arc<LockWaits>,
-    /// Whether a handle that bypasses the page cache can still be mapped.
-    pub(super) bypasses_pages: bool,
+    /// Whether the kernel supports `mmap` on handles that bypass the page cache.
+    pub(super) supports_direct_mmap: bool,
 }
 
 impl<S: BlobStore> Adapter<S> {
-    fn on_inode(operation: &'static str, inode: INodeNo) -> Subject {
-        Subject { operation, on: format!("inode {}", Inode::from_raw(inode.0)) }
+    fn on_inode(operation: &'static str, inode: INodeNo) -> RequestLabel {
+        RequestLabel { operation, on: format!("inode {}", Inode::from_raw(inode.0)) }
     }
 
-    fn on_name(operation: &'static str, name: &OsStr) -> Subject {
-        Subject { operation, on: name.display().to_string() }
+    fn on_name(operation: &'static str, name: &OsStr) -> RequestLabel {
+        RequestLabel { operation, on: name.display().to_string() }
     }
 
     fn run_empty(
         &self,
-        subject: Subject,
+        subject: RequestLabel,
         operation: impl Future<Output = Result<(), FsError>> + Send + 'static,
         reply: ReplyEmpty,
     ) {
-        self.runner.run(subject, operation, move |result| answer_empty(result, reply));
+        self.runner.run(subject, operation, move |result| reply_empty(result, reply));
     }
 
-    /// Runs a request that changes or commits the bytes of `handle`. An error, a timeout included, fails the handle's write
-    /// session before the program gets it.
+    /// Runs a request that changes or commits the bytes of `handle`. An error, a timeout included, fails the handle's
+    /// write session before the program gets it.
     fn run_for_writer<T: Send + 'static>(
         &self,
-        (subject, handle): (Subject, FileHandle),
+        (subject, handle): (RequestLabel, FileHandle),
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
-        answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
+        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.runner.run(subject, operation, self.failing_writer(handle, answer));
+        self.runner.run(subject, operation, self.fail_session_on_error(handle, respond));
     }
 
-    fn failing_writer<T, A: FnOnce(Result<T, FsError>) + Send + 'static>(
+    fn fail_session_on_error<T, A: FnOnce(Result<T, FsError>) + Send + 'static>(
         &self,
         handle: FileHandle,
-        answer: A,
+        respond: A,
     ) -> impl FnOnce(Result<T, FsError>) + Send + use<S, T, A> {
         let files = self.files.clone();
-        move |result| answer(result.inspect_err(|error| files.fail_writer(handle.0, error)))
+        move |result| respond(result.inspect_err(|error| files.fail_writer(handle.0, error)))
     }
 }
 
 impl<S: BlobStore> Filesystem for Adapter<S> {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        self.bypasses_pages = agree(config);
+        self.supports_direct_mmap = negotiate(config);
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.look_up(request.pid(), parent, name, reply);
+        self.lookup_name(request.pid(), parent, name, reply);
     }
 
     fn forget(&self, _request: &Request, inode: INodeNo, lookups: u64) {
@@ -114,8 +114,8 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     fn getattr(&self, request: &Request, inode: INodeNo, _handle: Option<FileHandle>, reply: ReplyAttr) {
         let (files, shown, caller) = (self.files.clone(), self.shown, request.pid());
         let found = async move { files.attributes(Inode::from_raw(inode.0), caller).await };
-        let operation = async move { found.await.map(|file| shown.of(file)) };
-        self.runner.run(Self::on_inode("getattr", inode), operation, move |found| answer_attributes(found, reply));
+        let operation = async move { found.await.map(|file| shown.apply_to(file)) };
+        self.runner.run(Self::on_inode("getattr", inode), operation, move |found| reply_attributes(found, reply));
     }
 
     fn statx(&self, _: &Request, _: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
@@ -147,7 +147,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         reply: ReplyAttr,
     ) {
         if let Some(handle) = handle {
-            self.users.wrote(handle.0, request.pid());
+            self.writers_by_handle.record_write(handle.0, request.pid());
         }
         let mtime = mtime.map(|time| match time {
             TimeOrNow::SpecificTime(time) => time,
@@ -155,11 +155,12 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         });
         let change = AttributeChange { mode, uid, gid, mtime, size_bytes: size, handle: handle.map(|handle| handle.0) };
         let (files, shown) = (self.files.clone(), self.shown);
-        let operation = async move { files.change(Inode::from_raw(inode.0), change).await.map(|file| shown.of(file)) };
-        let (subject, answer) = (Self::on_inode("setattr", inode), move |found| answer_attributes(found, reply));
+        let operation =
+            async move { files.change(Inode::from_raw(inode.0), change).await.map(|file| shown.apply_to(file)) };
+        let (subject, respond) = (Self::on_inode("setattr", inode), move |found| reply_attributes(found, reply));
         match handle.filter(|_| size.is_some()) {
-            Some(handle) => self.run_for_writer((subject, handle), operation, answer),
-            None => self.runner.run(subject, operation, answer),
+            Some(handle) => self.run_for_writer((subject, handle), operation, respond),
+            None => self.runner.run(subject, operation, respond),
         }
     }
 
@@ -174,7 +175,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        let owner = self.files.owner_of_new(owner.uid, owner.gid);
+        let owner = self.files.owner_for_new_file(owner.uid, owner.gid);
         self.make_file(parent, name, mode, owner, reply);
     }
 
@@ -187,7 +188,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn link(&self, _: &Request, _: INodeNo, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
-        reply.error(errno(&FsError::NotPermitted { what: "a second link" }));
+        reply.error(errno(&FsError::NotPermitted { what: "a hard link" }));
     }
 
     fn rmdir(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEmpty) {
@@ -217,13 +218,13 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _drops_privileges: bool, reply: ReplyOpen) {
-        let (files, mode) = (self.files.clone(), open_mode(flags, self.bypasses_pages, request.pid()));
+        let (files, mode) = (self.files.clone(), open_mode(flags, self.supports_direct_mmap, request.pid()));
         let operation = async move { files.open(Inode::from_raw(inode.0), mode).await };
-        let users = self.users.clone();
+        let writers_by_handle = self.writers_by_handle.clone();
         self.runner.run(Self::on_inode("open", inode), operation, move |opened| match opened {
             Ok(opened) => {
                 if mode.writes || mode.truncates {
-                    users.opened(opened.handle, mode.caller);
+                    writers_by_handle.record_open(opened.handle, mode.caller);
                 }
                 reply.opened(FileHandle(opened.handle), open_flags(opened.pages));
             }
@@ -243,12 +244,12 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        let owner = self.files.owner_of_new(owner.uid, owner.gid);
+        let owner = self.files.owner_for_new_file(owner.uid, owner.gid);
         self.create_file(
             parent,
             name,
             (mode, owner),
-            open_mode(OpenFlags(flags), self.bypasses_pages, request.pid()),
+            open_mode(OpenFlags(flags), self.supports_direct_mmap, request.pid()),
             reply,
         );
     }
@@ -279,32 +280,32 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        // What was changed in a mapping comes by any handle, from whomever.
+        // Writeback of a mapped page can use any handle, and its thread is unknown.
         let is_mapped = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        self.users.wrote(handle.0, if is_mapped { 0 } else { request.pid() });
+        self.writers_by_handle.record_write(handle.0, if is_mapped { 0 } else { request.pid() });
         self.write_bytes((inode, handle), WriteRequest::new(offset, write_flags, flags), data, reply);
     }
 
     fn flush(&self, request: &Request, inode: INodeNo, handle: FileHandle, process: LockOwner, reply: ReplyEmpty) {
         let files = self.files.clone();
-        // Locks are released after the commit, so that their next holder finds it.
-        let answer = move |flushed| {
+        // Locks are released after the commit, so that the next holder sees the committed data.
+        let respond = move |flushed| {
             files.close_descriptor(Inode::from_raw(inode.0), handle.0, process.0);
-            answer_empty(flushed, reply);
+            reply_empty(flushed, reply);
         };
-        if !self.users.may_have_written(handle.0, request.pid()) {
-            return answer(Ok(()));
+        if !self.writers_by_handle.may_have_written(handle.0, request.pid()) {
+            return respond(Ok(()));
         }
         let (files, pid) = (self.files.clone(), request.pid());
         let operation = async move { files.flush(handle.0, pid).await };
-        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, answer);
+        self.run_for_writer((Self::on_inode("flush", inode), handle), operation, respond);
     }
 
     fn fsync(&self, _request: &Request, inode: INodeNo, handle: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let files = self.files.clone();
         let operation = async move { files.sync(handle.0).await };
         self.run_for_writer((Self::on_inode("fsync", inode), handle), operation, move |synced| {
-            answer_empty(synced, reply);
+            reply_empty(synced, reply);
         });
     }
 
@@ -318,7 +319,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.users.released(handle.0);
+        self.writers_by_handle.remove(handle.0);
         let files = self.files.clone();
         let operation = async move { files.release(handle.0).await };
         self.run_empty(Self::on_inode("release", inode), operation, reply);
@@ -352,11 +353,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     fn statfs(&self, _request: &Request, inode: INodeNo, reply: ReplyStatfs) {
         let files = self.files.clone();
         let operation = async move { files.capacity().await };
-        self.runner.run(Self::on_inode("statfs", inode), operation, move |found| answer_capacity(found, reply));
+        self.runner.run(Self::on_inode("statfs", inode), operation, move |found| reply_capacity(found, reply));
     }
 
     fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
-        reply.error(errno(&FsError::Unsupported { what: "an extended attribute" }));
+        reply.error(errno(&FsError::Unsupported { what: "setting an extended attribute" }));
     }
 
     fn getxattr(&self, _: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -368,7 +369,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn removexattr(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEmpty) {
-        reply.error(errno(&FsError::Unsupported { what: "an extended attribute" }));
+        reply.error(errno(&FsError::Unsupported { what: "removing an extended attribute" }));
     }
 
     fn fallocate(
@@ -385,11 +386,11 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         if mode & !FALLOC_FL_KEEP_SIZE != 0 {
             return reply.error(errno(&FsError::Unsupported { what: "this mode of fallocate" }));
         }
-        self.users.wrote(handle.0, request.pid());
+        self.writers_by_handle.record_write(handle.0, request.pid());
         let files = self.files.clone();
         let operation = async move { files.reserve(handle.0, offset, length, mode != 0).await };
         let subject = Self::on_inode("fallocate", inode);
-        self.run_for_writer((subject, handle), operation, move |reserved| answer_empty(reserved, reply));
+        self.run_for_writer((subject, handle), operation, move |reserved| reply_empty(reserved, reply));
     }
 
     fn getlk(
@@ -443,7 +444,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
     }
 
     fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
-        // The kernel then takes the whole file for data.
+        // The kernel then treats the whole file as data without holes.
         reply.error(Errno::ENOSYS);
     }
 
@@ -460,7 +461,7 @@ impl<S: BlobStore> Filesystem for Adapter<S> {
         _flags: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        self.users.wrote(handle_out.0, request.pid());
+        self.writers_by_handle.record_write(handle_out.0, request.pid());
         let range =
             CopyRange { from: handle_in.0, from_offset: offset_in, to: handle_out.0, to_offset: offset_out, length };
         self.copy_bytes(inode_out, range, request.uid() != Some(0), reply);
@@ -498,7 +499,8 @@ const fn lock_owner(family: LockFamily, owner: LockOwner) -> filesystem::LockOwn
     filesystem::LockOwner { family, id: owner.0 }
 }
 
-/// `bypasses`: whether the kernel keeps mappings consistent with writes that bypass the page cache.
+/// Converts open flags to an [`OpenMode`]. `bypasses` is true if the kernel keeps mappings consistent with writes that
+/// bypass the page cache.
 fn open_mode(flags: OpenFlags, bypasses: bool, caller: u32) -> OpenMode {
     OpenMode {
         writes: flags.acc_mode() != OpenAccMode::O_RDONLY,

@@ -8,39 +8,41 @@ use tokio::time::{Instant, sleep_until};
 use crate::client::ClientError;
 use crate::filesystem::{FsError, StoreActivity, Transfers};
 
-/// In a long outage, requests wait together for this fraction of the deadline: 5 s of 30 s.
+/// The divisor of the deadline that gives the shared wait of requests in a long outage: 5 s of 30 s.
 const RETRY_FRACTION: u32 = 6;
-/// After each shared wait, requests fail immediately for this fraction of the deadline: 1 s of 30 s. A waiting request
-/// checks for an outage at the same interval.
+/// The divisor of the deadline that gives the period of immediate failures after each shared wait: 1 s of 30 s. A
+/// waiting request checks for an outage at the same interval.
 const FAIL_FRACTION: u32 = 30;
-/// Even an immediate failure takes this long, which limits the requests of a program that retries in a loop.
-const LEAST_WAIT: Duration = Duration::from_millis(2);
+/// The minimum delay of a failure, which rate-limits a program that retries in a loop.
+const MIN_FAILURE_DELAY: Duration = Duration::from_millis(2);
 
 /// The deadline of a mount's requests.
 #[derive(Debug, Clone)]
 pub(super) struct Deadline {
     limit: Duration,
-    /// `None`: the store reports nothing, and the limit is the total time.
+    /// The store's progress reports. Without them, `limit` bounds the total time of a request.
     activity: Option<Arc<dyn StoreActivity>>,
 }
 
-/// How a request ends when no master is reachable.
+/// The way a request fails when no master is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InOutage {
-    /// It has its full time: its failure loses data, or it holds up no other request.
-    Waits,
-    /// The kernel queues other callers behind it. It has no effect if it fails.
-    FailsUnreachable,
-    /// The kernel queues other callers behind it. A master may have received it.
-    TimesOut,
+enum OutagePolicy {
+    /// The request gets its full timeout, because its failure loses data or it blocks no other request.
+    FullTimeout,
+    /// The request shares its deadline, because the kernel queues other callers behind it. A failed request has no
+    /// effect.
+    FailAsUnreachable,
+    /// The request shares its deadline, because the kernel queues other callers behind it. A master may have received
+    /// it, so its outcome is unknown.
+    FailAsTimeout,
 }
 
-impl InOutage {
+impl OutagePolicy {
     fn of(operation: &str) -> Self {
         match operation {
-            "lookup" | "open" | "create" | "readdir" | "readdirplus" => Self::FailsUnreachable,
-            "mknod" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::TimesOut,
-            _ => Self::Waits,
+            "lookup" | "open" | "create" | "readdir" | "readdirplus" => Self::FailAsUnreachable,
+            "mknod" | "unlink" | "rename" | "setattr" | "fsyncdir" => Self::FailAsTimeout,
+            _ => Self::FullTimeout,
         }
     }
 }
@@ -51,24 +53,25 @@ impl Deadline {
     }
 
     /// Waits until a request that started at `begun` is overdue, and returns the error for its caller.
-    pub(super) async fn passed(&self, operation: &str, begun: Instant, transfers: &Transfers) -> FsError {
+    pub(super) async fn expired(&self, operation: &str, begun: Instant, transfers: &Transfers) -> FsError {
         let timed_out = FsError::DeadlinePassed { deadline_ms: self.limit.as_millis().try_into().unwrap_or(u64::MAX) };
         let mut end = begun + self.limit;
         let Some(activity) = &self.activity else {
             sleep_until(end).await;
             return timed_out;
         };
-        let in_outage = InOutage::of(operation);
+        let outage_policy = OutagePolicy::of(operation);
         let mut waiting_since = begun;
         loop {
             let (now, outage, is_transferring) = (Instant::now(), activity.outage_since(), transfers.is_waiting());
             if is_transferring {
                 waiting_since = now;
             }
-            let shared = outage.filter(|_| in_outage != InOutage::Waits && !is_transferring);
-            let shared_end = shared.map(|since| shared_end(self.limit, since, waiting_since).max(begun + LEAST_WAIT));
+            let shared = outage.filter(|_| outage_policy != OutagePolicy::FullTimeout && !is_transferring);
+            let shared_end =
+                shared.map(|since| shared_end(self.limit, since, waiting_since).max(begun + MIN_FAILURE_DELAY));
             if shared_end.is_some_and(|end| end <= now) {
-                return if in_outage == InOutage::TimesOut { timed_out } else { unreachable() };
+                return if outage_policy == OutagePolicy::FailAsTimeout { timed_out } else { unreachable_error() };
             }
             if end <= now {
                 match last_progress(activity.last_transfer(), outage, is_transferring) {
@@ -78,7 +81,7 @@ impl Deadline {
             }
             let next_check = end.min(now + self.limit / FAIL_FRACTION);
             sleep_until(shared_end.map_or(next_check, |end| end.min(next_check))).await;
-            // A check is this late only if the process was paused, which is no lack of progress by the cluster.
+            // A check is this late only if the process was paused, which must not count against the cluster.
             let late = next_check.elapsed();
             if late > self.limit / RETRY_FRACTION {
                 end += late + self.limit / FAIL_FRACTION;
@@ -87,13 +90,13 @@ impl Deadline {
     }
 }
 
-fn unreachable() -> FsError {
+fn unreachable_error() -> FsError {
     ClientError::Unavailable { what: "serve the request", why: "no elected master is reachable".to_owned() }.into()
 }
 
-/// Returns the last progress of a request. Every transfer of the mount counts, since a request may wait for memory,
-/// bandwidth or a lock that the transfer holds. From the start of an outage on, transfers count only for a request that
-/// is itself transferring: any other may be waiting for a master.
+/// Returns the time of a request's last progress. Every transfer of the mount counts, because a request may wait for
+/// memory, bandwidth or a lock that the transfer holds. During an outage, transfers count only for a request that is
+/// itself transferring, because any other request may be waiting for a master.
 fn last_progress(last_transfer: Option<Instant>, outage: Option<Instant>, is_transferring: bool) -> Option<Instant> {
     match outage {
         Some(since) if !is_transferring => last_transfer.min(Some(since)),
@@ -103,9 +106,9 @@ fn last_progress(last_transfer: Option<Instant>, outage: Option<Instant>, is_tra
 
 /// Returns when a request that started at `begun` fails, in an outage that started at `since`.
 ///
-/// The kernel sends lookups of one name, and all changes of the directory, one at a time, and a mount cannot see how long
-/// a caller was queued. So all requests fail at the same moments, each followed by a period in which the queued ones fail
-/// immediately.
+/// The kernel sends lookups of one name, and all changes of the directory, one at a time, and a mount cannot see how
+/// long a caller was queued. So all requests fail at the same moments, each followed by a period in which the queued
+/// ones fail immediately.
 fn shared_end(limit: Duration, since: Instant, begun: Instant) -> Instant {
     let first = since + limit;
     let Some(after_first) = begun.checked_duration_since(first) else { return first };
@@ -129,7 +132,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(30);
 
-    /// Transfers data until a fixed time.
+    /// A fake store activity that transfers data until a fixed time.
     #[derive(Debug)]
     struct Activity {
         transfers_until: Instant,
@@ -146,7 +149,7 @@ mod tests {
         }
     }
 
-    /// Data moves for 100 s. An outage starts after `outage_seconds`.
+    /// Returns a deadline for a store that transfers data for 100 s, with an outage that starts after `outage_seconds`.
     fn deadline(outage_seconds: Option<u64>) -> Deadline {
         let after = |seconds| Instant::now() + Duration::from_secs(seconds);
         let activity = Activity { transfers_until: after(100), outage_since: outage_seconds.map(after) };
@@ -162,8 +165,8 @@ mod tests {
         });
         tokio::select! {
             biased;
-            () = request => unreachable!("it never ends"),
-            _ = deadline.passed(operation, begun, &transfers) => begun.elapsed().as_secs(),
+            () = request => unreachable!("the request never completes"),
+            _ = deadline.expired(operation, begun, &transfers) => begun.elapsed().as_secs(),
         }
     }
 
@@ -182,13 +185,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn s42_requests_that_the_kernel_sends_in_turn_share_one_deadline() {
+    async fn s42_serialized_requests_share_one_deadline() {
         let (deadline, start) = (deadline(Some(0)), Instant::now());
         for operation in ["lookup", "create", "rename"].repeat(50) {
             overdue_after(&deadline, operation, false).await;
         }
         assert_eq!(start.elapsed().as_secs(), 30);
-        assert_eq!(overdue_after(&deadline, "flush", false).await, 30, "a commit has its full time");
+        assert_eq!(
+            overdue_after(&deadline, "a commit must get its full timeout", false).await,
+            30,
+            "a commit has its full time"
+        );
     }
 
     #[test]

@@ -3,39 +3,39 @@ use std::path::PathBuf;
 
 use crate::filesystem::FsError;
 
-/// Why mounting or unmounting failed.
+/// An error from mounting or unmounting.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// The path is no directory that can be mounted on.
+    /// The path is not a usable mount point.
     #[error("cannot mount at {path}: {why}")]
     BadPath {
-        /// The path.
+        /// The mount point.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the path is not usable.
         why: String,
     },
-    /// The kernel or its helper refuses.
+    /// The kernel or `fusermount3` refused to mount.
     #[error("cannot mount at {path}: {source}; mounting needs root or fusermount3, and /dev/fuse")]
     Mount {
-        /// The path.
+        /// The mount point.
         path: PathBuf,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The store does not say what the directory is like.
+    /// The directory's attributes could not be loaded from the store.
     #[error("cannot mount at {path}: {source}")]
     Store {
-        /// The path.
+        /// The mount point.
         path: PathBuf,
-        /// Its refusal.
+        /// The error from the store.
         source: FsError,
     },
-    /// The mount stays.
+    /// Unmounting failed, and the directory is still mounted.
     #[error("cannot unmount {path}: {source}")]
     Unmount {
-        /// The path.
+        /// The mount point.
         path: PathBuf,
-        /// The refusal.
+        /// The underlying error.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! `fusermount3`, which mounts and unmounts for those who may not do it themselves.
+//! Mounting and unmounting through `fusermount3`, for unprivileged users.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSliceMut};
@@ -10,12 +10,12 @@ use std::process::{Command, Stdio};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 
 const PROGRAM: &str = "fusermount3";
-/// Tells it by which descriptor to hand over the device.
+/// The environment variable that names the socket over which `fusermount3` passes the FUSE device.
 const SOCKET_VARIABLE: &str = "_FUSE_COMMFD";
-/// Its standard input is that descriptor.
+/// The descriptor number of that socket in `fusermount3`: its standard input.
 const SOCKET: &str = "0";
 
-/// Mounts at `path`; returns the device that is served.
+/// Mounts at `path` and returns the FUSE device to serve.
 pub(super) fn mount(path: &Path, options: &[String]) -> io::Result<OwnedFd> {
     let (ours, theirs) = UnixStream::pair()?;
     let helper = Command::new(PROGRAM)
@@ -26,14 +26,14 @@ pub(super) fn mount(path: &Path, options: &[String]) -> io::Result<OwnedFd> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| not_started(&error))?;
-    let device = received(&ours);
+        .map_err(|error| spawn_error(&error))?;
+    let device = receive_device(&ours);
     let ended = helper.wait_with_output()?;
-    // What it says tells more than that nothing came.
-    if ended.status.success() { device } else { Err(refusal(&ended.stderr)) }
+    // The helper's error message is more useful than the failed receive.
+    if ended.status.success() { device } else { Err(helper_error(&ended.stderr)) }
 }
 
-/// Unmounts; one that is in use is detached. Returns whether it was.
+/// Unmounts `path`, or detaches it if it is busy. Returns true if it was detached.
 pub(super) fn unmount(path: &Path) -> io::Result<bool> {
     match run(["-u"], path) {
         Ok(()) => Ok(false),
@@ -43,20 +43,20 @@ pub(super) fn unmount(path: &Path) -> io::Result<bool> {
 
 fn run<const N: usize>(arguments: [&str; N], path: &Path) -> io::Result<()> {
     let ended = Command::new(PROGRAM).args(arguments).args([OsStr::new("--"), path.as_os_str()]).output();
-    let ended = ended.map_err(|error| not_started(&error))?;
-    if ended.status.success() { Ok(()) } else { Err(refusal(&ended.stderr)) }
+    let ended = ended.map_err(|error| spawn_error(&error))?;
+    if ended.status.success() { Ok(()) } else { Err(helper_error(&ended.stderr)) }
 }
 
-fn not_started(error: &io::Error) -> io::Error {
+fn spawn_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot start {PROGRAM}: {error}"))
 }
 
-fn refusal(said: &[u8]) -> io::Error {
+fn helper_error(said: &[u8]) -> io::Error {
     io::Error::other(String::from_utf8_lossy(said).trim().to_owned())
 }
 
-/// The descriptor that comes with the one message.
-fn received(socket: &UnixStream) -> io::Result<OwnedFd> {
+/// Receives the device's file descriptor from `fusermount3`.
+fn receive_device(socket: &UnixStream) -> io::Result<OwnedFd> {
     let mut byte = [0_u8];
     let mut bytes = [IoSliceMut::new(&mut byte)];
     let mut room = nix::cmsg_space!(RawFd);
@@ -65,7 +65,7 @@ fn received(socket: &UnixStream) -> io::Result<OwnedFd> {
         if let ControlMessageOwned::ScmRights(descriptors) = part
             && let Some(descriptor) = descriptors.first()
         {
-            // SAFETY: the kernel has just made this descriptor for us, and nobody else knows of it.
+            // SAFETY: the kernel has just created this descriptor for this process, and nothing else owns it.
             #[allow(unsafe_code)]
             return Ok(unsafe { OwnedFd::from_raw_fd(*descriptor) });
         }

@@ -1,4 +1,4 @@
-//! Where the kernel shows the directory: putting it there, and taking it away.
+//! Mounting and unmounting at the kernel level.
 
 use std::fs::File;
 use std::io;
@@ -13,13 +13,13 @@ use super::mount_table::{KIND, MountEntry, NAME, mounted_at};
 use super::{MountError, MountOptions, fusermount};
 
 const DEVICE: &str = "/dev/fuse";
-/// What the kernel reads ahead of a sequential reader.
+/// The kernel's read-ahead size for sequential readers.
 const READ_AHEAD_KIB: u32 = 1024;
-/// Where the kernel shows its connections, a folder each, and the type of that file system.
+/// The directory in which the kernel lists FUSE connections, and the type of its file system.
 const CONNECTIONS: &str = "/sys/fs/fuse/connections";
 const CONNECTIONS_KIND: &str = "fusectl";
 
-/// A directory that the kernel shows. Dropped, it is taken away.
+/// An active kernel mount. It is unmounted on drop.
 #[derive(Debug)]
 pub(super) struct MountPoint {
     path: PathBuf,
@@ -27,12 +27,12 @@ pub(super) struct MountPoint {
 }
 
 impl MountPoint {
-    /// Puts the directory over what is at `path`, by the helper where this user may not. The kernel waits for the device to
-    /// be served.
-    pub(super) fn put_at(path: &Path, options: &MountOptions) -> Result<(Self, OwnedFd), MountError> {
+    /// Mounts at `path` and returns the FUSE device. Falls back to `fusermount3` if the user may not mount. Access to
+    /// the directory blocks until the device is served.
+    pub(super) fn mount_at(path: &Path, options: &MountOptions) -> Result<(Self, OwnedFd), MountError> {
         let path = canonical(path)?;
         let failed = |source| MountError::Mount { path: path.clone(), source };
-        let device = match mounted(&path, options) {
+        let device = match mount_device(&path, options) {
             Err(Errno::EPERM | Errno::EACCES) => fusermount::mount(&path, &helper_options(options)),
             other => other.map_err(io::Error::from),
         };
@@ -45,14 +45,15 @@ impl MountPoint {
         &self.path
     }
 
-    /// The file by which whoever writes to it has the kernel end the connection. It never means a later one.
+    /// Opens the connection's `abort` file. The open file keeps referring to this connection even if its device number
+    /// is reused.
     pub(super) fn abort_switch(&self) -> io::Result<File> {
-        let gone = || io::Error::new(io::ErrorKind::NotFound, "the mount table does not have it");
+        let gone = || io::Error::new(io::ErrorKind::NotFound, "the mount is not in the mount table");
         let (_, minor) = self.entry.as_ref().and_then(|entry| entry.device.split_once(':')).ok_or_else(gone)?;
         let switch = Path::new(CONNECTIONS).join(minor).join("abort");
         let open = || File::options().write(true).open(&switch);
         match open() {
-            // Where no init system has done it.
+            // Without an init system, `fusectl` may not be mounted yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 mount(Some(CONNECTIONS_KIND), CONNECTIONS, Some(CONNECTIONS_KIND), MsFlags::empty(), None::<&str>)?;
                 open()
@@ -61,30 +62,30 @@ impl MountPoint {
         }
     }
 
-    /// Lets the kernel read further ahead than it agrees to at the start, which takes root.
+    /// Raises the kernel's read-ahead beyond the limit of the INIT handshake. This needs root.
     pub(super) fn raise_read_ahead(&self) {
         let Some(entry) = &self.entry else { return };
         let setting = format!("/sys/class/bdi/{}/read_ahead_kb", entry.device);
         if let Err(error) = std::fs::write(&setting, READ_AHEAD_KIB.to_string()) {
-            tracing::info!(setting, %error, "the kernel keeps its own read-ahead");
+            tracing::info!(setting, %error, "cannot raise the kernel's read-ahead; using the default");
         }
     }
 
-    /// Whether the path still shows this directory, and not what somebody else put there since.
+    /// Returns true if the topmost mount at the path is still this mount.
     pub(super) fn is_there(&self) -> io::Result<bool> {
         let now = mounted_at(&self.path)?;
         Ok(matches!((&now, &self.entry), (Some(now), Some(ours)) if now.device == ours.device))
     }
 
-    /// Takes it away, unless somebody else did. Returns whether programs use it still.
-    pub(super) fn take_away(mut self) -> Result<bool, MountError> {
+    /// Unmounts, unless another process already did. Returns true if programs are still using the mount.
+    pub(super) fn unmount(mut self) -> Result<bool, MountError> {
         self.take().map_err(|source| MountError::Unmount { path: self.path.clone(), source })
     }
 
     fn take(&mut self) -> io::Result<bool> {
         let is_there = self.is_there()?;
         self.entry = None;
-        if is_there { unmounted(&self.path) } else { Ok(false) }
+        if is_there { unmount_or_detach(&self.path) } else { Ok(false) }
     }
 }
 
@@ -93,17 +94,17 @@ impl Drop for MountPoint {
         if self.entry.is_some()
             && let Err(error) = self.take()
         {
-            tracing::warn!(path = %self.path.display(), %error, "the directory stays mounted, and nobody serves it");
+            tracing::warn!(path = %self.path.display(), %error, "cannot unmount; the directory stays mounted but is no longer served");
         }
     }
 }
 
-/// Whether a mount says by this that its process is gone, be it since a moment ago.
+/// Returns true if `error` means that the process serving a FUSE mount has died.
 pub(crate) fn is_disconnected(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(nix::libc::ENOTCONN | nix::libc::ECONNABORTED))
 }
 
-/// Clears what a mount of ours left at `path` when its process died. Anything else stays, and fails the mount.
+/// Unmounts a dead Cairn mount at `path`. Fails if the dead mount belongs to another file system.
 pub(crate) fn clear_stale(path: &Path) -> Result<(), MountError> {
     if !std::fs::metadata(path).is_err_and(|error| is_disconnected(&error)) {
         return Ok(());
@@ -112,14 +113,16 @@ pub(crate) fn clear_stale(path: &Path) -> Result<(), MountError> {
     let path = std::path::absolute(path).map_err(|error| bad(error.to_string()))?;
     let entry = mounted_at(&path).map_err(|error| bad(error.to_string()))?;
     if !entry.is_some_and(|entry| entry.is_cairn()) {
-        return Err(bad("a dead mount of another file system is there; unmount it first".to_owned()));
+        return Err(bad("the path has a dead mount of another file system; unmount it first".to_owned()));
     }
     tracing::warn!(path = %path.display(), "clearing a mount whose process died");
-    unmounted(&path).map(drop).map_err(|error| bad(format!("a dead mount is there: {error}")))
+    unmount_or_detach(&path)
+        .map(drop)
+        .map_err(|error| bad(format!("cannot clear the dead mount at this path: {error}")))
 }
 
-/// Mounts as this user, and opens the device that is to be served.
-fn mounted(path: &Path, options: &MountOptions) -> nix::Result<OwnedFd> {
+/// Opens the FUSE device and mounts it with the `mount` system call.
+fn mount_device(path: &Path, options: &MountOptions) -> nix::Result<OwnedFd> {
     let device = File::options()
         .read(true)
         .write(true)
@@ -139,7 +142,7 @@ fn mounted(path: &Path, options: &MountOptions) -> nix::Result<OwnedFd> {
     Ok(device.into())
 }
 
-/// The same in the words of the helper.
+/// Returns the mount options in the syntax of `fusermount3`.
 fn helper_options(options: &MountOptions) -> Vec<String> {
     let mut words = ["default_permissions", "nodev", "nosuid", "noatime"].map(str::to_owned).to_vec();
     let further =
@@ -154,9 +157,9 @@ fn helper_options(options: &MountOptions) -> Vec<String> {
     words
 }
 
-/// Unmounts; one that is in use is detached: it disappears at once, and is served until its users have gone. Returns
-/// whether it was.
-fn unmounted(path: &Path) -> io::Result<bool> {
+/// Unmounts `path`. A busy mount is detached: it disappears immediately and is served until its last file is closed.
+/// Returns true if it was detached.
+fn unmount_or_detach(path: &Path) -> io::Result<bool> {
     match umount2(path, MntFlags::UMOUNT_NOFOLLOW) {
         Ok(()) => Ok(false),
         Err(Errno::EBUSY) => {
@@ -168,11 +171,11 @@ fn unmounted(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// The path as the mount table shows it.
+/// Returns the canonical form of `path`, as it appears in the mount table.
 fn canonical(path: &Path) -> Result<PathBuf, MountError> {
     let bad = |why: String| MountError::BadPath { path: path.to_path_buf(), why };
     let place = std::fs::canonicalize(path).map_err(|error| bad(error.to_string()))?;
-    if place.is_dir() { Ok(place) } else { Err(bad("it is no directory".to_owned())) }
+    if place.is_dir() { Ok(place) } else { Err(bad("not a directory".to_owned())) }
 }
 
 #[cfg(test)]

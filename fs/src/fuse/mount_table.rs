@@ -1,21 +1,21 @@
-//! What is mounted where, without touching any mount.
+//! Reads the mount table without accessing any mounted file system.
 
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-/// Type in the mount table.
+/// The file system type in the mount table.
 pub(super) const KIND: &str = "fuse";
-/// Name in the mount table, and type behind a dot where the source has another name.
+/// The default source name in the mount table. It becomes the subtype (`fuse.cairn`) if the source has another name.
 pub(super) const NAME: &str = "cairn";
-/// The mounts of this process's namespace.
+/// The mount table of this process's mount namespace.
 const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 /// One mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MountEntry {
-    /// `major:minor`, unique while it is mounted.
+    /// The device number as `major:minor`. It is unique while the file system is mounted.
     pub(super) device: String,
     pub(super) path: PathBuf,
     pub(super) kind: String,
@@ -23,14 +23,14 @@ pub(crate) struct MountEntry {
 }
 
 impl MountEntry {
-    /// Whether it is a mount of this program, of whatever process.
+    /// Returns true if this is a Cairn mount, served by any process.
     pub(crate) fn is_cairn(&self) -> bool {
-        // One of fstab has the source that is named there, and its type says whose it is.
+        // A mount from fstab has the source given there, so only its subtype identifies it.
         self.kind.strip_prefix(KIND).is_some_and(|kind| self.source == NAME || kind.strip_prefix('.') == Some(NAME))
     }
 }
 
-/// The file system that `path` shows: the last that was mounted there.
+/// Returns the topmost mount at `path`.
 pub(crate) fn mounted_at(path: &Path) -> io::Result<Option<MountEntry>> {
     let table = std::fs::read_to_string(MOUNT_TABLE)?;
     Ok(table.lines().filter_map(parse).rfind(|entry| entry.path == path))
@@ -40,13 +40,13 @@ fn parse(line: &str) -> Option<MountEntry> {
     let (place, what) = line.split_once(" - ")?;
     let mut place = place.split(' ');
     let device = place.nth(2)?.to_owned();
-    let path = PathBuf::from(unescaped(place.nth(1)?));
+    let path = PathBuf::from(unescape(place.nth(1)?));
     let mut what = what.split(' ');
     Some(MountEntry { device, path, kind: what.next()?.to_owned(), source: what.next()?.to_owned() })
 }
 
-/// Blanks, tabs, line ends and backslashes are written as three octal digits.
-fn unescaped(text: &str) -> OsString {
+/// Decodes the octal escapes that the mount table uses for spaces, tabs, newlines and backslashes.
+fn unescape(text: &str) -> OsString {
     let mut parts = text.split('\\');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
@@ -68,7 +68,7 @@ mod tests {
     use super::{MountEntry, mounted_at, parse};
 
     #[test]
-    fn a_line_of_the_table_is_read() {
+    fn parses_mountinfo_line() {
         let line = r"36 35 0:57 / /mnt/my\040blobs rw,nosuid shared:1 - fuse cairn rw,user_id=0";
         let expected = MountEntry {
             device: "0:57".to_owned(),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_this_machine_has_a_root() {
+    fn mount_table_contains_root() {
         assert!(mounted_at(Path::new("/")).unwrap().is_some());
         assert_eq!(mounted_at(Path::new("/no/such/mount")).unwrap(), None);
     }

@@ -5,20 +5,21 @@ use crate::filesystem::{FileAttributes, FileSystemOptions};
 /// Default of [`MountOptions::deadline`].
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a mount shows of every file, and of the directory, in place of what is kept. The kernel decides by it who may do what.
+/// Overrides for the owner, group and permissions of every file and of the directory. The kernel checks access against
+/// these values. The stored attributes do not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShownAttributes {
-    /// Owner.
+    /// The user ID to report as the owner.
     pub uid: Option<u32>,
-    /// Group.
+    /// The group ID to report.
     pub gid: Option<u32>,
-    /// Permissions that nobody has; everybody has all others.
+    /// The permission bits to clear from `0o777`. The result is reported as the mode.
     pub umask: Option<u32>,
 }
 
 impl ShownAttributes {
-    /// `file` as it is shown.
-    pub(super) fn of(self, mut file: FileAttributes) -> FileAttributes {
+    /// Returns `file` with the overrides applied.
+    pub(super) fn apply_to(self, mut file: FileAttributes) -> FileAttributes {
         file.attributes.uid = self.uid.unwrap_or(file.attributes.uid);
         file.attributes.gid = self.gid.unwrap_or(file.attributes.gid);
         file.attributes.mode = self.umask.map_or(file.attributes.mode, |umask| 0o777 & !umask);
@@ -26,25 +27,26 @@ impl ShownAttributes {
     }
 }
 
-/// How a directory is mounted.
+/// The options for [`Mount::new`](super::Mount::new).
 #[derive(Debug, Clone)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent options")]
 pub struct MountOptions {
-    /// Let other users in; file permissions then count.
+    /// Whether other users may access the mount, subject to file permissions.
     pub allow_other: bool,
-    /// Extended attributes tell what a file is in the store. The kernel then asks for attributes at every write, too.
+    /// Whether to expose the `user.cairn.*` extended attributes. This makes the kernel send an extra attribute request
+    /// with every write.
     pub shows_extended_attributes: bool,
     /// How long a request may wait without progress.
     pub deadline: Duration,
-    /// Changes are refused with EROFS.
+    /// Whether to mount read-only, so that changes fail with EROFS.
     pub read_only: bool,
-    /// No program is run from there.
+    /// Whether to forbid executing programs from the mount (`noexec`).
     pub refuses_programs: bool,
-    /// What the mount table names as its source; `None`: `cairn`.
+    /// The source name in the mount table. The default is `cairn`.
     pub source: Option<String>,
-    /// Owner and permissions that all files are shown with.
+    /// Overrides for the owner and permissions of all files.
     pub shown: ShownAttributes,
-    /// The file system under the mount: layout of new files, memory, owner of the directory.
+    /// The options of the underlying file system, such as the layout of new files and the memory limit.
     pub files: FileSystemOptions,
 }
 

@@ -1,4 +1,4 @@
-//! From the synchronous calls of the kernel's loop threads to asynchronous operations, and back to one answer each.
+//! Runs asynchronous operations for the synchronous FUSE threads, and sends exactly one reply for each request.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -11,40 +11,42 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::deadline::Deadline;
-use super::measures::measure;
+use super::metrics::record_request;
 use crate::filesystem::{FsError, Transfers, run_for_caller};
 
-/// An operation that ends in a result, a panic included, and is told when it is answered without it.
-struct Guarded<T> {
+/// An operation whose panics are caught, with a token that signals that its caller has timed out.
+struct GuardedOperation<T> {
     operation: BoxFuture<'static, std::thread::Result<Result<T, FsError>>>,
-    answered: CancellationToken,
+    timed_out: CancellationToken,
     transfers: Transfers,
     begun: Instant,
 }
 
-impl<T: Send + 'static> Guarded<T> {
+impl<T: Send + 'static> GuardedOperation<T> {
     fn new(operation: impl Future<Output = Result<T, FsError>> + Send + 'static) -> Self {
-        let (answered, transfers) = (CancellationToken::new(), Transfers::default());
-        let operation = transfers.track(run_for_caller(answered.clone(), operation));
+        let (timed_out, transfers) = (CancellationToken::new(), Transfers::default());
+        let operation = transfers.track(run_for_caller(timed_out.clone(), operation));
         Self {
             operation: Box::pin(AssertUnwindSafe(operation).catch_unwind()),
-            answered,
+            timed_out,
             transfers,
             begun: Instant::now(),
         }
     }
 }
 
-/// What an operation is about, for the log.
+/// The operation name and the target of a request, for logs and metrics.
 #[derive(Debug, Clone)]
-pub(super) struct Subject {
+pub(super) struct RequestLabel {
     pub(super) operation: &'static str,
     pub(super) on: String,
 }
 
-/// Runs each request to its one answer: on the calling thread if it need not wait, else in a task; with
-/// an error after its [`Deadline`], while the operation itself goes on to its end, or to the next step
-/// that nobody should take any more. A panic ends the operation and no thread.
+/// Runs requests and sends exactly one reply for each.
+///
+/// A request runs on the calling thread until it has to wait, and then in a task. When its [`Deadline`] passes, the
+/// caller gets an error, and the operation continues until it finishes or reaches a step that would be visible. A panic
+/// fails the request but does not stop the thread.
 #[derive(Debug, Clone)]
 pub(super) struct RequestRunner {
     runtime: Handle,
@@ -56,31 +58,31 @@ impl RequestRunner {
         Self { runtime, deadline }
     }
 
-    /// Runs an operation that often need not wait.
+    /// Polls an operation on the calling thread, and moves it to a task if it has to wait.
     pub(super) fn run<T: Send + 'static>(
         &self,
-        subject: Subject,
+        subject: RequestLabel,
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
-        answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
+        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        let mut guarded = Guarded::new(operation);
+        let mut guarded = GuardedOperation::new(operation);
         let within_runtime = self.runtime.enter();
         let polled = guarded.operation.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         drop(within_runtime);
         match polled {
-            Poll::Ready(result) => answer(noted(&subject, guarded.begun, outcome(result))),
-            Poll::Pending => self.spawn(subject, guarded, answer),
+            Poll::Ready(result) => respond(record_result(&subject, guarded.begun, outcome(result))),
+            Poll::Pending => self.spawn(subject, guarded, respond),
         }
     }
 
-    /// Runs an operation that takes time even if it need not wait.
+    /// Runs an operation in a task. Use this for operations that are slow even if they do not wait.
     pub(super) fn run_in_task<T: Send + 'static>(
         &self,
-        subject: Subject,
+        subject: RequestLabel,
         operation: impl Future<Output = Result<T, FsError>> + Send + 'static,
-        answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
+        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
-        self.spawn(subject, Guarded::new(operation), answer);
+        self.spawn(subject, GuardedOperation::new(operation), respond);
     }
 
     /// Runs a request that may wait indefinitely and sends its own reply. After a panic, fuser replies with EIO.
@@ -90,23 +92,23 @@ impl RequestRunner {
 
     fn spawn<T: Send + 'static>(
         &self,
-        subject: Subject,
-        Guarded { mut operation, answered, transfers, begun }: Guarded<T>,
-        answer: impl FnOnce(Result<T, FsError>) + Send + 'static,
+        subject: RequestLabel,
+        GuardedOperation { mut operation, timed_out, transfers, begun }: GuardedOperation<T>,
+        respond: impl FnOnce(Result<T, FsError>) + Send + 'static,
     ) {
         let deadline = self.deadline.clone();
         self.runtime.spawn(async move {
             let overdue = tokio::select! {
                 biased;
-                result = operation.as_mut() => return answer(noted(&subject, begun, outcome(result))),
-                overdue = deadline.passed(subject.operation, begun, &transfers) => overdue,
+                result = operation.as_mut() => return respond(record_result(&subject, begun, outcome(result))),
+                overdue = deadline.expired(subject.operation, begun, &transfers) => overdue,
             };
-            answered.cancel();
-            answer(noted(&subject, begun, Err(overdue)));
-            // Breaking it off could leave a file half changed, and a commit is never broken off.
+            timed_out.cancel();
+            respond(record_result(&subject, begun, Err(overdue)));
+            // Cancelling the operation could leave a file half changed, and a commit must never be cancelled.
             if outcome(operation.await).is_ok() {
-                let Subject { operation, on } = subject;
-                tracing::warn!(operation, on, "succeeded after its deadline");
+                let RequestLabel { operation, on } = subject;
+                tracing::warn!(operation, on, "the operation succeeded after its request had timed out");
             }
         });
     }
@@ -120,13 +122,13 @@ fn outcome<T>(result: std::thread::Result<Result<T, FsError>>) -> Result<T, FsEr
     })
 }
 
-/// Counts what a request comes to, and logs what should not happen.
-fn noted<T>(subject: &Subject, begun: Instant, result: Result<T, FsError>) -> Result<T, FsError> {
-    measure(subject.operation, begun, &result);
+/// Records a request's result in the metrics, and logs unexpected errors.
+fn record_result<T>(subject: &RequestLabel, begun: Instant, result: Result<T, FsError>) -> Result<T, FsError> {
+    record_request(subject.operation, begun, &result);
     if let Err(error) = &result
         && !error.is_ordinary()
     {
-        let Subject { operation, on } = subject;
+        let RequestLabel { operation, on } = subject;
         tracing::warn!(operation, on, errno = %error.errno(), reason = %error, "a request failed");
     }
     result
@@ -139,14 +141,14 @@ mod tests {
     use tokio::runtime::Handle;
     use tokio::sync::oneshot;
 
-    use super::{Deadline, FsError, RequestRunner, Subject};
+    use super::{Deadline, FsError, RequestLabel, RequestRunner};
 
-    fn subject() -> Subject {
-        Subject { operation: "test", on: "nothing".to_owned() }
+    fn subject() -> RequestLabel {
+        RequestLabel { operation: "test", on: "nothing".to_owned() }
     }
 
     #[tokio::test]
-    async fn requests_that_do_not_wait_are_answered_on_the_calling_thread() {
+    async fn ready_request_completes_on_calling_thread() {
         let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let here = std::thread::current().id();
         let (sender, mut receiver) = oneshot::channel();
@@ -157,22 +159,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn s42_a_request_is_answered_at_its_deadline_and_goes_on() {
+    async fn s42_request_times_out_while_operation_continues() {
         let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(30), None));
-        let (answered, answer) = oneshot::channel();
+        let (timed_out, respond) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let operation = async move {
             tokio::time::sleep(Duration::from_mins(1)).await;
             ended.send(()).unwrap();
             Ok(())
         };
-        runner.run(subject(), operation, |result| answered.send(result).unwrap());
-        assert_eq!(answer.await, Ok(Err(FsError::DeadlinePassed { deadline_ms: 30_000 })));
+        runner.run(subject(), operation, |result| timed_out.send(result).unwrap());
+        assert_eq!(respond.await, Ok(Err(FsError::DeadlinePassed { deadline_ms: 30_000 })));
         end.await.unwrap();
     }
 
     #[tokio::test]
-    async fn panic_is_answered_with_an_error() {
+    async fn panic_becomes_internal_error() {
         let runner = RequestRunner::new(Handle::current(), Deadline::new(Duration::from_secs(1), None));
         let (sender, mut receiver) = oneshot::channel();
         let operation = async { if std::hint::black_box(true) { panic!("broken") } else { Ok(()) } };

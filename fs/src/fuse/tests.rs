@@ -1,4 +1,4 @@
-//! Programs on a real mount of a store in memory: what they print, and what everybody else sees afterwards.
+//! Tests that run real programs on a FUSE mount of an in-memory store, and check their output and the committed data.
 //!
 //! Without /dev/fuse these tests fail, unless `CAIRN_NO_FUSE=1` is set.
 
@@ -16,27 +16,27 @@ use crate::client::ClientError;
 use crate::filesystem::fake_store::{Call, FakeStore};
 use crate::filesystem::{FileSystemOptions, KilledWriter};
 
-struct Mounted {
+struct TestMount {
     mount: Mount<FakeStore>,
     store: FakeStore,
     directory: TempDir,
 }
 
-async fn mounted() -> Option<Mounted> {
+async fn mounted() -> Option<TestMount> {
     mounted_with(MountOptions::default()).await
 }
 
-async fn mounted_with(options: MountOptions) -> Option<Mounted> {
+async fn mounted_with(options: MountOptions) -> Option<TestMount> {
     if std::env::var_os("CAIRN_NO_FUSE").is_some_and(|value| value == "1") {
         return None;
     }
     let store = FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     let directory = tempfile::tempdir().unwrap();
     let mount = Mount::new(store.clone(), options, directory.path()).await.unwrap();
-    Some(Mounted { mount, store, directory })
+    Some(TestMount { mount, store, directory })
 }
 
-impl Mounted {
+impl TestMount {
     /// Runs a shell in the mounted directory.
     async fn shell(&self, script: &str) -> Output {
         let mut command = tokio::process::Command::new("bash");
@@ -55,11 +55,11 @@ impl Mounted {
     async fn fails(&self, script: &str, with: &str) {
         let output = self.shell(script).await;
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success(), "{script} succeeds");
+        assert!(!output.status.success(), "{script} should have failed");
         assert!(errors.contains(with), "{script}: {errors}");
     }
 
-    fn elsewhere(&self, name: &str) -> Option<String> {
+    fn committed_data(&self, name: &str) -> Option<String> {
         self.store.bytes(name).map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
     }
 
@@ -70,12 +70,12 @@ impl Mounted {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shells_and_their_children_write_what_they_should() {
+async fn shell_redirections_write_expected_data() {
     let Some(mounted) = mounted().await else { return };
     mounted.succeeds("echo hi > f").await;
-    assert_eq!(mounted.elsewhere("f").as_deref(), Some("hi\n"));
+    assert_eq!(mounted.committed_data("f").as_deref(), Some("hi\n"));
     mounted.succeeds("exec 3>two; echo a>&3; echo b>&3").await;
-    assert_eq!(mounted.elsewhere("two").as_deref(), Some("a\nb\n"));
+    assert_eq!(mounted.committed_data("two").as_deref(), Some("a\nb\n"));
     mounted.succeeds("( echo a; /bin/echo b; echo c ) > children").await;
     assert_eq!(mounted.succeeds("cat children").await, "a\nb\nc\n");
     mounted.succeeds("for i in 1 2 3; do /bin/echo $i; done > loop").await;
@@ -83,15 +83,15 @@ async fn shells_and_their_children_write_what_they_should() {
     mounted.succeeds("echo more >> f; echo new > two").await;
     assert_eq!(mounted.succeeds("cat f two").await, "hi\nmore\nnew\n");
     assert_eq!(mounted.succeeds("> empty; touch touched; stat -c '%n %s' empty touched").await, "empty 0\ntouched 0\n");
-    assert_eq!(mounted.elsewhere("touched").as_deref(), Some(""));
+    assert_eq!(mounted.committed_data("touched").as_deref(), Some(""));
     assert_eq!(mounted.succeeds("ls").await, "children\nempty\nf\nloop\ntouched\ntwo\n");
     assert_eq!(mounted.succeeds("rm children loop touched two; ls").await, "empty\nf\n");
     mounted.unmount().await;
 }
 
-/// Opens one file in each order of a handle that only writes and others, with a mapping; writes what begins and ends in the
-/// middle of pages.
-const OPENED_TOGETHER: &str = r#"
+/// A script that opens one file through write-only, read-write and mapped handles in different orders, and makes writes
+/// that are not page-aligned.
+const MIXED_HANDLES_SCRIPT: &str = r#"
 import mmap, os
 def check(found, expected):
     assert found == expected, (len(found), len(expected), found[:60], expected[:60])
@@ -127,12 +127,12 @@ print("right")
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s07_open_handles_and_mappings_see_writes_through_other_handles() {
     let Some(mounted) = mounted().await else { return };
-    assert_eq!(mounted.succeeds(&format!("python3 - <<'END'{OPENED_TOGETHER}END")).await, "right\n");
+    assert_eq!(mounted.succeeds(&format!("python3 - <<'END'{MIXED_HANDLES_SCRIPT}END")).await, "right\n");
     mounted.unmount().await;
 }
 
-/// One append that the kernel sends in several requests.
-const APPENDED_AT_ONCE: &str = r#"
+/// A script whose appends are so large that the kernel splits each into several requests.
+const LARGE_APPEND_SCRIPT: &str = r#"
 import mmap, os
 parts = mmap.mmap(-1, (1 << 20) + 4096)
 parts[:] = b"a" * (1 << 20) + b"b" * 4096
@@ -146,12 +146,12 @@ print(open("f", "rb").read() == parts[:] * 8)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_direct_append_keeps_its_order() {
     let Some(mounted) = mounted().await else { return };
-    assert_eq!(mounted.succeeds(&format!("python3 - <<'END'{APPENDED_AT_ONCE}END")).await, "True\n");
+    assert_eq!(mounted.succeeds(&format!("python3 - <<'END'{LARGE_APPEND_SCRIPT}END")).await, "True\n");
     mounted.unmount().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_writer_amends_what_others_read_already() {
+async fn background_child_appends_after_file_was_read() {
     let Some(mounted) = mounted().await else { return };
     let script = "mkfifo $TMP/go; { echo a; (read < $TMP/go; echo late)& } > f; cat f; echo > $TMP/go; wait";
     let scratch = tempfile::tempdir().unwrap();
@@ -171,7 +171,7 @@ async fn copied_files_equal_their_source() {
     std::fs::write(&source, &text).unwrap();
     let source = source.to_str().unwrap();
     mounted.succeeds(&format!("cp {source} a && cp a b && cp -p {source} c && cmp a b && cmp {source} c")).await;
-    assert_eq!(mounted.elsewhere("b").as_deref(), Some(text.as_str()));
+    assert_eq!(mounted.committed_data("b").as_deref(), Some(text.as_str()));
     mounted.succeeds(&format!("cp {source} a && cmp {source} a && mv {source} d && cmp a d")).await;
     mounted.succeeds("install -m 600 a e && [ $(stat -c %a e) = 600 ] && cmp a e").await;
     mounted.succeeds("truncate -s 100000 e && head -c 100000 a | cmp - e").await;
@@ -227,48 +227,48 @@ async fn s39_a_file_keeps_its_inode_number_when_it_is_written() {
     mounted.unmount().await;
 }
 
-/// The kernel closes such descriptors while it executes the next program, and waits for the answer of the mount.
+/// The kernel closes close-on-exec descriptors during `execve`, and waits for the mount's reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_with_a_file_open_starts_another() {
+async fn exec_with_open_file_does_not_deadlock() {
     let Some(mounted) = mounted().await else { return };
     let script = r#"$| = 1; open(F, '>', 'f') or die; syswrite(F, "a\n"); exec 'cat', 'f'"#;
     let mut command = tokio::process::Command::new("perl");
     command.args(["-e", script]).current_dir(mounted.directory.path());
     let ended = tokio::time::timeout(std::time::Duration::from_mins(1), command.output()).await;
-    let output = ended.expect("the descriptor is closed and `cat` runs").unwrap();
+    let output = ended.expect("`exec` must not deadlock while closing the descriptor").unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "a\n", "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(mounted.elsewhere("f").as_deref(), Some("a\n"));
+    assert_eq!(mounted.committed_data("f").as_deref(), Some("a\n"));
     mounted.unmount().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s35_the_access_time_is_not_kept() {
+async fn s35_access_time_is_not_stored() {
     let Some(mounted) = mounted().await else { return };
     mounted.succeeds("echo a > f; touch -m -d '2001-02-03 04:05:06 UTC' f; touch -a -d '2010-01-01 UTC' f").await;
     assert_eq!(mounted.succeeds("cat f; stat -c '%Y %X' f").await, "a\n981173106 981173106\n");
     mounted.unmount().await;
 }
 
-/// The value of an extended attribute, read as programs do: first its length, then so many bytes.
+/// Reads an extended attribute as programs do: first its length, then its value.
 #[allow(unsafe_code)]
 fn read_attribute(path: &Path, name: &CStr) -> nix::Result<String> {
     let path = CString::new(path.as_os_str().as_bytes()).unwrap();
-    // SAFETY: both strings end in a zero byte and live until the call is over; nothing is written without room.
+    // SAFETY: both strings are NUL-terminated and outlive the call. A size of 0 means that nothing is written.
     let length = unsafe { getxattr(path.as_ptr(), name.as_ptr(), std::ptr::null_mut(), 0) };
     let mut value = vec![0_u8; usize::try_from(nix::errno::Errno::result(length)?).unwrap()];
-    // SAFETY: as above, and the buffer is as long as is said.
+    // SAFETY: as above, and the size passed is the buffer's length.
     let read = unsafe { getxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
     assert_eq!(nix::errno::Errno::result(read)?, length);
     Ok(String::from_utf8(value).unwrap())
 }
 
-/// What setting, reading and removing an extended attribute of a file say.
+/// Returns the results of setting, reading and removing an extended attribute.
 #[allow(unsafe_code)]
 fn try_extended_attributes(path: &Path) -> [nix::Result<()>; 3] {
     let path = CString::new(path.as_os_str().as_bytes()).unwrap();
     let (name, value) = (c"user.name", b"value");
     let mut room = [0_u8; 16];
-    // SAFETY: both strings end in a zero byte, and each buffer is as long as is said; all live until the call is over.
+    // SAFETY: both strings are NUL-terminated, each size passed is its buffer's length, and all outlive the calls.
     let set = unsafe { setxattr(path.as_ptr(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
     let set = nix::errno::Errno::result(set).map(drop);
     // SAFETY: as above.
@@ -286,7 +286,7 @@ async fn s40_extended_attributes_are_not_supported() {
     let path = mounted.directory.path().join("f");
     let tried = tokio::task::spawn_blocking(move || try_extended_attributes(&path));
     assert_eq!(tried.await.unwrap(), [Err(nix::errno::Errno::EOPNOTSUPP); 3]);
-    assert_eq!(mounted.elsewhere("f").as_deref(), Some("a\n"));
+    assert_eq!(mounted.committed_data("f").as_deref(), Some("a\n"));
     mounted.unmount().await;
 }
 
@@ -298,7 +298,7 @@ async fn failures_reach_the_program() {
     mounted.fails("echo a > a", "No space left on device").await;
     mounted.store.fail_next(Call::Commit, full());
     mounted.fails("cp /etc/passwd b", "No space left on device").await;
-    assert_eq!(mounted.elsewhere("b"), None);
+    assert_eq!(mounted.committed_data("b"), None);
     let nodes = ClientError::TooFewNodes { needed: "5".into(), serving: "4".into(), missing: "node-1".into() };
     mounted.store.fail_next(Call::Begin, nodes);
     mounted.fails("cp /etc/passwd b", "No route to host").await;
@@ -307,31 +307,31 @@ async fn failures_reach_the_program() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s23_a_killed_writer_is_committed_or_given_up_as_the_mount_was_told() {
+async fn s23_killed_writer_commits_or_aborts_as_configured() {
     for (killed_writer, left) in [(KilledWriter::Commits, "part\n"), (KilledWriter::Aborts, "whole\n")] {
         let files = FileSystemOptions { killed_writer, ..FileSystemOptions::default() };
         let Some(mounted) = mounted_with(MountOptions { files, ..MountOptions::default() }).await else { return };
         mounted.succeeds("echo whole > f").await;
         mounted.shell("bash -c 'echo part; kill -9 $$' > f").await;
         assert_eq!(mounted.succeeds("cat f").await, left);
-        assert_eq!(mounted.elsewhere("f").as_deref(), Some(left));
+        assert_eq!(mounted.committed_data("f").as_deref(), Some(left));
         mounted.unmount().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s45_cp_within_the_mount_moves_no_byte() {
+async fn s45_cp_within_mount_transfers_no_data() {
     let Some(mounted) = mounted().await else { return };
     mounted.succeeds("seq 20000 > f").await;
     let before = mounted.store.calls(Call::WriteRow);
     mounted.succeeds("cp f g; cmp f g").await;
     assert_eq!(mounted.store.calls(Call::WriteRow), before);
-    assert_eq!(mounted.elsewhere("f"), mounted.elsewhere("g"));
+    assert_eq!(mounted.committed_data("f"), mounted.committed_data("g"));
     mounted.unmount().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s46_extended_attributes_are_shown_where_the_mount_was_told_to() {
+async fn s46_extended_attributes_are_readable_when_enabled() {
     let options = MountOptions { shows_extended_attributes: true, ..MountOptions::default() };
     let Some(mounted) = mounted_with(options).await else { return };
     mounted.succeeds("seq 20000 > f").await;
@@ -360,7 +360,7 @@ async fn a_directory_in_use_is_detached_and_its_files_are_committed() {
     let file = writing.await.unwrap();
     let unmounting = tokio::spawn(mounted.mount.unmount());
     let holder = tokio::task::spawn_blocking(move || {
-        // Held until the directory is detached, then closed, so that the session can end.
+        // Keep the file open until the directory is detached, then close it so that the session can end.
         while path.exists() {
             std::thread::yield_now();
         }
@@ -373,7 +373,7 @@ async fn a_directory_in_use_is_detached_and_its_files_are_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mount_unmounted_by_somebody_else_ends() {
+async fn external_umount_ends_mount() {
     let Some(mounted) = mounted().await else { return };
     let ended = mounted.mount.ended();
     mounted.succeeds(&format!("cd / && umount {}", mounted.directory.path().display())).await;
@@ -382,7 +382,7 @@ async fn a_mount_unmounted_by_somebody_else_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_that_stay_in_a_detached_directory_hear_of_changes() {
+async fn detached_mount_keeps_its_watch() {
     let Some(mounted) = mounted().await else { return };
     let path = mounted.directory.path().join("open");
     let file = tokio::task::spawn_blocking(|| std::fs::File::create(path).unwrap()).await.unwrap();

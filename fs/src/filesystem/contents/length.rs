@@ -5,9 +5,9 @@ use super::{BlobStore, CommitTarget, Contents, FsError, HOLE_LIMIT_BYTES};
 use crate::filesystem::blob_store::OpenSegment;
 use crate::filesystem::row_map::RowMap;
 
-/// How long the file is, and what makes it longer or shorter.
+/// Size limits, truncation and zero-filling.
 impl<S: BlobStore> Contents<S> {
-    /// Whether a file may be so long, asked before anything changes.
+    /// Fails with [`FsError::TooLarge`] if `size_bytes` exceeds the layout's maximum file size.
     pub(crate) fn check_size(&self, size_bytes: u64) -> Result<(), FsError> {
         let limit_bytes = self.layout.largest_length_bytes();
         if size_bytes > limit_bytes {
@@ -16,7 +16,7 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Whether what is missing up to `offset` may become zeros, asked before anything changes.
+    /// Fails with [`FsError::TooLarge`] if extending the data to `offset` would leave too large a hole.
     pub(crate) fn check_hole(&self, offset: u64) -> Result<(), FsError> {
         let length_bytes = offset.saturating_sub(self.filled_bytes.max(self.reserved_bytes));
         if length_bytes > HOLE_LIMIT_BYTES {
@@ -25,15 +25,19 @@ impl<S: BlobStore> Contents<S> {
         Ok(())
     }
 
-    /// Whoever reserved room for `size_bytes` means it: they may all become zeros.
+    /// Exempts the first `size_bytes` of the file from the hole size limit.
     pub(crate) fn reserve(&mut self, size_bytes: u64) {
         self.reserved_bytes = self.reserved_bytes.max(size_bytes);
     }
 
-    /// The digest of what is left of the rows when the file is cut off. Reads the shorter part of them, which may take long:
-    /// nothing is changed yet.
-    pub(crate) async fn digest_after_cut(&mut self, target: &CommitTarget, size_bytes: u64) -> Result<Digest, FsError> {
-        self.hold_source(target).await?;
+    /// Computes the digest of the rows that remain after truncating to `size_bytes`. Reads either the remaining or the
+    /// removed rows, whichever are fewer. This may be slow, so it does not modify the file.
+    pub(crate) async fn digest_after_truncation(
+        &mut self,
+        target: &CommitTarget,
+        size_bytes: u64,
+    ) -> Result<Digest, FsError> {
+        self.pin_source_blob(target).await?;
         let (kept, rows) = (self.layout.row_count(size_bytes), self.layout.row_count(self.filled_bytes));
         let adds = kept < rows.saturating_sub(kept);
         let mut digest = if adds { Digest::ZERO } else { self.digest };
@@ -43,14 +47,16 @@ impl<S: BlobStore> Contents<S> {
                 continue;
             }
             let length = self.layout.row_length(self.filled_bytes, row);
-            let summand = row_digest(row, &self.row_piece(target, row, 0, length).await?);
+            let summand = row_digest(row, &self.read_row_range(target, row, 0, length).await?);
             if adds { digest.add(&summand) } else { digest.remove(&summand) }
         }
         Ok(digest)
     }
 
-    /// Cuts the file off, or makes it longer by zeros. Those are made when the file is committed: by then most programs
-    /// that say beforehand how long a file will be have written its bytes. `digest` is that of what is left.
+    /// Truncates or extends the file. `digest` is the digest of the rows that remain after a truncation.
+    ///
+    /// An extension is not zero-filled until the commit, because most programs that set the size in advance have
+    /// written the data by then.
     pub(crate) async fn resize(
         &mut self,
         target: &CommitTarget,
@@ -74,7 +80,7 @@ impl<S: BlobStore> Contents<S> {
         }
     }
 
-    /// Drops all bytes. Returns the open segment if there were any in it: it is to be given up.
+    /// Drops all data. Returns the open segment if it contained any, so that the caller can abort it.
     pub(crate) fn drop_all(&mut self) -> Option<S::Segment> {
         self.current = None;
         self.rows = RowMap::default();
@@ -85,18 +91,18 @@ impl<S: BlobStore> Contents<S> {
         self.segment.take_if(|_| was_used)
     }
 
-    /// Makes all zeros that are missing.
-    pub(crate) async fn fill_up(&mut self, target: &CommitTarget) -> Result<(), FsError> {
+    /// Zero-fills the file up to its size.
+    pub(crate) async fn zero_fill_to_size(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         self.fill(target, self.size_bytes).await
     }
 
-    /// Makes the zeros that are missing up to `end`. Takes no memory of the budget, since commits need it.
+    /// Zero-fills the file up to `end`. Commits call this, so it must not wait for the row budget.
     pub(super) async fn fill(&mut self, target: &CommitTarget, end: u64) -> Result<(), FsError> {
         while self.filled_bytes < end {
             let (row, within) = self.split(self.filled_bytes);
             let row_end = ((row + 1) * self.row_size() as u64).min(end);
             let length = self.layout.row_length(row_end, row);
-            let mut bytes = self.row_piece(target, row, 0, within).await?.to_vec();
+            let mut bytes = self.read_row_range(target, row, 0, within).await?.to_vec();
             bytes.resize(length, 0);
             self.replace_row(target, row, Bytes::from(bytes)).await?;
             self.filled_bytes = row_end;
@@ -109,7 +115,7 @@ impl<S: BlobStore> Contents<S> {
         self.current.take_if(|current| current.row() >= kept);
         self.digest = digest;
         self.rows.truncate(kept);
-        // From here on `kept` rows exist, the last of them still as long as it was.
+        // Now `kept` rows remain, and the last one still has its old length.
         self.filled_bytes = self.filled_bytes.min(kept * self.row_size() as u64);
         let length = self.layout.row_length(size_bytes, kept - 1);
         if size_bytes < self.filled_bytes {

@@ -6,14 +6,15 @@ use tokio::time::Instant;
 
 use super::{BlobCommit, BlobStore, CommitTarget, Contents, FsError};
 use crate::filesystem::blob_store::OpenSegment;
-use crate::filesystem::row_map::{Place, RowMap};
+use crate::filesystem::row_map::{RowLocation, RowMap};
 
-/// How long a segment may wait for its first row. A node that is started again refuses what was placed on it before.
+/// How long an open segment may stay empty before it is replaced. A restarted node refuses segments that were placed on
+/// it before the restart.
 const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 
-/// The segment that takes what is written, until it is sealed.
+/// Management of the open segment, which receives new rows until it is sealed.
 impl<S: BlobStore> Contents<S> {
-    /// Takes a segment that was opened beforehand, of [`Contents::fixed_layout`] if there is one.
+    /// Uses `segment` for subsequent writes. Its layout must match [`Contents::fixed_layout`], if that is set.
     pub(crate) fn adopt(&mut self, segment: S::Segment) {
         if self.fixed_layout().is_none() {
             self.layout = segment.layout();
@@ -24,12 +25,12 @@ impl<S: BlobStore> Contents<S> {
         self.partial = None;
     }
 
-    /// Whether a segment is open for what is written next.
+    /// Returns true if a segment is open for writing.
     pub(crate) const fn has_segment(&self) -> bool {
         self.segment.is_some()
     }
 
-    /// Gives up the open segment, none of whose rows is in use.
+    /// Aborts the open segment. The file must not use any of its rows.
     pub(crate) async fn abort_segment(&mut self) {
         if let Some(segment) = self.segment.take() {
             segment.abort().await;
@@ -38,24 +39,26 @@ impl<S: BlobStore> Contents<S> {
         self.partial = None;
     }
 
-    /// Sends a row to the open segment and gives it its place there.
+    /// Writes a row to the open segment and records its location.
     pub(super) async fn send(&mut self, target: &CommitTarget, row: u64, bytes: Bytes) -> Result<(), FsError> {
         let open_row = match self.rows.place(row) {
-            Some(Place::Open { row: open_row }) => open_row,
-            Some(Place::Sealed { .. }) | None => self.allocate(),
+            Some(RowLocation::Open { row: open_row }) => open_row,
+            Some(RowLocation::Sealed { .. }) | None => self.allocate(),
         };
         let is_full = bytes.len() == self.row_size();
         let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
         if self.segment.is_none() || is_old {
             match target.begin(&*self.store, Some(self.layout), target.only_appends).await {
-                // An old one is dropped, and so given up in the background.
+                // Dropping the old segment aborts it in the background.
                 Ok(segment) => self.segment = Some(segment),
                 Err(error) if self.segment.is_none() => return Err(error.into()),
-                // The nodes may well take the old one.
-                Err(error) => tracing::debug!(key = %target.key, %error, "a file keeps the segment of its open"),
+                // The nodes may still accept the old segment.
+                Err(error) => {
+                    tracing::debug!(key = %target.key, %error, "cannot open a fresh segment; using the existing one");
+                }
             }
         }
-        let segment = self.segment.as_mut().expect("it was opened just above");
+        let segment = self.segment.as_mut().expect("a segment was opened above");
         segment.write_row(open_row, bytes).await?;
         if is_full && self.partial == Some(open_row) {
             self.partial = None;
@@ -63,18 +66,18 @@ impl<S: BlobStore> Contents<S> {
             self.partial = Some(open_row);
         }
         self.next_open_row = self.next_open_row.max(open_row + 1);
-        self.rows.set(row, Place::Open { row: open_row });
+        self.rows.set(row, RowLocation::Open { row: open_row });
         Ok(())
     }
 
-    /// A row of the open segment for a row of the file that has none there: the part-filled one if the file does
-    /// not use it any more, since only the last may stay part-filled.
+    /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,
+    /// because only the last row of a segment may be partial.
     fn allocate(&self) -> u64 {
         self.partial.filter(|partial| !self.rows.uses_open_row(*partial)).unwrap_or(self.next_open_row)
     }
 
-    /// Makes the rows of the open segment durable, if it has any, for the commit of what [`Contents::freeze`] returned.
-    /// Appended rows stay readable, so that they can be reapplied if the commit is refused.
+    /// Seals the open segment, if the file uses it, in preparation for `commit`. Appended rows stay readable, so that
+    /// they can be reapplied if the commit is refused.
     pub(crate) async fn seal(
         &mut self,
         target: &CommitTarget,
@@ -93,19 +96,19 @@ impl<S: BlobStore> Contents<S> {
         Ok(Some(segment.seal(commit).await?))
     }
 
-    /// Whether the bytes written since the last commit can still be read.
+    /// Returns true if the bytes written since the last commit are still readable.
     pub(crate) fn can_read_uncommitted(&self) -> bool {
         self.segment.is_some() || !self.rows.uses_open_segment()
     }
 
-    /// Fills the part-filled row of the open segment up with zeros if others were sent behind it. The extent stays
-    /// as short as the file.
-    pub(super) async fn fill_partial(&mut self) -> Result<(), FsError> {
+    /// Pads the open segment's partial row with zeros if other rows follow it. The extent still ends where the file
+    /// ends.
+    pub(super) async fn pad_partial_row(&mut self) -> Result<(), FsError> {
         let Some(open_row) = self.partial.filter(|row| row + 1 < self.next_open_row) else { return Ok(()) };
         let row_size = self.row_size();
         let last = self.rows.rows().saturating_sub(1);
         let length = match self.rows.place(last) {
-            Some(Place::Open { row }) if row == open_row => self.layout.row_length(self.filled_bytes, last),
+            Some(RowLocation::Open { row }) if row == open_row => self.layout.row_length(self.filled_bytes, last),
             _ => 0,
         };
         let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
@@ -125,9 +128,9 @@ impl<S: BlobStore> Contents<S> {
         let mut rows = RowMap::default();
         for row in 0..count {
             let length = self.layout.row_length(self.filled_bytes, row);
-            let bytes = self.row_piece(target, row, 0, length).await?;
+            let bytes = self.read_row_range(target, row, 0, length).await?;
             segment.write_row(row, bytes).await?;
-            rows.set(row, Place::Open { row });
+            rows.set(row, RowLocation::Open { row });
         }
         self.abort_segment().await;
         self.segment = Some(segment);

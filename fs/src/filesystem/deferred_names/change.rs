@@ -1,45 +1,53 @@
 use cairn_proto::records::{ChangeTime, Key, KeyEntry, StampedEntry};
 
-use super::queue::Shown;
 use crate::client::{ClientError, NameChange, NameChangeKind, StampedChange};
+
+/// The state of a key after a deferred change is applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeferredState {
+    /// The key has this entry.
+    Entry(StampedEntry),
+    /// The key does not exist.
+    Removed,
+}
 
 /// A deletion or attribute change that was acknowledged before the masters applied it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DeferredChange {
     pub(super) key: Key,
-    /// The entry that the caller changed. The change never applies to another file under the same key.
+    /// The entry that the caller saw. The change is never applied to a different file under the same key.
     pub(super) target: KeyEntry,
-    /// The state of the key afterwards.
-    pub(super) result: Shown,
+    /// The state of the key after the change.
+    pub(super) result: DeferredState,
 }
 
-/// What a file's entry proves about an attribute change whose outcome is unknown.
+/// The conclusion drawn from a file's current entry about an attribute change whose outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum ChangeEvidence {
     /// The file has the new attributes.
     Applied,
     /// The change was not applied and can be sent again.
     NotApplied,
-    /// Another client changed the file. Sending the change again could undo that.
+    /// Another client changed the file, and resending the change could undo that client's change.
     Inconclusive,
 }
 
 impl DeferredChange {
     pub(super) fn is_deletion(&self) -> bool {
-        self.result == Shown::Removed
+        self.result == DeferredState::Removed
     }
 
     pub(super) fn to_request(&self) -> StampedChange {
         let (key, file) = (self.key.clone(), self.target.file);
         // A deletion spares a file that was overwritten since. Attributes apply to every version of the file.
         let (kind, serial, changed) = match self.result {
-            Shown::Removed => (NameChangeKind::Delete(key), self.target.serial, ChangeTime::default()),
-            Shown::Entry(new) => (NameChangeKind::Attributes(key, new.entry.attributes), 0, new.changed),
+            DeferredState::Removed => (NameChangeKind::Delete(key), self.target.serial, ChangeTime::default()),
+            DeferredState::Entry(new) => (NameChangeKind::Attributes(key, new.entry.attributes), 0, new.changed),
         };
         StampedChange { change: NameChange { kind, file, serial }, changed }
     }
 
-    /// Returns true if this change leaves no effect of an `earlier` one. An attribute change sets all attributes.
+    /// Returns true if this change overrides `earlier` completely. An attribute change always sets all attributes.
     pub(super) fn supersedes(&self, earlier: &Self) -> bool {
         self.key == earlier.key && self.target.file == earlier.target.file
     }
@@ -51,9 +59,9 @@ impl DeferredChange {
     }
 }
 
-impl Evidence {
-    /// Compares the `wanted` entry with the `current` one. Applying a change raises the file's change time to at least the
-    /// wanted one and nothing lowers it, so the result does not depend on any clock being right.
+impl ChangeEvidence {
+    /// Compares the `wanted` entry with the `current` one. Applying a change raises the file's change time to at least
+    /// the wanted time, and nothing lowers it, so the result does not depend on accurate clocks.
     pub(super) fn of(wanted: &StampedEntry, current: Option<&StampedEntry>) -> Self {
         match current.filter(|current| current.entry.file == wanted.entry.file) {
             Some(current) if current.changed < wanted.changed => Self::NotApplied,
@@ -68,7 +76,7 @@ mod tests {
     use cairn_proto::ids::BlobId;
     use cairn_proto::records::{Attributes, ChangeTime, KeyEntry, StampedEntry};
 
-    use super::Evidence;
+    use super::ChangeEvidence;
 
     fn stamped(file: u64, mode: u32, changed: u64) -> StampedEntry {
         let (blob, attributes) = (BlobId::generate(), Attributes { mode, ..Attributes::default() });
@@ -80,14 +88,14 @@ mod tests {
     fn only_an_older_change_time_proves_that_a_change_was_not_applied() {
         let wanted = stamped(1, 0o600, 10);
         for (current, expected) in [
-            (Some(stamped(1, 0o644, 9)), Evidence::NotApplied),
-            (Some(stamped(1, 0o600, 10)), Evidence::Applied),
-            (Some(stamped(1, 0o600, 11)), Evidence::Applied),
-            (Some(stamped(1, 0o644, 11)), Evidence::Inconclusive),
-            (Some(stamped(2, 0o644, 9)), Evidence::Inconclusive),
-            (None, Evidence::Inconclusive),
+            (Some(stamped(1, 0o644, 9)), ChangeEvidence::NotApplied),
+            (Some(stamped(1, 0o600, 10)), ChangeEvidence::Applied),
+            (Some(stamped(1, 0o600, 11)), ChangeEvidence::Applied),
+            (Some(stamped(1, 0o644, 11)), ChangeEvidence::Inconclusive),
+            (Some(stamped(2, 0o644, 9)), ChangeEvidence::Inconclusive),
+            (None, ChangeEvidence::Inconclusive),
         ] {
-            assert_eq!(Evidence::of(&wanted, current.as_ref()), expected, "{current:?}");
+            assert_eq!(ChangeEvidence::of(&wanted, current.as_ref()), expected, "{current:?}");
         }
     }
 }

@@ -5,11 +5,11 @@ use cairn_proto::records::Key;
 use super::change::DeferredChange;
 use crate::client::ClientError;
 
-/// Failures that are remembered. The log has all of them.
+/// The maximum number of failures kept in memory. Every failure is also logged.
 const FAILURE_LIMIT: usize = 1000;
 
-/// Acknowledged changes that the masters did not apply. `fsync` of the file and of the directory each report a failure
-/// once; unmounting lists all of them.
+/// Acknowledged changes that the masters did not apply. Each failure is reported once by `fsync` of the file and once
+/// by `fsync` of the directory. Unmounting lists all failures.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     latest: VecDeque<Failure>,
@@ -51,7 +51,7 @@ impl Failures {
         first
     }
 
-    /// Moves unreported failures with a renamed file, and drops those of the file that it replaced.
+    /// Moves unreported failures from `from` to `to`, and drops the failures of the replaced file.
     pub(super) fn rename(&mut self, from: &Key, to: &Key) {
         for failure in &mut self.latest {
             match &failure.report_to {
@@ -62,7 +62,7 @@ impl Failures {
         }
     }
 
-    /// Lists all remembered failures, oldest first.
+    /// Lists the recorded failures, oldest first.
     pub(super) fn list(&self) -> impl Iterator<Item = (Key, ClientError)> {
         let describe = |failure: &Failure| failure.change.describe_failure(failure.error.to_string());
         self.latest.iter().map(move |failure| (failure.change.key.clone(), describe(failure)))

@@ -1,49 +1,40 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use cairn_proto::records::{Key, KeyChange, KeyEvent, StampedEntry};
+use cairn_proto::records::{Key, KeyChange, KeyEvent};
 use tokio::time::Instant;
 
-use super::change::DeferredChange;
+use super::change::{DeferredChange, DeferredState};
 use super::failures::Failures;
 use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 
-/// Changes that are queued or in flight. Further callers wait.
+/// The maximum number of changes that are queued or in flight. Further callers wait.
 const QUEUE_LIMIT: usize = 4 * NAME_CHANGES_LIMIT;
-/// How long a change waits for others to join its batch.
-const GATHERING: Duration = Duration::from_millis(5);
-/// Once the oldest change is older than this, callers wait for the masters. This bounds the acknowledged changes that an
-/// outage can lose.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-
-/// The state of a key once all queued changes are applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shown {
-    /// The key has this entry.
-    Entry(StampedEntry),
-    /// The key does not exist.
-    Removed,
-}
+/// How long a change is delayed so that more changes can join its batch.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// The age of the oldest queued change beyond which callers wait for the masters. This bounds the acknowledged changes
+/// that an outage can lose.
+pub(super) const MAX_QUEUE_AGE: Duration = Duration::from_secs(1);
 
 /// Acknowledged changes that are not settled yet, in order. Changes are numbered from 1. Does no I/O.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Each change with the time at which it was queued. The batch in flight stays at the front until it is settled.
+    /// The changes and the times at which they were queued. The batch in flight stays at the front until it is settled.
     changes: VecDeque<(Instant, DeferredChange)>,
-    /// Number of the last change that was applied or failed.
+    /// The number of the last change that was applied or failed.
     settled: u64,
-    /// The keys of the changes, each with the number of its last change.
-    shown: HashMap<Key, (Shown, u64)>,
+    /// The resulting state of each changed key, with the number of its last change.
+    shown: HashMap<Key, (DeferredState, u64)>,
     pub(super) failures: Failures,
-    /// How often the kernel's caches were found to be wrong.
+    /// The number of times that the kernel's caches had to be invalidated.
     invalidations: u64,
     /// The kernel's caches must be invalidated when the change with this number is settled.
     invalidate_after: Option<u64>,
 }
 
 impl Queue {
-    pub(super) fn has_room(&self, now: Instant) -> bool {
-        let is_late = self.changes.front().is_some_and(|(since, _)| now.duration_since(*since) > PATIENCE);
+    pub(super) fn has_capacity(&self, now: Instant) -> bool {
+        let is_late = self.changes.front().is_some_and(|(since, _)| now.duration_since(*since) > MAX_QUEUE_AGE);
         !is_late && self.changes.len() < QUEUE_LIMIT
     }
 
@@ -68,13 +59,13 @@ impl Queue {
         number <= self.settled
     }
 
-    pub(super) fn shown(&self, key: &Key) -> Option<Shown> {
+    pub(super) fn deferred_state(&self, key: &Key) -> Option<DeferredState> {
         self.shown.get(key).map(|(shown, _)| *shown)
     }
 
     /// Returns when the next batch must be sent, or `None` if the queue is empty.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.changes.front().map(|(since, _)| *since + GATHERING)
+        self.changes.front().map(|(since, _)| *since + BATCH_DELAY)
     }
 
     /// Iterates over the unsettled changes, oldest first.
@@ -99,7 +90,7 @@ impl Queue {
         self.invalidations += u64::from(must_invalidate);
     }
 
-    /// Notes that the kernel may cache something that is wrong once the queued changes are applied.
+    /// Schedules an invalidation of the kernel's caches for when the currently queued changes are settled.
     pub(super) fn invalidate_when_settled(&mut self) {
         self.invalidate_after = Some(self.last());
     }
@@ -111,10 +102,10 @@ impl Queue {
     /// Returns true if a change from the watch is the result of a queued change.
     pub(super) fn expects(&self, change: &KeyChange) -> bool {
         let matches = |shown| match (shown, change.event) {
-            (Shown::Removed, event) => event == KeyEvent::Removed,
-            (Shown::Entry(shown), event) => event.entry() == Some(&shown.entry),
+            (DeferredState::Removed, event) => event == KeyEvent::Removed,
+            (DeferredState::Entry(shown), event) => event.entry() == Some(&shown.entry),
         };
-        self.shown(&change.key).is_some_and(|shown| {
+        self.deferred_state(&change.key).is_some_and(|shown| {
             matches(shown) || self.changes().any(|queued| queued.key == change.key && matches(queued.result))
         })
     }

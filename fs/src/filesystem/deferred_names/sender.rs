@@ -1,24 +1,23 @@
-//! Sends deferred changes to the store, one batch at a time, until each is applied or has failed.
+//! The task that sends deferred changes to the store, one batch at a time, until each is applied or has failed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, sleep_until};
 
-use super::Pending;
-use super::change::{DeferredChange, Evidence};
-use super::queue::Shown;
+use super::SharedQueue;
+use super::change::{ChangeEvidence, DeferredChange, DeferredState};
 use crate::client::{ClientError, NAME_CHANGES_LIMIT};
 use crate::filesystem::blob_store::NameStore;
 
-/// Pause after an attempt that got no response.
+/// The delay before retrying a request that got no response.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The final result of a change, or `None` if it must be sent again.
 type Outcome = Option<Result<(), ClientError>>;
 
-/// Runs until it is dropped.
-pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
+/// Sends queued changes in batches until the task is aborted.
+pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<SharedQueue>) {
     loop {
         let due = pending.queue.lock().due();
         let Some(due) = due else {
@@ -26,7 +25,7 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
             continue;
         };
         tokio::select! {
-            () = pending.wanted.notified() => {}
+            () = pending.flush_requested.notified() => {}
             () = sleep_until(due) => {}
         }
         let batch: Vec<DeferredChange> = pending.queue.lock().changes().take(NAME_CHANGES_LIMIT).cloned().collect();
@@ -36,7 +35,8 @@ pub(super) async fn send<S: NameStore>(store: Arc<S>, pending: Arc<Pending>) {
     }
 }
 
-/// Returns the result of each change. Never gives up, because the callers have been told that their changes succeeded.
+/// Applies a batch and returns the result of each change. Retries indefinitely, because the changes have already been
+/// acknowledged to their callers.
 async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<(), ClientError>> {
     let mut outcomes: Vec<Outcome> = vec![None; batch.len()];
     loop {
@@ -47,7 +47,7 @@ async fn apply<S: NameStore>(store: &S, batch: &[DeferredChange]) -> Vec<Result<
             outcomes[index] = outcome(store, change, &batch[index + 1..], response).await;
             if let Some(Err(error)) = &outcomes[index] {
                 let error = change.describe_failure(error.to_string());
-                tracing::error!(key = %change.key, %error, "an acknowledged change is lost");
+                tracing::error!(key = %change.key, %error, "an acknowledged deletion or attribute change was lost");
             }
         }
         if outcomes.iter().all(Option::is_some) {
@@ -66,8 +66,8 @@ async fn outcome<S: NameStore>(
 ) -> Outcome {
     match (change.result, response) {
         // The file is gone, or another client wrote a new version that counts as created after the deletion.
-        (Shown::Removed, Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })) => Some(Ok(())),
-        (Shown::Entry(wanted), Err(unknown @ ClientError::OutcomeUnknown { .. })) => {
+        (DeferredState::Removed, Err(ClientError::KeyNotFound { .. } | ClientError::KeyChanged { .. })) => Some(Ok(())),
+        (DeferredState::Entry(wanted), Err(unknown @ ClientError::OutcomeUnknown { .. })) => {
             if later.iter().any(|later| later.supersedes(change)) {
                 return Some(Ok(()));
             }
@@ -78,10 +78,10 @@ async fn outcome<S: NameStore>(
                     Err(error) => return Some(Err(error)),
                 }
             };
-            match Evidence::of(&wanted, current.as_ref()) {
-                Evidence::Applied => Some(Ok(())),
-                Evidence::NotApplied => None,
-                Evidence::Inconclusive => Some(Err(unknown)),
+            match ChangeEvidence::of(&wanted, current.as_ref()) {
+                ChangeEvidence::Applied => Some(Ok(())),
+                ChangeEvidence::NotApplied => None,
+                ChangeEvidence::Inconclusive => Some(Err(unknown)),
             }
         }
         // A deletion may always be sent again: it names a file number, which is never reused.

@@ -6,22 +6,22 @@ use cairn_proto::records::{Attributes, Key, KeyChange, KeyEntry, KeyEvent};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
-use super::{DeferredNames, ORDERING_LIMIT};
+use super::{DeferredNames, ORDERING_TIMEOUT};
 use crate::client::{BlobCommit, ClientError, FileChange, Precondition, WatchEvent};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob, StoreWatch};
 use crate::filesystem::fake_store::{Call, FakeStore};
 
-/// A store with some files, and what defers changes of their names: it is told of changes made elsewhere.
+/// Returns a fake store with three files, a deferring store on top of it, and a connected watch.
 async fn deferred() -> (FakeStore, DeferredNames<FakeStore>, <DeferredNames<FakeStore> as BlobStore>::Watch) {
     let store = FakeStore::new(Layout::new(2, 1, 4096, 1 << 20).unwrap());
     for name in ["a", "b", "c"] {
         store.put(name, name.as_bytes());
-        store.know(name, true);
+        store.set_cached(name, true);
     }
-    store.take_changes();
+    store.allow_deferred_changes();
     let names = DeferredNames::new(store.clone());
     let mut watch = names.watch();
-    store.tell(&Ok(WatchEvent::Begun { applied_index: 1 }));
+    store.send_event(&Ok(WatchEvent::Begun { applied_index: 1 }));
     assert_eq!(watch.next().await, Ok(WatchEvent::Begun { applied_index: 1 }));
     (store, names, watch)
 }
@@ -30,12 +30,12 @@ fn key(name: &str) -> Key {
     Key::try_from(name).unwrap()
 }
 
-fn no_answer() -> ClientError {
+fn outcome_unknown() -> ClientError {
     ClientError::OutcomeUnknown { what: "change names", why: "the connection broke".to_owned() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_seen_here_at_once_and_made_soon_in_one_request() {
+async fn deferred_changes_are_visible_immediately_and_sent_in_one_batch() {
     let (store, names, _watch) = deferred().await;
     let entry = names.entry(&key("b")).await.unwrap().unwrap();
     names.delete(&key("a")).await.unwrap();
@@ -90,7 +90,7 @@ async fn chmod(names: &DeferredNames<FakeStore>, name: &str, mode: u32) -> KeyEn
     names.set_attributes(&key(name), &entry, Attributes { mode, ..entry.attributes }).await.unwrap()
 }
 
-/// An empty file.
+/// Returns the commit of an empty file.
 fn commit(name: &str) -> BlobCommit {
     BlobCommit {
         key: key(name),
@@ -112,11 +112,11 @@ async fn commit_is_not_sent_before_earlier_changes_are_settled() {
     names.commit(commit("d"), FileChange::default()).await.unwrap();
     assert_eq!(store.keys(), ["a", "c", "d"]);
 
-    store.halt_after(0);
+    store.pause_after(0);
     names.delete(&key("a")).await.unwrap();
-    let refused = timeout(2 * ORDERING_LIMIT, names.commit(commit("a"), FileChange::default())).await;
+    let refused = timeout(2 * ORDERING_TIMEOUT, names.commit(commit("a"), FileChange::default())).await;
     assert!(matches!(refused, Ok(Err(ClientError::Unavailable { .. }))), "{refused:?}");
-    store.go_on();
+    store.resume();
     names.sync_names().await.unwrap();
     assert_eq!(store.keys(), ["c", "d"]);
 }
@@ -124,7 +124,7 @@ async fn commit_is_not_sent_before_earlier_changes_are_settled() {
 #[tokio::test(start_paused = true)]
 async fn attributes_of_unknown_outcome_are_sent_again_only_if_the_file_is_unchanged() {
     let (store, names, _watch) = deferred().await;
-    store.fail_next(Call::ChangeNames, no_answer());
+    store.fail_next(Call::ChangeNames, outcome_unknown());
     for name in ["a", "b"] {
         chmod(&names, name, 0o600).await;
         chmod(&names, name, 0o640).await;
@@ -135,7 +135,7 @@ async fn attributes_of_unknown_outcome_are_sent_again_only_if_the_file_is_unchan
         store.put("b", b"theirs");
     }
     assert_eq!(names.sync_key(&key("a")).await, Ok(()));
-    assert_eq!(names.sync_key(&key("b")).await, Err(no_answer()));
+    assert_eq!(names.sync_key(&key("b")).await, Err(outcome_unknown()));
     assert_eq!(["a", "b"].map(|name| store.attributes(name).unwrap().mode), [0o640, 0o644]);
 }
 
@@ -150,7 +150,7 @@ async fn lost_attributes_are_reported_once_to_the_file_and_listed_at_the_end() {
     assert_eq!(names.sync_key(&key("d")).await, Err(refused));
     assert_eq!(names.sync_key(&key("d")).await, Ok(()));
 
-    store.halt_after(0);
+    store.pause_after(0);
     names.delete(&key("b")).await.unwrap();
     let lost = names.lost_changes(Duration::from_secs(10)).await;
     assert_eq!(
@@ -165,28 +165,28 @@ async fn lost_attributes_are_reported_once_to_the_file_and_listed_at_the_end() {
 #[tokio::test(start_paused = true)]
 async fn change_hidden_by_queued_attributes_invalidates_the_kernel_afterwards() {
     let (store, names, mut watch) = deferred().await;
-    store.halt_after(1);
+    store.pause_after(1);
     let shown = chmod(&names, "a", 0o600).await;
     let grown = KeyEntry { size_bytes: 9, ..shown };
     let changes = vec![KeyChange { index: 2, key: key("a"), event: KeyEvent::Replaced(grown) }];
     let event = WatchEvent::Changes { changes, applied_index: 2 };
-    store.tell(&Ok(event.clone()));
+    store.send_event(&Ok(event.clone()));
     assert_eq!(watch.next().await, Ok(event));
-    store.go_on();
+    store.resume();
     assert_eq!(watch.next().await, Ok(WatchEvent::HistoryLost { applied_index: 2 }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_that_no_master_answers_is_asked_for_again() {
+async fn change_without_response_is_retried() {
     let (store, names, _watch) = deferred().await;
-    store.fail_next(Call::ChangeNames, no_answer());
+    store.fail_next(Call::ChangeNames, outcome_unknown());
     names.delete(&key("a")).await.unwrap();
     names.sync_names().await.unwrap();
     assert_eq!((store.bytes("a"), store.calls(Call::ChangeNames)), (None, 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_that_is_refused_shows_the_name_again_and_fails_the_next_sync() {
+async fn refused_delete_restores_name_and_fails_next_sync() {
     let (store, names, mut watch) = deferred().await;
     names.delete(&key("a")).await.unwrap();
     let refused = ClientError::AccessDenied { what: "change names", why: "the key was disabled".to_owned() };
@@ -198,23 +198,23 @@ async fn a_change_that_is_refused_shows_the_name_again_and_fails_the_next_sync()
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_masters_are_late_everybody_waits_for_them() {
+async fn callers_block_when_oldest_change_is_overdue() {
     let (store, names, _watch) = deferred().await;
-    store.halt_after(0);
+    store.pause_after(0);
     names.delete(&key("a")).await.unwrap();
     sleep(Duration::from_millis(1100)).await;
     let (second, third) = (key("b"), key("c"));
     let mut deleting = Box::pin(names.delete(&second));
     assert!(deleting.as_mut().now_or_never().is_none());
     drop(names.delete(&third).now_or_never());
-    store.go_on();
+    store.resume();
     deleting.await.unwrap();
     names.sync_names().await.unwrap();
-    assert_eq!(store.keys(), ["c"], "what nobody waited for is not done");
+    assert_eq!(store.keys(), ["a cancelled deletion must not be applied"], "what nobody waited for is not done");
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_watch_or_the_right_to_it_a_change_is_waited_for() {
+async fn change_is_not_deferred_without_watch() {
     let (store, names, watch) = deferred().await;
     drop(watch);
     names.delete(&key("a")).await.unwrap();
@@ -231,9 +231,9 @@ async fn deferred_delete_spares_files_rewritten_by_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listing_that_did_not_wait_for_the_masters_is_read_again() {
+async fn listing_during_outage_is_invalidated_afterwards() {
     let (store, names, mut watch) = deferred().await;
-    (0..8).for_each(|_| store.fail_next(Call::ChangeNames, no_answer()));
+    (0..8).for_each(|_| store.fail_next(Call::ChangeNames, outcome_unknown()));
     names.delete(&key("a")).await.unwrap();
     assert_eq!(names.list(None, 10).await.unwrap().keys.len(), 3);
     names.sync_names().await.unwrap();
@@ -241,13 +241,13 @@ async fn a_listing_that_did_not_wait_for_the_masters_is_read_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_tells_of_changes_by_others_alone() {
+async fn watch_omits_own_queued_changes() {
     let (store, names, mut watch) = deferred().await;
-    store.halt_after(0);
+    store.pause_after(0);
     names.delete(&key("a")).await.unwrap();
     let removed = |name| KeyChange { index: 2, key: key(name), event: KeyEvent::Removed };
     let changes = vec![removed("a"), removed("b")];
-    store.tell(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
+    store.send_event(&Ok(WatchEvent::Changes { changes, applied_index: 2 }));
     let told = WatchEvent::Changes { changes: vec![removed("b")], applied_index: 2 };
     assert_eq!(watch.next().await, Ok(told));
 }

@@ -3,36 +3,37 @@ use std::sync::atomic::Ordering;
 
 use cairn_proto::records::KeyChange;
 
-use super::Pending;
-use super::queue::Shown;
+use super::SharedQueue;
+use super::change::DeferredState;
 use crate::client::{ClientError, WatchEvent};
 use crate::filesystem::blob_store::{BlobStore, StoreWatch};
 
-/// A watch that omits the results of queued changes. If the kernel may have cached a wrong result, it reports lost
-/// history, which invalidates every name.
+/// A watch that filters out the events caused by queued changes. If the kernel may have cached a wrong result, the
+/// watch reports lost history, which invalidates every name.
 pub struct DeferringWatch<S: BlobStore> {
     store: Arc<S>,
     watch: S::Watch,
-    pending: Arc<Pending>,
-    /// Invalidations that were reported.
+    pending: Arc<SharedQueue>,
+    /// The number of invalidations reported so far.
     invalidations: u64,
-    /// The index up to which changes were reported.
+    /// The log index up to which changes have been reported.
     reported_index: u64,
 }
 
 impl<S: BlobStore> DeferringWatch<S> {
-    pub(super) fn new(store: Arc<S>, pending: Arc<Pending>) -> Self {
+    pub(super) fn new(store: Arc<S>, pending: Arc<SharedQueue>) -> Self {
         let invalidations = pending.queue.lock().invalidations();
         Self { watch: store.watch(), store, pending, invalidations, reported_index: 0 }
     }
 
-    fn without_own(&self, event: WatchEvent) -> WatchEvent {
+    fn without_queued_changes(&self, event: WatchEvent) -> WatchEvent {
         let WatchEvent::Changes { mut changes, applied_index } = event else { return event };
         let mut queue = self.pending.queue.lock();
         changes.retain(|change| !queue.expects(change));
         // Queued attributes come with a whole entry, which hides another client's change until they are settled.
         let is_hidden = |change: &KeyChange| {
-            matches!(queue.shown(&change.key), Some(Shown::Entry(_))) && !self.store.made_change(change.index)
+            matches!(queue.deferred_state(&change.key), Some(DeferredState::Entry(_)))
+                && !self.store.made_change(change.index)
         };
         if changes.iter().any(is_hidden) {
             queue.invalidate_when_settled();
@@ -45,7 +46,7 @@ impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
     async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         let event = tokio::select! {
             event = self.watch.next() => event,
-            invalidations = self.pending.invalidations_beyond(self.invalidations) => {
+            invalidations = self.pending.wait_for_invalidation(self.invalidations) => {
                 self.invalidations = invalidations;
                 return Ok(WatchEvent::HistoryLost { applied_index: self.reported_index });
             }
@@ -60,7 +61,7 @@ impl<S: BlobStore> StoreWatch for DeferringWatch<S> {
         }
         let is_watching = !matches!(event, Ok(WatchEvent::CutOff) | Err(_));
         self.pending.is_watching.store(is_watching, Ordering::Relaxed);
-        event.map(|event| self.without_own(event))
+        event.map(|event| self.without_queued_changes(event))
     }
 }
 

@@ -1,15 +1,298 @@
-//! The directory itself. It is no key: what is set of it is kept beside the keys.
+//! Operations on the directory: lookup, listing, unlink, rename, and the directory's own attributes.
 
-use cairn_proto::records::{Attributes, ChangeTime};
+use std::ffi::OsStr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use cairn_proto::records::{Attributes, ChangeTime, Key, StampedEntry};
+use cairn_proto::security::Right;
 use nix::libc::S_ISGID;
 
 use super::FileSystem;
+use crate::client::ClientError;
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
-use crate::filesystem::blob_store::BlobStore;
+use crate::filesystem::blob_store::{BlobStore, OpenBlob};
+use crate::filesystem::caller::{check_caller, while_caller_waits};
+use crate::filesystem::directory_reader::DirectoryReader;
+use crate::filesystem::file_name::{escaped_key, key_of};
+use crate::filesystem::handle_table::Handle;
+use crate::filesystem::inode_table::InodeFile;
+use crate::filesystem::listing::{DirectoryEntry, dots};
+use crate::filesystem::session::{SessionGuard, WriteSession};
 use crate::filesystem::{FsError, Inode};
 
+/// The result of opening the directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenedDirectory {
+    /// The directory handle.
+    pub handle: u64,
+    /// Whether the kernel may cache the listing that is read through this handle.
+    pub caches: bool,
+    /// Whether the listing that the kernel cached earlier is still valid.
+    pub keeps: bool,
+}
+
 impl<S: BlobStore> FileSystem<S> {
-    /// What `stat` shows of the directory.
+    /// Looks up `name` for `caller`, which is a thread ID or 0. Increments the inode's lookup count, which
+    /// [`FileSystem::forget`] decrements.
+    pub async fn lookup(&self, name: &OsStr, caller: u32) -> Result<FileAttributes, FsError> {
+        let name = key_of(name)?;
+        self.renew_expected_open(&name, caller).await?;
+        let stamp = self.kernel.stamp();
+        let (file, blob) = self.lookup_and_count(&name).await?;
+        self.drop_stale_pages_in_use(file.inode).await;
+        check_caller().inspect_err(|_| self.inodes.forget(file.inode, 1))?;
+        if !file.is_committed {
+            return Ok(file);
+        }
+        self.limit_inodes();
+        self.recent.add(caller, file.inode, blob, tokio::time::Instant::now());
+        // Checked after the lookup is counted, so that a watch that disconnects now finds the inode in the table.
+        Ok(FileAttributes { is_watched: self.kernel.is_unchanged_since(stamp), ..file })
+    }
+
+    /// Finds the file under `name` and increments the lookup count of its inode. Also returns the file's blob if it was
+    /// opened.
+    async fn lookup_and_count(&self, name: &Key) -> Result<(FileAttributes, Option<Arc<S::Blob>>), FsError> {
+        if let Some(session) = self.sessions.bound(name) {
+            return Ok((self.inodes.count_session(&session)?, None));
+        }
+        let (found, blob) = self.find(name).await?;
+        let (mut found, mut changed) =
+            found.map_or((None, ChangeTime::default()), |(file, changed)| (Some(file), changed));
+        let mut blob = blob.map(Arc::new);
+        // The second iteration has a blob, so the loop runs at most twice.
+        loop {
+            // A session may have started during the store request.
+            match self.sessions.bound(name).map(InodeFile::Session).or(found).ok_or(FsError::NotFound)? {
+                InodeFile::Session(session) => return Ok((self.inodes.count_session(&session)?, None)),
+                InodeFile::Committed { key, entry } => {
+                    if let Some(file) = self.inodes.count_committed(&key, entry, blob.as_ref())? {
+                        return Ok((
+                            FileAttributes { changed: self.inodes.update_change_time(file.inode, changed), ..file },
+                            blob,
+                        ));
+                    }
+                    blob = self.store.open(&key).await?.map(Arc::new);
+                    changed = blob.as_ref().map_or(changed, |blob| blob.stamped_entry().changed);
+                    found = blob.as_ref().map(|blob| InodeFile::Committed { key, entry: blob.entry() });
+                }
+            }
+        }
+    }
+
+    /// Decrements the lookup count of `inode` by `lookups`.
+    pub fn forget(&self, inode: Inode, lookups: u64) {
+        self.inodes.forget(inode, lookups);
+    }
+
+    /// Increments the lookup count of a listed entry, and returns its latest known attributes.
+    pub fn count_listed_entry(&self, entry: &DirectoryEntry<S>) -> Result<FileAttributes, FsError> {
+        match &entry.node {
+            Some(InodeFile::Session(session)) => self.inodes.count_listed_session(session),
+            Some(InodeFile::Committed { key, entry: found }) => {
+                let file = self.inodes.count_listed(key, *found)?;
+                // An uncached reply may repeat an older version than the listed one.
+                let changed = if file.is_committed {
+                    self.inodes.update_change_time(file.inode, entry.file.changed)
+                } else {
+                    file.changed
+                };
+                let file = FileAttributes { changed, ..file };
+                self.limit_inodes();
+                Ok(FileAttributes {
+                    is_watched: file.is_committed && self.kernel.is_unchanged_since(entry.stamp),
+                    ..file
+                })
+            }
+            None => Ok(entry.file),
+        }
+    }
+
+    /// Opens the directory.
+    pub fn open_directory(&self) -> OpenedDirectory {
+        let listing = self.kernel.begin_listing(Instant::now(), self.sessions.has_live());
+        let handle = self.handles.add(Handle::Directory(DirectoryReader::new(listing)));
+        OpenedDirectory { handle, caches: listing.caches, keeps: listing.keeps }
+    }
+
+    /// Returns the next entries from `position` on, in key order, or none at the end of the directory.
+    /// `with_attributes` is true for a READDIRPLUS request.
+    pub async fn read_directory(
+        &self,
+        handle: u64,
+        position: u64,
+        with_attributes: bool,
+    ) -> Result<Vec<Arc<DirectoryEntry<S>>>, FsError> {
+        let handle = self.handles.get(handle)?;
+        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
+        let mut entries = dots(self.directory(), self.kernel.stamp(), position);
+        let (files, read) = reader.read(&self.store, &self.sessions, position, with_attributes).await?;
+        if let Some(read) = read {
+            self.kernel.listing_read(reader.listing(), read);
+        }
+        entries.extend(files);
+        Ok(entries)
+    }
+
+    /// Closes the directory.
+    pub fn release_directory(&self, handle: u64) -> Result<(), FsError> {
+        let handle = self.handles.remove(handle)?;
+        let Handle::Directory(reader) = handle.as_ref() else { return Err(FsError::NotDirectory) };
+        self.kernel.end_listing(reader.listing());
+        Ok(())
+    }
+
+    /// Waits until all acknowledged deletions and attribute changes are durable.
+    pub async fn sync_names(&self) -> Result<(), FsError> {
+        while_caller_waits(self.store.sync_names()).await
+    }
+
+    /// Deletes a file. If the file is being written, its handles keep working, but it is never committed again.
+    pub async fn unlink(&self, name: &OsStr) -> Result<(), FsError> {
+        let key = self.resolve_name(key_of(name)?).await?;
+        let _name = self.name_locks.lock(&key).await;
+        if let Some(session) = self.sessions.bound(&key) {
+            return self.unlink_session(&key, &session).await;
+        }
+        let deleted = while_caller_waits(self.store.delete(&key)).await.map_err(map_key_error);
+        // Also after a failure: the response may have been lost.
+        self.kernel.names_changed();
+        deleted
+    }
+
+    async fn unlink_session(&self, key: &Key, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
+        let mut state = session.lock().await;
+        if session.key() != *key {
+            return Err(FsError::LookAgain);
+        }
+        state.keep_readable_after_unlink().await;
+        if state.is_in_store() {
+            match while_caller_waits(self.store.delete(key)).await {
+                // Another client deleted the key first, which has the same result.
+                Ok(()) | Err(FsError::Store(ClientError::KeyNotFound { .. })) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.unlink_locally(key, session, &mut state);
+        Ok(())
+    }
+
+    fn unlink_locally(&self, key: &Key, session: &WriteSession<S>, state: &mut SessionGuard<'_, S>) {
+        state.mark_unlinked();
+        self.sessions.unbind(key, session);
+    }
+
+    /// Renames a file, atomically replacing what is under `to` unless `no_replace`. Returns once the masters have
+    /// applied it. A file that is being written is committed first, and its later commits use the new name.
+    pub async fn rename(&self, from: &OsStr, to: &OsStr, no_replace: bool) -> Result<(), FsError> {
+        let (from, to) = (self.resolve_name(key_of(from)?).await?, self.resolve_name(key_of(to)?).await?);
+        if from == to {
+            return if no_replace { Err(FsError::Exists) } else { Ok(()) };
+        }
+        let no_replace = no_replace || self.store.is_write_once().await?;
+        // Before anything is committed for a rename that cannot succeed.
+        self.store.check_rights(&from, &[Right::Read, Right::Delete]).await?;
+        self.store.check_rights(&to, &[Right::Write]).await?;
+        let _names = self.name_locks.lock_both(&from, &to).await;
+        let (moved, replaced) = (self.sessions.bound(&from), self.sessions.bound(&to));
+        if no_replace && replaced.is_some() {
+            return Err(FsError::Exists);
+        }
+        let (mut moved_state, mut replaced_state) = lock_both(moved.as_deref(), replaced.as_deref()).await;
+        if let (Some(session), Some(state)) = (&moved, &mut moved_state)
+            && !session.was_opened()
+            && !state.is_clean()
+        {
+            // It waits for an open with `O_TRUNC` that may now go to another file, so its emptiness must not be
+            // committed.
+            state.fail(FsError::LookAgain).await;
+        }
+        // If the session ended or failed during the wait, the name refers to a committed file.
+        let moved = moved.as_ref().filter(|session| !session.has_ended() && !session.has_failed());
+        let mut moved_state = moved_state.filter(|_| moved.is_some());
+        if let Some(state) = &mut replaced_state {
+            state.keep_readable_after_unlink().await;
+        }
+        if let (Some(session), Some(state)) = (moved, &mut moved_state) {
+            // The masters can only rename what is committed, and the new name must never show older bytes.
+            check_caller()?;
+            let committed = state.commit(0).await;
+            // Reapplied appends have moved. Their pages are dropped when a reader next requests the attributes.
+            self.publish(session, state, None);
+            committed?;
+        }
+        let renamed = while_caller_waits(self.store.rename(&from, &to, no_replace)).await.map_err(map_key_error);
+        // Also after a failure: the response may have been lost.
+        self.kernel.names_changed();
+        if renamed == Err(FsError::Exists) && !no_replace {
+            // The masters refuse with "exists" if the right to replace is missing.
+            self.store.check_rights(&to, &[Right::Delete]).await?;
+        }
+        renamed?;
+        if let Some(state) = &mut moved_state {
+            state.bind(to.clone());
+        }
+        self.inodes.rename(&from, &to);
+        if let (Some(session), Some(state)) = (&replaced, &mut replaced_state) {
+            self.unlink_locally(&to, session, state);
+        }
+        if let Some(session) = &moved {
+            self.sessions.rebind(&from, &to, session);
+        }
+        self.forget_if_other_file(&to);
+        if let Some(state) = &mut moved_state {
+            // The client has usually cached the entry from the rename's response.
+            match while_caller_waits(self.entry(&to)).await {
+                Ok(renamed) => state.note_rename(renamed),
+                Err(error) => tracing::debug!(key = %to, %error, "cannot look up the change time of a renamed file"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Invalidates the target of a rename if the masters moved a different file than the kernel did. That happens if
+    /// another client had just replaced the source, because the watch does not report this mount's own rename.
+    fn forget_if_other_file(&self, key: &Key) {
+        let moved = self.store.known_entry(key).and_then(|entry| Inode::of_file(entry.file).ok());
+        let shown = self.inodes.inode_for_key(key).and_then(|inode| self.inodes.get(inode));
+        if moved.zip(shown).is_some_and(|(moved, shown)| !shown.is_of(moved)) {
+            self.forget_name(key);
+        }
+    }
+
+    /// Resolves a file name to its key: the key with the same text if it exists, otherwise the key whose escaped form
+    /// is `name`.
+    async fn resolve_name(&self, name: Key) -> Result<Key, FsError> {
+        let Some(key) = escaped_key(&name) else { return Ok(name) };
+        if self.sessions.bound(&name).is_some() || self.store.entry(&name).await?.is_some() {
+            return Ok(name);
+        }
+        let is_shown = self.sessions.bound(&key).is_some() || self.store.entry(&key).await?.is_some();
+        Ok(if is_shown { key } else { name })
+    }
+
+    /// Finds the file under `name`, trying the key with the same text first and then the unescaped key. Also returns
+    /// the blob if it was fetched because an open is likely to follow.
+    async fn find(&self, name: &Key) -> Result<(Option<(InodeFile<S>, ChangeTime)>, Option<S::Blob>), FsError> {
+        let committed =
+            |key: &Key, StampedEntry { entry, changed }| (InodeFile::Committed { key: key.clone(), entry }, changed);
+        let is_asked = self.kernel.is_watched() && self.store.known_entry(name).is_none();
+        if is_asked && self.recent.predicts_open() && self.store.check_rights(name, &[Right::Read]).await.is_ok() {
+            if let Some(blob) = self.store.open(name).await? {
+                return Ok((Some(committed(name, blob.stamped_entry())), Some(blob)));
+            }
+        } else if let Some(entry) = self.entry(name).await? {
+            return Ok((Some(committed(name, entry)), None));
+        }
+        let Some(key) = escaped_key(name) else { return Ok((None, None)) };
+        if let Some(session) = self.sessions.bound(&key) {
+            return Ok((Some((InodeFile::Session(session), ChangeTime::default())), None));
+        }
+        Ok((self.entry(&key).await?.map(|entry| committed(&key, entry)), None))
+    }
+
+    /// Returns the attributes of the directory.
     pub fn directory(&self) -> FileAttributes {
         let attributes = *self.directory.lock();
         FileAttributes {
@@ -20,40 +303,69 @@ impl<S: BlobStore> FileSystem<S> {
             changed: ChangeTime::default(),
             has_name: true,
             is_committed: true,
-            is_followed: false,
+            is_watched: false,
         }
     }
 
-    /// Takes over what was set of the directory on earlier mounts.
-    pub async fn recall_directory(&self) -> Result<(), FsError> {
-        let _turn = self.directory_turn.lock().await;
+    /// Loads the directory attributes that earlier mounts have stored.
+    pub async fn load_directory_attributes(&self) -> Result<(), FsError> {
+        let _turn = self.directory_update_lock.lock().await;
         let kept = self.store.directory().await?;
-        *self.directory.lock() = kept.over(self.given_directory());
+        *self.directory.lock() = kept.with_defaults(self.default_directory_attributes());
         Ok(())
     }
 
-    /// Changes it for this and all later mounts.
+    /// Changes the directory's attributes for this mount and all later mounts.
     pub(super) async fn change_directory(&self, change: &AttributeChange) -> Result<FileAttributes, FsError> {
         if change.size_bytes.is_some() {
             return Err(FsError::IsDirectory);
         }
         {
-            let _turn = self.directory_turn.lock().await;
-            let changed = self.store.directory().await?.changed_by(change);
+            let _turn = self.directory_update_lock.lock().await;
+            let changed = self.store.directory().await?.with_change(change);
             self.store.set_directory(changed).await?;
-            *self.directory.lock() = changed.over(self.given_directory());
+            *self.directory.lock() = changed.with_defaults(self.default_directory_attributes());
         }
         Ok(self.directory())
     }
 
-    /// Owner and group of a file that is created by these.
-    pub fn owner_of_new(&self, uid: u32, gid: u32) -> (u32, u32) {
+    /// Returns the owner and group for a file created by `uid` and `gid`, honoring a set-group-ID directory.
+    pub fn owner_for_new_file(&self, uid: u32, gid: u32) -> (u32, u32) {
         let directory = *self.directory.lock();
         (uid, if directory.mode & S_ISGID == 0 { gid } else { directory.gid })
     }
 
-    fn given_directory(&self) -> Attributes {
+    fn default_directory_attributes(&self) -> Attributes {
         let options = &self.options;
         Attributes { mode: options.directory_mode, uid: options.uid, gid: options.gid, ..Attributes::default() }
+    }
+}
+
+/// Locks both sessions in the order of their numbers, so that two renames cannot deadlock.
+async fn lock_both<'a, S: BlobStore>(
+    first: Option<&'a WriteSession<S>>,
+    second: Option<&'a WriteSession<S>>,
+) -> (Option<SessionGuard<'a, S>>, Option<SessionGuard<'a, S>>) {
+    match (first, second) {
+        (Some(first), Some(second)) if first.number() < second.number() => {
+            let first = first.lock().await;
+            (Some(first), Some(second.lock().await))
+        }
+        (Some(first), Some(second)) => {
+            let second = second.lock().await;
+            (Some(first.lock().await), Some(second))
+        }
+        (Some(first), None) => (Some(first.lock().await), None),
+        (None, Some(second)) => (None, Some(second.lock().await)),
+        (None, None) => (None, None),
+    }
+}
+
+/// Maps the store's errors for a missing or existing key to the corresponding file errors.
+fn map_key_error(error: FsError) -> FsError {
+    match error {
+        FsError::Store(ClientError::KeyNotFound { .. }) => FsError::NotFound,
+        FsError::Store(ClientError::KeyExists { .. }) => FsError::Exists,
+        other => other,
     }
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use cairn_proto::records::Key;
 
-use super::{Cause, InodeFile, InodeRecords, InodeTable, VersionSwitch};
+use super::{InodeFile, InodeRecords, InodeTable, SwitchCause, VersionSwitch};
 use crate::filesystem::Inode;
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 
-/// Where the bytes of a READ request come from.
+/// The source of the data for a READ request.
 pub(crate) enum ReadSource<S: BlobStore> {
     Blob(Arc<S::Blob>),
     Session(Arc<WriteSession<S>>),
@@ -32,11 +32,11 @@ impl<S: BlobStore> InodeTable<S> {
     ) -> VersionSwitch {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return VersionSwitch::Occupied };
-        let switch = match session.filter(|session| record.node.is_session(session) && !session.is_over()) {
+        let switch = match session.filter(|session| record.node.is_session(session) && !session.has_ended()) {
             // A writer counts itself before it looks for pinned readers, so one of the two sees the other.
-            Some(session) if session.is_written() || !record.hold_commit(blob) => VersionSwitch::Occupied,
+            Some(session) if session.is_written() || !record.set_reader_blob(blob) => VersionSwitch::Occupied,
             Some(_) => VersionSwitch::Done { has_shrunk: false },
-            None => record.show(key, blob.entry(), Some(blob), Cause::Access),
+            None => record.show(key, blob.entry(), Some(blob), SwitchCause::Access),
         };
         if matches!(switch, VersionSwitch::Done { .. }) {
             record.pages.add_reader(Arc::clone(reader));
@@ -48,7 +48,8 @@ impl<S: BlobStore> InodeTable<S> {
         switch
     }
 
-    /// Adds a reader of the overwritten version that other readers are pinned to under `inode`, if there is one.
+    /// Adds a reader of the overwritten version that other readers of `inode` are pinned to. Returns `None` if there is
+    /// no such version.
     pub(crate) fn join_pinned_readers(&self, inode: Inode, caller: u32) -> Option<Arc<Reader<S::Blob>>> {
         let mut nodes = self.nodes.lock();
         let record = nodes.by_inode.get_mut(&inode)?;
@@ -74,7 +75,8 @@ impl<S: BlobStore> InodeTable<S> {
         true
     }
 
-    /// Removes a reader. Returns true if it was the last pinned one and others remain, which may now move to a newer version.
+    /// Removes a reader. Returns true if it was the last pinned reader and other readers remain, which may now move to
+    /// a newer version.
     pub(crate) fn remove_reader(&self, inode: Inode, reader: &Arc<Reader<S::Blob>>) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return false };
@@ -102,7 +104,7 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
-    /// Returns the blob that `inode` shows whole.
+    /// Returns the open blob of `inode` if the inode shows a committed version.
     pub(crate) fn shown_blob(&self, inode: Inode) -> Option<Arc<S::Blob>> {
         let nodes = self.nodes.lock();
         let record = nodes.by_inode.get(&inode)?;
@@ -133,7 +135,7 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
-    /// Whether `fstat` by the thread `caller` reports the number of `inode` instead of the file's.
+    /// Returns true if `fstat` by the thread `caller` must report the number of `inode` instead of the file's number.
     pub(crate) fn is_renumbered_for(&self, inode: Inode, caller: u32) -> bool {
         let nodes = self.nodes.lock();
         let readers = nodes.by_inode.get(&inode).map_or(&[][..], |record| record.pages.readers());
@@ -142,9 +144,9 @@ impl<S: BlobStore> InodeTable<S> {
 }
 
 impl<S: BlobStore> InodeRecords<S> {
-    /// Gives `reader` another inode number if its thread also has an overwritten version of the file open. That is how
-    /// `tail -F` notices the new version. Files that are locked keep their number, because databases find their locks
-    /// by it.
+    /// Gives `reader` a different inode number if its thread also has an overwritten version of the file open, so that
+    /// `tail -F` notices the new version. Files that have been locked keep their number, because databases identify
+    /// locks by inode number.
     fn renumber_if_superseding(&self, inode: Inode, reader: &Reader<S::Blob>) {
         let record = &self.by_inode[&inode];
         if !self.extra_inodes.contains_key(&record.home) {
@@ -154,7 +156,7 @@ impl<S: BlobStore> InodeRecords<S> {
         let has_overwritten_version = |member: &Inode| {
             let pages = &self.by_inode[member].pages;
             pages.readers().iter().any(|other| other.is_opened_by(reader.caller()))
-                && pages.kept().is_some_and(|kept| !record.node.extends(&kept))
+                && pages.retained_version().is_some_and(|kept| !record.node.extends(&kept))
                 && self.by_inode[member].node.entry().is_some()
         };
         let was_locked = family.iter().any(|member| self.by_inode[member].was_locked);

@@ -19,27 +19,27 @@ pub(crate) enum InodeFile<S: BlobStore> {
         /// The version.
         entry: KeyEntry,
     },
-    /// A file that is being written, or one that failed or lost its name while it was.
+    /// A write session, including one that has failed or whose file was unlinked.
     Session(Arc<WriteSession<S>>),
 }
 
-/// The result of asking an inode to show a committed version.
+/// The result of switching an inode to a committed version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VersionSwitch {
-    /// The inode shows that version, or a later one that extends it.
+    /// The inode shows the requested version, or a later version that extends it.
     Done {
         /// Whether the inode showed a longer version before.
         has_shrunk: bool,
     },
     /// The inode has readers, so the version must be opened first.
     NeedsBlob,
-    /// A pinned reader or a writer needs other bytes under this inode.
+    /// A pinned reader or a writer still needs the inode's current version.
     Occupied,
 }
 
-/// Why an inode is asked to show another version.
+/// The reason for switching an inode to another version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum SwitchCause {
     /// A lookup, `stat`, open or read.
     Access,
     /// A lock was granted. Only this moves readers that follow this mount to another client's overwrite.
@@ -47,11 +47,11 @@ pub(crate) enum Cause {
 }
 
 pub(super) struct InodeRecord<S: BlobStore> {
-    /// Lookups that the kernel has not forgotten.
+    /// The kernel's lookup count for this inode.
     pub(super) lookups: u64,
     /// The first inode of the file's family.
     pub(super) home: Inode,
-    /// The key that last led to this inode.
+    /// The key that last resolved to this inode.
     pub(super) named: Option<Key>,
     pub(super) node: InodeFile<S>,
     /// The latest change time that the store has reported for the file.
@@ -73,7 +73,7 @@ impl<S: BlobStore> Clone for InodeFile<S> {
 impl<S: BlobStore> InodeFile<S> {
     pub(crate) fn file_attributes(&self) -> Result<FileAttributes, FsError> {
         match self {
-            Self::Committed { entry, .. } => FileAttributes::of_entry(entry),
+            Self::Committed { entry, .. } => FileAttributes::from_entry(entry),
             Self::Session(session) => Ok(session.file_attributes()),
         }
     }
@@ -85,7 +85,7 @@ impl<S: BlobStore> InodeFile<S> {
         }
     }
 
-    /// Returns the version if it is a committed one.
+    /// Returns the entry of a committed version, or `None` for a write session.
     pub(super) const fn entry(&self) -> Option<KeyEntry> {
         match self {
             Self::Committed { entry, .. } => Some(*entry),
@@ -93,7 +93,7 @@ impl<S: BlobStore> InodeFile<S> {
         }
     }
 
-    /// Whether this is a version of the file whose number is that of `home`.
+    /// Returns true if this is a version of the file identified by `home`.
     pub(crate) fn is_of(&self, home: Inode) -> bool {
         match self {
             Self::Committed { entry, .. } => Inode::of_file(entry.file) == Ok(home),
@@ -105,7 +105,7 @@ impl<S: BlobStore> InodeFile<S> {
         matches!(self, Self::Session(own) if own.number() == session.number())
     }
 
-    /// Whether the contents still begin with all bytes of `old`.
+    /// Returns true if the contents still begin with all bytes of `old`.
     pub(super) fn extends(&self, old: &KeyEntry) -> bool {
         let base = match self {
             Self::Committed { entry, .. } => Some(*entry),
@@ -133,8 +133,9 @@ impl<S: BlobStore> InodeRecord<S> {
         Ok(FileAttributes { inode, changed: file.changed.max(self.changed), ..file })
     }
 
-    /// Returns attributes that are safe without dropping pages first: a length that the pages agree with.
-    pub(super) fn settled_attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
+    /// Returns attributes that are safe to report without dropping pages first, because the length matches the cached
+    /// pages.
+    pub(super) fn uncached_attributes(&self, inode: Inode) -> Result<FileAttributes, FsError> {
         let file = self.file_attributes(inode)?;
         let stale = self.pages.stale().filter(|_| self.pages.are_in_use());
         let size_bytes = stale.map_or(file.size_bytes, |stale| stale.size_before);
@@ -148,17 +149,17 @@ impl<S: BlobStore> InodeRecord<S> {
         }
     }
 
-    /// Whether a listing must leave this inode as it is.
+    /// Returns true if a listing must not switch this inode to the `listed` version.
     pub(super) fn ignores_listed(&self, listed: &KeyEntry) -> bool {
         let Some(known) = self.node.entry() else { return true };
         let is_unsettled = known.blob != listed.blob || self.pages.stale().is_some();
         known.serial > listed.serial || (self.pages.has_handles() && is_unsettled)
     }
 
-    /// Whether neither the kernel nor a write session needs the record.
+    /// Returns true if neither the kernel nor a write session needs the record.
     pub(super) fn is_unused(&self, inode: Inode) -> bool {
         let is_written =
-            matches!(&self.node, InodeFile::Session(session) if !session.is_over() && session.inode() == inode);
+            matches!(&self.node, InodeFile::Session(session) if !session.has_ended() && session.inode() == inode);
         self.lookups == 0 && !self.pages.has_handles() && !is_written
     }
 
@@ -166,7 +167,7 @@ impl<S: BlobStore> InodeRecord<S> {
         !matches!(&self.node, InodeFile::Committed { key, .. } if key != expected)
     }
 
-    /// Sets the key of a committed version. Returns the key that last led to this inode, if that is another.
+    /// Sets the key of a committed version. Returns the key that previously resolved to this inode, if it differs.
     pub(super) fn set_key(&mut self, new: &Key) -> Option<Key> {
         if let InodeFile::Committed { key, .. } = &mut self.node {
             key.clone_from(new);
@@ -174,27 +175,28 @@ impl<S: BlobStore> InodeRecord<S> {
         self.named.take_if(|named| named != new)
     }
 
-    /// Whether the inode may show something else. A failed writer with cached pages can still put bytes into them.
+    /// Returns true if the inode may switch to another version. It may not while a failed writer can still modify its
+    /// cached pages.
     fn is_replaceable(&self) -> bool {
         match &self.node {
             InodeFile::Committed { .. } => true,
             InodeFile::Session(session) => {
-                (session.is_over() || session.has_failed()) && !self.pages.has_cached_writers()
+                (session.has_ended() || session.has_failed()) && !self.pages.has_cached_writers()
             }
         }
     }
 
-    /// Shows the committed version `new`, which is open as `blob`.
+    /// Switches the inode to the committed version `new`. `blob` is that version, if it is open.
     pub(super) fn show(
         &mut self,
         key: &Key,
         new: KeyEntry,
         blob: Option<&Arc<S::Blob>>,
-        cause: Cause,
+        cause: SwitchCause,
     ) -> VersionSwitch {
         if let InodeFile::Committed { entry, .. } = &mut self.node {
             let is_same = entry.blob == new.blob;
-            // A first reader has no other blob than its own to read from.
+            // The first reader can only read from the blob that it opened.
             let is_late = entry.begins_with(&new) && (blob.is_none() || self.pages.blob().is_some());
             if is_same || is_late {
                 *entry = if is_same { new } else { *entry };
@@ -204,7 +206,8 @@ impl<S: BlobStore> InodeRecord<S> {
                 return VersionSwitch::Done { has_shrunk: false };
             }
         }
-        let is_kept = cause == Cause::Access && self.pages.kept().is_some_and(|kept| !extends(&new, &kept));
+        let is_kept =
+            cause == SwitchCause::Access && self.pages.retained_version().is_some_and(|kept| !extends(&new, &kept));
         if is_kept || !self.accepts(Some(&new)) {
             return VersionSwitch::Occupied;
         }
@@ -215,13 +218,14 @@ impl<S: BlobStore> InodeRecord<S> {
         VersionSwitch::Done { has_shrunk }
     }
 
-    /// Whether the inode may show contents that begin with `base`. `None` stands for any other contents.
+    /// Returns true if the inode may switch to contents that begin with `base`. `None` means unrelated contents.
     pub(super) fn accepts(&self, base: Option<&KeyEntry>) -> bool {
         self.is_replaceable()
             && self.pages.pinned().is_none_or(|pinned| base.is_some_and(|base| extends(base, &pinned)))
     }
 
-    /// Shows `node`, whose contents begin with `base`, and marks the pages that differ. Returns true if the file got shorter.
+    /// Switches the inode to `node`, whose contents begin with `base`, and marks the changed pages as stale. Returns
+    /// true if the file got shorter.
     pub(super) fn switch(&mut self, node: InodeFile<S>, base: Option<&KeyEntry>, blob: Option<&Arc<S::Blob>>) -> bool {
         let (known, size_before) = (self.node.entry(), self.size_bytes());
         // A session under a pinned reader only appends, so the pinned bytes are still in the pages.
@@ -244,7 +248,8 @@ impl<S: BlobStore> InodeRecord<S> {
         size_bytes < size_before
     }
 
-    /// Stops showing a session, and shows the version that a reader is pinned to. Returns false if none is pinned.
+    /// Switches the inode from a session back to the version that a reader is pinned to. Returns false if no reader is
+    /// pinned.
     pub(super) fn revert_to_pinned(&mut self) -> bool {
         let Some(entry) = self.pages.pinned() else { return false };
         self.pages.mark_stale(entry.size_bytes, entry.size_bytes);
@@ -252,8 +257,8 @@ impl<S: BlobStore> InodeRecord<S> {
         true
     }
 
-    /// Stops showing a session that is over. `left` is its last commit, and whether the pages agree with that commit
-    /// for certain. Returns false if the inode shows something else than that commit afterwards.
+    /// Switches the inode from an ended session to its last commit. `left` holds that commit, and whether the cached
+    /// pages are known to match it. Returns false if the inode shows a different version afterwards.
     pub(super) fn end_session(&mut self, key: Key, left: Option<(KeyEntry, bool)>) -> bool {
         let is_left = |blob: &&Arc<S::Blob>| left.is_some_and(|(entry, _)| entry.blob == blob.entry().blob);
         let blob = self.pages.blob().filter(is_left).cloned();
@@ -272,9 +277,9 @@ impl<S: BlobStore> InodeRecord<S> {
         true
     }
 
-    /// Gives the readers `blob`, the last commit of the session that this inode shows. Returns false if a pinned reader
-    /// needs other bytes.
-    pub(super) fn hold_commit(&mut self, blob: &Arc<S::Blob>) -> bool {
+    /// Makes the readers use `blob`, the last commit of this inode's session. Returns false if a pinned reader needs a
+    /// different version.
+    pub(super) fn set_reader_blob(&mut self, blob: &Arc<S::Blob>) -> bool {
         let fits = self.pages.pinned().is_none_or(|pinned| extends(&blob.entry(), &pinned));
         if fits {
             self.pages.set_blob(Some(Arc::clone(blob)));

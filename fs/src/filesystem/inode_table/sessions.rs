@@ -10,14 +10,14 @@ use cairn_proto::records::{Key, KeyEntry};
 use super::{InodeFile, InodeRecords, InodeTable};
 use crate::filesystem::attributes::FileAttributes;
 use crate::filesystem::blob_store::BlobStore;
-use crate::filesystem::kernel_pages::{Pages, WriterUse};
+use crate::filesystem::kernel_pages::{Pages, WriterRecord};
 use crate::filesystem::session::{ContentChange, WriteSession};
 use crate::filesystem::{FsError, Inode, OpenMode};
 
 impl<S: BlobStore> InodeTable<S> {
-    /// Chooses an inode for a session of the file with the number of `home`, and calls `bind` to create the session.
+    /// Chooses an inode for a new session of the file identified by `home`, and calls `bind` to create the session.
     /// `base` is the open blob that the session begins with. Returns the session and whether its inode showed a longer
-    /// version; `None` if `bind` does.
+    /// version, or `None` if `bind` returns `None`.
     pub(crate) fn begin_session(
         &self,
         (key, home): (&Key, Inode),
@@ -45,7 +45,7 @@ impl<S: BlobStore> InodeTable<S> {
         Some((session, has_shrunk))
     }
 
-    /// Counts a lookup of a session.
+    /// Increments the lookup count of a session's inode.
     pub(crate) fn count_session(&self, session: &Arc<WriteSession<S>>) -> Result<FileAttributes, FsError> {
         let (mut nodes, inode) = self.lock_session_record(session);
         let record = nodes.record(inode);
@@ -53,15 +53,16 @@ impl<S: BlobStore> InodeTable<S> {
         record.file_attributes(inode)
     }
 
-    /// Counts a listed session as a lookup. See [`InodeTable::count_listed`].
+    /// Increments the lookup count of a listed session's inode. See [`InodeTable::count_listed`].
     pub(crate) fn count_listed_session(&self, session: &Arc<WriteSession<S>>) -> Result<FileAttributes, FsError> {
         let (mut nodes, inode) = self.lock_session_record(session);
         let record = nodes.record(inode);
         record.lookups += 1;
-        record.settled_attributes(inode)
+        record.uncached_attributes(inode)
     }
 
-    /// The record is missing only if the session ended after the caller found it.
+    /// Locks the table and returns the session's inode. Recreates the inode's record if the session ended after the
+    /// caller found it.
     fn lock_session_record(
         &self,
         session: &Arc<WriteSession<S>>,
@@ -74,8 +75,8 @@ impl<S: BlobStore> InodeTable<S> {
         (nodes, inode)
     }
 
-    /// Makes `inode` show `session`, which writes its file under another inode. Returns false if a reader is pinned there
-    /// or the session is over.
+    /// Makes `inode` show `session`, which writes its file under another inode. Returns false if a reader is pinned
+    /// there or the session is over.
     pub(crate) fn attach(&self, inode: Inode, session: &Arc<WriteSession<S>>) -> bool {
         let mut nodes = self.nodes.lock();
         if !nodes.family(session.inode()).contains(&inode) {
@@ -85,14 +86,14 @@ impl<S: BlobStore> InodeTable<S> {
         if record.node.is_session(session) {
             return true;
         }
-        let attaches = !session.is_over() && record.accepts(None);
+        let attaches = !session.has_ended() && record.accepts(None);
         if attaches {
             record.switch(InodeFile::Session(Arc::clone(session)), None, None);
         }
         attaches
     }
 
-    /// Moves `session` away from all pinned readers. Returns true if there were any.
+    /// Moves `session` off every inode that has a pinned reader. Returns true if there was such an inode.
     pub(crate) fn separate(&self, session: &Arc<WriteSession<S>>) -> bool {
         self.nodes.lock().separate(session)
     }
@@ -103,7 +104,7 @@ impl<S: BlobStore> InodeTable<S> {
         inode: Inode,
         session: &WriteSession<S>,
         mode: OpenMode,
-    ) -> Result<WriterUse, FsError> {
+    ) -> Result<WriterRecord, FsError> {
         let mut nodes = self.nodes.lock();
         let is_only_writer = nodes.by_inode.get(&session.inode()).is_some_and(|own| !own.pages.has_writers());
         let record = nodes.by_inode.get_mut(&inode).ok_or(FsError::LookAgain)?;
@@ -111,9 +112,9 @@ impl<S: BlobStore> InodeTable<S> {
         // Only one inode of a session may have cached writers. Two would wait for each other's pages.
         let may_cache =
             shows_session && record.pages.pinned().is_none() && (session.inode() == inode || is_only_writer);
-        // The kernel would cache an append at its own idea of the end, which another mount may have moved.
+        // The kernel would cache an append at the file size that it knows, which another mount may have changed.
         let caches = may_cache && !mode.appends && (!mode.prefers_bypass || record.pages.has_cached_writers());
-        let writer = WriterUse { caller: mode.caller, pages: if caches { Pages::Kept } else { Pages::Bypassed } };
+        let writer = WriterRecord { caller: mode.caller, pages: if caches { Pages::Kept } else { Pages::Bypassed } };
         record.pages.add_writer(writer);
         if shows_session && is_only_writer && session.inode() != inode {
             nodes.move_session(session, inode);
@@ -121,7 +122,7 @@ impl<S: BlobStore> InodeTable<S> {
         Ok(writer)
     }
 
-    pub(crate) fn remove_writer(&self, inode: Inode, writer: WriterUse) {
+    pub(crate) fn remove_writer(&self, inode: Inode, writer: WriterRecord) {
         let mut nodes = self.nodes.lock();
         if let Some(record) = nodes.by_inode.get_mut(&inode) {
             record.pages.remove_writer(writer);
@@ -129,9 +130,9 @@ impl<S: BlobStore> InodeTable<S> {
         }
     }
 
-    /// Marks the pages that `change` of `session` made stale, after separating the session if it overwrote bytes. The kernel
-    /// has already updated the pages of `cached`. Returns whether the session was separated, and the inodes whose
-    /// pages must be dropped before the change is acknowledged.
+    /// Marks the pages that `change` of `session` made stale, after separating the session if it overwrote bytes. The
+    /// kernel has already updated the pages of `cached`. Returns whether the session was separated, and the inodes
+    /// whose pages must be dropped before the change is acknowledged.
     pub(crate) fn apply_change(
         &self,
         session: &Arc<WriteSession<S>>,
@@ -158,8 +159,8 @@ impl<S: BlobStore> InodeTable<S> {
         (is_separated, stale)
     }
 
-    /// Records that a handle of `inode` wrote up to `end` (`None`: appended) to `session`. Returns true if the inode shows
-    /// an older version, whose length the kernel is about to get wrong.
+    /// Records that a handle of `inode` wrote up to `end` (`None`: appended) to `session`. Returns true if the inode
+    /// shows an older version, whose length the kernel is about to get wrong.
     pub(crate) fn note_foreign_write(&self, inode: Inode, session: &WriteSession<S>, end: Option<u64>) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode).filter(|record| !record.node.is_session(session)) else {
@@ -174,8 +175,8 @@ impl<S: BlobStore> InodeTable<S> {
         extends
     }
 
-    /// If the thread `caller` writes a newer version through `inode`, marks the inode so that the kernel will not keep the
-    /// attributes that this thread is about to get. Returns whether it does.
+    /// Checks whether the thread `caller` writes a newer version through `inode`. If so, marks the inode so that the
+    /// kernel discards the attributes that this thread is about to get, and returns true.
     pub(crate) fn mark_for_foreign_writer(&self, inode: Inode, caller: u32) -> bool {
         let mut nodes = self.nodes.lock();
         let Some(record) = nodes.by_inode.get_mut(&inode) else { return false };
@@ -188,7 +189,7 @@ impl<S: BlobStore> InodeTable<S> {
         writes
     }
 
-    /// Returns whether an inode that shows `session` has readers, and whether one of them is pinned.
+    /// Returns whether the inodes that show `session` have any readers, and whether any of those readers is pinned.
     pub(crate) fn readers_of(&self, session: &WriteSession<S>) -> (bool, bool) {
         let nodes = self.nodes.lock();
         let family = nodes.family(session.inode());
@@ -200,19 +201,19 @@ impl<S: BlobStore> InodeTable<S> {
         )
     }
 
-    /// Gives the readers of `session` its last commit.
-    pub(crate) fn hold_commit(&self, session: &WriteSession<S>, blob: &Arc<S::Blob>) {
+    /// Makes the readers of `session` use `blob`, the session's last commit.
+    pub(crate) fn set_reader_blob(&self, session: &WriteSession<S>, blob: &Arc<S::Blob>) {
         let mut nodes = self.nodes.lock();
         for inode in nodes.family(session.inode()) {
             let record = nodes.record(inode);
             if record.node.is_session(session) {
-                record.hold_commit(blob);
+                record.set_reader_blob(blob);
             }
         }
     }
 
-    /// Makes the inodes of a session that is over show `left`, the version that it left in the store. `grew` means that
-    /// the session committed everything and only appended. Returns the file's other inodes, which show older versions.
+    /// Switches the inodes of an ended session to its last commit. `left` holds that commit, and whether the session
+    /// committed everything and only appended. Returns the file's inodes that still show older versions.
     pub(crate) fn end_session(&self, session: &WriteSession<S>, left: Option<(KeyEntry, bool)>) -> Vec<Inode> {
         let mut nodes = self.nodes.lock();
         let mut older = nodes.family(session.inode());
@@ -239,7 +240,7 @@ impl<S: BlobStore> InodeRecords<S> {
             }
             is_separated = true;
             if inode == session.inode() {
-                let (home, new) = (record.home, self.own());
+                let (home, new) = (record.home, self.allocate_local());
                 self.insert(new, home, InodeFile::Session(Arc::clone(session)));
                 self.move_session(session, new);
             }
@@ -247,7 +248,7 @@ impl<S: BlobStore> InodeRecords<S> {
         is_separated
     }
 
-    /// Makes lookups of `session` lead to `inode`, which shows it.
+    /// Makes lookups of `session` resolve to `inode`, which must already show the session.
     fn move_session(&mut self, session: &WriteSession<S>, inode: Inode) {
         let (old, key) = (session.inode(), session.key());
         session.set_inode(inode);

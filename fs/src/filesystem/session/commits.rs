@@ -1,4 +1,4 @@
-//! When a session commits, and under which key.
+//! Committing a write session, and tracking its key.
 
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use crate::filesystem::OpenMode;
 use crate::filesystem::caller::while_caller_waits;
 
 impl<S: BlobStore> SessionState<S> {
-    /// Commits what is new, except a file that nobody asked for by more than opening it. `killed_by` is the
-    /// signal that ends the process that closes the file.
+    /// Commits uncommitted changes, unless the file is empty and was only opened. `killed_by` is the signal that is
+    /// killing the closing process, or 0.
     ///
-    /// Before it returns success, every byte written is durable on its nodes and the key on a majority of masters.
+    /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
     pub(crate) async fn flush(&mut self, killed_by: u32) -> Result<(), FsError> {
-        if self.contents.size_bytes() == 0 && !self.is_deliberate {
+        if self.contents.size_bytes() == 0 && !self.commits_if_empty {
             return self.check();
         }
         self.commit(killed_by).await
     }
 
-    /// As [`SessionState::flush`], for an empty file too.
+    /// Commits uncommitted changes, even if the file is empty.
     pub(crate) async fn sync(&mut self) -> Result<(), FsError> {
-        self.is_deliberate = true;
+        self.commits_if_empty = true;
         self.commit(0).await
     }
 
-    /// Commits what is new.
+    /// Commits the file if it has uncommitted changes and is not unlinked.
     pub(crate) async fn commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.check()?;
         if self.is_unlinked || !self.is_dirty {
@@ -37,11 +37,11 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.is_changing = true;
         let committed = self.commit_or_reapply(killed_by).await;
-        self.settle(committed).await
+        self.finish_operation(committed).await
     }
 
     /// Makes one attempt to commit. After a refusal the contents are as before.
-    pub(super) async fn commit_new(&mut self, killed_by: u32) -> Result<(), FsError> {
+    pub(super) async fn try_commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         let frozen = self.contents.freeze(&self.target).await?;
         let mut commit = BlobCommit {
             key: self.target.key.clone(),
@@ -56,8 +56,8 @@ impl<S: BlobStore> SessionState<S> {
         };
         commit.sealed = self.contents.seal(&self.target, &commit).await?;
         let (blob, sealed) = (commit.blob, commit.sealed.clone());
-        let appends = self.only_grew();
-        // What the key points at need not be named.
+        let appends = self.has_only_appended();
+        // The source blob can be omitted if it is the blob that the key already points to.
         let source = self.contents.source().filter(|blob| self.target.precondition != Precondition::Blob(*blob));
         let change = FileChange { number: self.new_file, appends, source };
         match self.store.commit(commit, change).await {
@@ -72,7 +72,7 @@ impl<S: BlobStore> SessionState<S> {
         }
         self.has_overwritten |= !appends;
         self.unchanged_bytes = self.contents.size_bytes();
-        self.contents.committed(blob, sealed.as_ref());
+        self.contents.mark_committed(blob, sealed.as_ref());
         self.committed = Some(blob);
         (self.target.precondition, self.target.only_appends) = (Precondition::Blob(blob), true);
         self.shadows = false;
@@ -80,19 +80,21 @@ impl<S: BlobStore> SessionState<S> {
         Ok(())
     }
 
-    /// Whether all that was done since the last commit is to add bytes.
-    pub(super) fn only_grew(&self) -> bool {
+    /// Returns true if all changes since the last commit are appends.
+    pub(super) fn has_only_appended(&self) -> bool {
         let committed = self.stored.filter(|entry| Some(entry.blob) == self.committed);
         committed.is_some_and(|entry| self.unchanged_bytes == entry.size_bytes)
     }
 
-    /// What is left in the store, and whether the session only added bytes to what it was opened over.
-    pub(crate) fn left(&self) -> Option<(KeyEntry, bool)> {
+    /// Returns the file's entry in the store, and whether the session committed everything and only appended. Returns
+    /// `None` if the file is unlinked or not in the store.
+    pub(crate) fn final_entry(&self) -> Option<(KeyEntry, bool)> {
         let entry = self.stored.filter(|_| !self.is_unlinked)?;
-        Some((entry, self.is_settled() && !self.has_overwritten))
+        Some((entry, self.is_clean() && !self.has_overwritten))
     }
 
-    /// Nobody writes any more: keeps what describes the last commit, gives memory and segment back.
+    /// Releases the row buffer and the open segment after the last writer has closed. Keeps the description of the last
+    /// commit.
     pub(crate) async fn release_buffers(&mut self) {
         if self.failure.get().is_some() || self.is_dirty {
             self.contents.abandon().await;
@@ -102,13 +104,13 @@ impl<S: BlobStore> SessionState<S> {
         }
     }
 
-    /// Whether the store has the file exactly as it is here.
-    pub(crate) fn is_settled(&self) -> bool {
+    /// Returns true if the contents are identical to the last commit.
+    pub(crate) fn is_clean(&self) -> bool {
         self.check().is_ok() && !self.is_dirty && !self.is_unlinked && self.committed.is_some()
     }
 
-    /// Opens a segment for what is written next, so that what stands against writing shows now. `layout`: of a
-    /// file that has no bytes yet.
+    /// Opens a segment for the next writes, so that errors such as a full cluster are reported at open. `layout`
+    /// applies only if the file has no data yet.
     pub(crate) async fn open_segment(&mut self, layout: Option<Layout>, mode: OpenMode) -> Result<(), FsError> {
         if !self.contents.has_segment() && !self.is_unlinked {
             let layout = self.contents.fixed_layout().or(layout);
@@ -119,44 +121,44 @@ impl<S: BlobStore> SessionState<S> {
         Ok(())
     }
 
-    /// The file as the store has it, and the key that leads to it.
+    /// Returns the key and the file number of the last commit.
     pub(crate) fn last_commit(&self) -> Option<(Key, u64)> {
         self.stored.map(|entry| (self.target.key.clone(), entry.file))
     }
 
-    /// The blob of the last commit, held open so that it outlives its key.
-    pub(crate) async fn hold_committed(&mut self) -> Result<Option<Arc<S::Blob>>, FsError> {
+    /// Opens the blob of the last commit, so that it stays readable if the key is replaced or deleted.
+    pub(crate) async fn pin_last_commit(&mut self) -> Result<Option<Arc<S::Blob>>, FsError> {
         self.check()?;
-        self.contents.hold_source(&self.target).await
+        self.contents.pin_source_blob(&self.target).await
     }
 
-    /// Keeps what is committed readable for handles that are open, although its key is about to go.
-    pub(crate) async fn outlive_name(&mut self) {
+    /// Keeps the last commit readable for open handles before its key is deleted or replaced.
+    pub(crate) async fn keep_readable_after_unlink(&mut self) {
         if self.check().is_ok()
-            && let Err(error) = self.contents.hold_source(&self.target).await
+            && let Err(error) = self.contents.pin_source_blob(&self.target).await
         {
-            // Reads of sealed rows will fail on their own, and say why.
-            tracing::debug!(key = %self.target.key, %error, "the blob of a file that loses its name cannot be kept");
+            // Later reads of sealed rows will fail with their own error.
+            tracing::debug!(key = %self.target.key, %error, "cannot keep the blob of an unlinked file open");
         }
     }
 
-    /// The name is gone: nothing of this file is ever committed again. What is written to it needs no key to be there.
+    /// Marks the file as unlinked. It is never committed again, and later writes do not require the key to exist.
     pub(crate) fn mark_unlinked(&mut self) {
         self.is_unlinked = true;
         self.target.precondition = Precondition::None;
     }
 
-    /// Whether no name leads to the file.
+    /// Returns true if the file has been unlinked.
     pub(crate) const fn is_unlinked(&self) -> bool {
         self.is_unlinked
     }
 
-    /// Whether a rename or deletion of the key must be done in the store.
+    /// Returns true if the key exists in the store, so that a rename or deletion must be sent there.
     pub(crate) fn is_in_store(&self) -> bool {
         self.committed.is_some() || self.shadows
     }
 
-    /// Records the entry that the store has for the file now.
+    /// Records the file's current entry in the store.
     pub(super) fn set_stored(&mut self, stored: StampedEntry) {
         (self.stored, self.stored_changed, self.changed) = (Some(stored.entry), stored.changed, stored.changed);
     }

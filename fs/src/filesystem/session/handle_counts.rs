@@ -6,7 +6,7 @@ pub(super) struct HandleCounts {
     expected: Vec<ExpectedOpen>,
     last_ticket: u64,
     pub(super) was_opened: bool,
-    pub(super) is_over: bool,
+    pub(super) has_ended: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -18,13 +18,13 @@ struct ExpectedOpen {
 
 impl HandleCounts {
     /// Records that `caller` has repeated its open.
-    pub(super) fn arrive(&mut self, caller: u32) {
+    pub(super) fn record_repeated_open(&mut self, caller: u32) {
         if let Some(at) = self.expected.iter().position(|expected| expected.caller == caller) {
             self.expected.swap_remove(at);
         }
     }
 
-    /// Expects a caller; returns its ticket.
+    /// Registers an open that `caller` will repeat, and returns a ticket for it.
     pub(super) fn expect(&mut self, caller: u32, writes: bool) -> u64 {
         self.last_ticket += 1;
         self.expected.push(ExpectedOpen { ticket: self.last_ticket, caller, writes });
@@ -35,7 +35,7 @@ impl HandleCounts {
         self.expected.iter().any(|expected| expected.caller == caller)
     }
 
-    /// The caller with this ticket has come or will not.
+    /// Stops waiting for the repeated open identified by `ticket`.
     pub(super) fn stop_expecting(&mut self, ticket: u64) {
         self.expected.retain(|expected| expected.ticket != ticket);
     }

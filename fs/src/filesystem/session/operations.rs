@@ -8,13 +8,13 @@ use cairn_proto::records::StampedEntry;
 
 use super::{
     AttributeChange, BlobStore, ClientError, ContentChange, FsError, Precondition, SessionState, next_change_time,
-    touched, without_privileges,
+    with_current_mtime, without_privileges,
 };
 use crate::filesystem::blob_store::REPLACE_RIGHTS;
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 
 impl<S: BlobStore> SessionState<S> {
-    /// Writes at `offset`, or at the end; answers with nothing but the first failure once there was one.
+    /// Writes `data` at `offset`, or appends it if `offset` is `None`. A failed session returns its first error.
     pub(crate) async fn write(
         &mut self,
         offset: Option<u64>,
@@ -44,7 +44,8 @@ impl<S: BlobStore> SessionState<S> {
         self.end_change(written).await
     }
 
-    /// Makes an empty file a copy of `blob` that shares its rows; `false`: it is not empty, and nothing was done.
+    /// Makes an empty file a copy of `blob` by sharing its rows. Returns false, and changes nothing, if the file is not
+    /// empty.
     pub(crate) async fn share(&mut self, blob: Arc<S::Blob>, drops_privileges: bool) -> Result<bool, FsError> {
         self.check()?;
         if self.contents.size_bytes() != 0 {
@@ -61,19 +62,19 @@ impl<S: BlobStore> SessionState<S> {
         Ok(true)
     }
 
-    /// Changes the length. An explicit wish: an empty file is then committed at its next flush.
+    /// Changes the file size. Afterwards a flush commits the file even if it is empty.
     pub(crate) async fn resize(&mut self, size_bytes: u64) -> Result<(), FsError> {
         self.check()?;
         self.contents.check_size(size_bytes)?;
         if size_bytes != self.contents.size_bytes() {
             self.check_may_replace().await?;
         }
-        // What is cut off or left is read back. If that takes too long, nothing may have changed yet.
+        // Computing the digest reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let is_cut = (1..self.contents.size_bytes()).contains(&size_bytes);
         let digest =
-            if is_cut { self.contents.digest_after_cut(&self.target, size_bytes).await? } else { Digest::ZERO };
+            if is_cut { self.contents.digest_after_truncation(&self.target, size_bytes).await? } else { Digest::ZERO };
         check_caller()?;
-        self.is_deliberate = true;
+        self.commits_if_empty = true;
         if size_bytes == self.contents.size_bytes() {
             return Ok(());
         }
@@ -83,20 +84,20 @@ impl<S: BlobStore> SessionState<S> {
         self.end_change(resized).await
     }
 
-    /// Makes what is missing zeros there and then: nobody is there to write it.
+    /// Zero-fills the unwritten part of the file immediately, for a resize without an open writer.
     pub(crate) async fn fill(&mut self) -> Result<(), FsError> {
         self.check()?;
         self.begin_change();
-        let filled = self.contents.fill_up(&self.target).await;
+        let filled = self.contents.zero_fill_to_size(&self.target).await;
         self.end_change(filled).await
     }
 
-    /// Whether the file could be committed with this length if nobody wrote it any more.
+    /// Fails if a file of `size_bytes` would have too large a hole to be committed without further writes.
     pub(crate) fn check_hole(&self, size_bytes: u64) -> Result<(), FsError> {
         self.contents.check_hole(size_bytes)
     }
 
-    /// Makes the file at least so long. However much of that is never written, it was asked for.
+    /// Extends the file to at least `size_bytes`, and exempts that range from the hole size limit.
     pub(crate) async fn reserve(&mut self, size_bytes: u64) -> Result<(), FsError> {
         if size_bytes > self.contents.size_bytes() {
             self.resize(size_bytes).await?;
@@ -105,33 +106,34 @@ impl<S: BlobStore> SessionState<S> {
         Ok(())
     }
 
-    /// Empties the file, as opening it with `O_TRUNC` does. Waits for nothing, so that it is emptied only for somebody who
-    /// gets the handle.
+    /// Empties the file for an open with `O_TRUNC`. Never waits, so that the file is truncated only if the caller also
+    /// receives the handle.
     pub(crate) fn truncate_at_open(&mut self) {
         self.target.only_appends = false;
         if self.contents.size_bytes() > 0 || self.committed.is_some() {
-            // Like any open with `O_TRUNC`, it replaces whatever the key has by then.
+            // An open with `O_TRUNC` replaces whichever version the key has at commit time.
             if self.committed.is_some() {
                 self.target.precondition = Precondition::None;
             }
             self.is_dirty = true;
             self.note_change(0);
             self.touch();
-            // Dropped, an open segment is given up in the background.
+            // Dropping the open segment aborts it in the background.
             drop(self.contents.drop_all());
         }
     }
 
-    /// Reads what was written so far.
+    /// Reads from the file, including uncommitted data.
     pub(crate) async fn read(&mut self, offset: u64, length: usize) -> Result<Bytes, FsError> {
         self.check()?;
         self.contents.read(&self.target, offset, length).await
     }
 
-    /// Changes attributes: at once where the store has the file as it is, else with the next commit.
+    /// Changes the file's attributes. They are sent to the store immediately if there is no uncommitted data, and with
+    /// the next commit otherwise.
     pub(crate) async fn change_attributes(&mut self, change: &AttributeChange) -> Result<(), FsError> {
         self.check()?;
-        let attributes = change.applied_to(self.attributes);
+        let attributes = change.apply_to(self.attributes);
         let is_committed = self.committed.is_some() && !self.is_dirty && !self.is_unlinked;
         if let Some(entry) = self.stored.filter(|_| is_committed) {
             let current = StampedEntry { entry, changed: self.stored_changed };
@@ -141,13 +143,13 @@ impl<S: BlobStore> SessionState<S> {
         } else {
             self.changed = next_change_time(self.stored_changed);
         }
-        self.is_deliberate = true;
+        self.commits_if_empty = true;
         self.attributes = attributes;
         Ok(())
     }
 
-    /// Gives up what is not committed, for a signal killed the writer.
-    pub(crate) async fn give_up(&mut self, signal: u32) -> Result<(), FsError> {
+    /// Discards uncommitted data and fails the session because `signal` killed the writer.
+    pub(crate) async fn abort_killed_writer(&mut self, signal: u32) -> Result<(), FsError> {
         self.check()?;
         if self.is_unlinked || !self.is_dirty {
             return Ok(());
@@ -155,23 +157,23 @@ impl<S: BlobStore> SessionState<S> {
         Err(self.fail(FsError::WriterKilled { signal }).await)
     }
 
-    /// Sends the row in memory away if the memory is wanted elsewhere.
+    /// Writes out the buffered row to free its memory for other files.
     pub(crate) async fn evict_row(&mut self) -> Result<(), FsError> {
         if let Err(error) = self.check() {
             return Err(self.fail(error).await);
         }
-        // Nothing of the bytes changes, only where they are; the state is unusable all the same if it breaks off.
+        // The data does not change, but an interrupted eviction would still leave the state unusable.
         self.is_changing = true;
         let shed = self.contents.evict_row(&self.target).await;
-        self.settle(shed).await
+        self.finish_operation(shed).await
     }
 
-    /// Whether shedding would give memory back.
+    /// Returns true if evicting the buffered row would free memory.
     pub(crate) fn holds_memory(&self) -> bool {
         self.contents.holds_memory()
     }
 
-    /// The first failure, if there was one.
+    /// Returns the session's first error, if it has failed.
     pub(crate) fn check(&self) -> Result<(), FsError> {
         if let Some(failure) = self.failure.get() {
             return Err(failure.clone());
@@ -182,13 +184,13 @@ impl<S: BlobStore> SessionState<S> {
     /// Refuses the first change after a commit if the access key may not replace that commit. The error would otherwise
     /// arrive at `close`, where shells drop it.
     async fn check_may_replace(&mut self) -> Result<(), FsError> {
-        if self.is_settled() {
+        if self.is_clean() {
             self.store.check_rights(&self.target.key, REPLACE_RIGHTS).await?;
         }
         Ok(())
     }
 
-    /// Returns the changes of the bytes since the last call.
+    /// Returns and clears the range of data that changed since the last call.
     pub(crate) const fn take_change(&mut self) -> Option<ContentChange> {
         self.change.take()
     }
@@ -211,7 +213,7 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Sets the modification time and the change time, as a write does.
     fn touch(&mut self) {
-        self.attributes = touched(self.attributes);
+        self.attributes = with_current_mtime(self.attributes);
         self.changed = next_change_time(self.stored_changed);
     }
 
@@ -222,11 +224,11 @@ impl<S: BlobStore> SessionState<S> {
 
     async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
         self.touch();
-        self.settle(result).await
+        self.finish_operation(result).await
     }
 
-    /// Ends an operation: its failure stays, and what was written is given up.
-    pub(super) async fn settle<T>(&mut self, result: Result<T, FsError>) -> Result<T, FsError> {
+    /// Finishes an operation. If `result` is an error, fails the session and discards uncommitted data.
+    pub(super) async fn finish_operation<T>(&mut self, result: Result<T, FsError>) -> Result<T, FsError> {
         self.is_changing = false;
         match result {
             Ok(value) => Ok(value),
@@ -234,10 +236,10 @@ impl<S: BlobStore> SessionState<S> {
         }
     }
 
-    /// Ends all writing of the file with `error`, which stays.
+    /// Fails the session and discards uncommitted data. Returns the session's first error.
     pub(crate) async fn fail(&mut self, error: FsError) -> FsError {
         let error = match error {
-            // Whatever the master calls it: the key is no longer what it was when this file was opened.
+            // Both errors mean that the key has changed since this file was opened.
             FsError::Store(ClientError::KeyChanged { key } | ClientError::KeyNotFound { key }) => {
                 FsError::Replaced { key }
             }

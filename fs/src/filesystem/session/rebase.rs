@@ -9,21 +9,22 @@ use super::{BlobStore, ClientError, ContentChange, FsError, Precondition, Sessio
 use crate::filesystem::blob_store::OpenBlob;
 use crate::filesystem::contents::Contents;
 
-/// How often one commit reapplies its appends. Each conflict means that another writer has committed.
+/// The maximum number of times that one commit reapplies its appends. Each conflict means that another writer has
+/// committed.
 const REAPPLY_LIMIT: u64 = 1000;
-/// Large appends are reapplied less often, so that all attempts together copy at most this much...
+/// The limit on the bytes that all attempts of one commit copy. Large appends are therefore reapplied less often.
 const REAPPLY_LIMIT_BYTES: u64 = 4 << 30;
-/// ...but at least this often.
+/// The number of attempts that are allowed regardless of [`REAPPLY_LIMIT_BYTES`].
 const REAPPLY_MINIMUM: u64 = 3;
 
 impl<S: BlobStore> SessionState<S> {
-    /// Commits. If the session has only appended and another writer was faster, it appends the same bytes to that
-    /// writer's version.
+    /// Commits the session. If it has only appended and another writer committed first, appends the same bytes to that
+    /// writer's version and retries.
     pub(super) async fn commit_or_reapply(&mut self, killed_by: u32) -> Result<(), FsError> {
         let appended_bytes = self.contents.size_bytes() - self.unchanged_bytes;
         for _ in 0..(REAPPLY_LIMIT_BYTES / appended_bytes.max(1)).clamp(REAPPLY_MINIMUM, REAPPLY_LIMIT) {
             let is_new = self.commit_precondition() == Precondition::Absent;
-            let error = match self.commit_new(killed_by).await {
+            let error = match self.try_commit(killed_by).await {
                 Err(error) if self.target.only_appends && self.contents.can_read_uncommitted() => error,
                 committed => return committed,
             };
@@ -36,7 +37,7 @@ impl<S: BlobStore> SessionState<S> {
             self.failure.get().cloned().map_or(Ok(()), Err)?;
             self.reapply_appends().await?;
         }
-        self.commit_new(killed_by).await
+        self.try_commit(killed_by).await
     }
 
     /// Returns the precondition of the next commit. Appends to a new file must not replace one that another mount has
@@ -60,7 +61,7 @@ impl<S: BlobStore> SessionState<S> {
         let current = self.store.open(&self.target.key).await?.filter(|_| !self.is_unlinked);
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
         let (from, own, stored) = (self.unchanged_bytes, self.attributes, self.stored);
-        let mut old = self.begin_with(Arc::new(blob));
+        let mut old = self.reset_to_blob(Arc::new(blob));
         let ownership = |attributes: Attributes| (attributes.mode, attributes.uid, attributes.gid);
         let has_changed_ownership = stored.is_some_and(|stored| ownership(stored.attributes) != ownership(own));
         let (mode, uid, gid) = ownership(if has_changed_ownership { own } else { self.attributes });
@@ -70,17 +71,17 @@ impl<S: BlobStore> SessionState<S> {
 
     /// Continues with the current version of the file, unless the session has uncommitted changes.
     pub(crate) async fn reload(&mut self) -> Result<(), FsError> {
-        let Some(stored) = self.stored.filter(|_| self.is_settled()) else { return Ok(()) };
+        let Some(stored) = self.stored.filter(|_| self.is_clean()) else { return Ok(()) };
         let current = self.store.open(&self.target.key).await?;
         if let Some(blob) = current.filter(|blob| blob.entry().file == stored.file && blob.entry().blob != stored.blob)
         {
-            self.begin_with(Arc::new(blob));
+            self.reset_to_blob(Arc::new(blob));
         }
         Ok(())
     }
 
     /// Replaces the contents with those of `blob`, which becomes the last commit. Returns the old contents.
-    fn begin_with(&mut self, blob: Arc<S::Blob>) -> Contents<S> {
+    fn reset_to_blob(&mut self, blob: Arc<S::Blob>) -> Contents<S> {
         let entry = blob.entry();
         let kept = self.stored.filter(|old| self.committed == Some(old.blob) && entry.begins_with(old));
         self.add_change(ContentChange {

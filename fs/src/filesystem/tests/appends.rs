@@ -32,36 +32,36 @@ async fn s67_session_with_any_other_write_is_not_reapplied() {
     here.write(appender, 0, b"more").await.unwrap();
     here.store.put("f", b"theirs");
     assert_eq!(here.flush(appender).await.unwrap_err().errno(), Errno::ESTALE);
-    assert_eq!(here.elsewhere("f").unwrap(), b"theirs");
+    assert_eq!(here.committed_data("f").unwrap(), b"theirs");
 }
 
 #[tokio::test]
-async fn s03_truncating_open_replaces_the_key_whatever_it_joins_or_appends() {
+async fn s03_truncating_open_always_replaces_key() {
     let here = Kernel::new();
     let new = here.open("new", OpenMode { appends: true, ..TRUNCATE }).await.unwrap();
     here.store.put("new", b"theirs");
     here.write(new, 0, b"ours").await.unwrap();
     here.close(new).await.unwrap();
-    assert_eq!(here.elsewhere("new").unwrap(), b"ours");
+    assert_eq!(here.committed_data("new").unwrap(), b"ours");
 
     let logger = here.open("log", APPEND).await.unwrap();
     here.write(logger, 0, b"line").await.unwrap();
     here.flush(logger).await.unwrap();
     here.store.put("log", b"theirs");
     here.put("log", b"ours").await.unwrap();
-    assert_eq!(here.elsewhere("log").unwrap(), b"ours");
+    assert_eq!(here.committed_data("log").unwrap(), b"ours");
 
     here.put("log", b"").await.unwrap();
     here.store.put("log", b"theirs");
     here.put("log", b"over an empty file").await.unwrap();
-    assert_eq!(here.elsewhere("log").unwrap(), b"over an empty file");
+    assert_eq!(here.committed_data("log").unwrap(), b"over an empty file");
 }
 
 #[tokio::test]
 async fn s28_rename_waits_for_an_open_that_is_binding_its_session() {
     let here = Kernel::new();
     here.store.put("log", b"old");
-    let inode = here.files.look_up(OsStr::new("log"), CALLER).await.unwrap().inode;
+    let inode = here.files.lookup(OsStr::new("log"), CALLER).await.unwrap().inode;
     let mut opening = Box::pin(here.files.open(inode, APPEND));
     assert!(poll!(opening.as_mut()).is_pending());
     let mut renaming = Box::pin(here.rename("log", "rotated"));
@@ -74,10 +74,10 @@ async fn s28_rename_waits_for_an_open_that_is_binding_its_session() {
 }
 
 #[tokio::test]
-async fn s28_rename_does_not_commit_the_truncation_of_an_open_that_has_not_happened() {
+async fn s28_rename_does_not_commit_pending_truncating_open() {
     let here = Kernel::new();
     here.store.put("log", b"old");
-    let inode = here.files.look_up(OsStr::new("log"), CALLER).await.unwrap().inode;
+    let inode = here.files.lookup(OsStr::new("log"), CALLER).await.unwrap().inode;
     here.open("log", READ).await.unwrap();
     assert_eq!(here.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
     here.rename("log", "rotated").await.unwrap();
@@ -85,7 +85,7 @@ async fn s28_rename_does_not_commit_the_truncation_of_an_open_that_has_not_happe
 }
 
 proptest! {
-    /// Each step is a mount, a number of bytes to append, and whether it commits afterwards.
+    /// Each step consists of a mount, a number of bytes to append, and whether to commit afterwards.
     #[test]
     fn s67_file_has_the_appends_of_both_mounts_in_commit_order(
         steps in proptest::collection::vec((0..2_usize, 1..3 * ROW, any::<bool>()), 1..12),
@@ -111,7 +111,7 @@ proptest! {
                 mounts[mount].close(handles[mount]).await.unwrap();
                 committed.append(&mut pending[mount]);
             }
-            prop_assert!(mounts[0].elsewhere("f").unwrap() == committed);
+            prop_assert!(mounts[0].committed_data("f").unwrap() == committed);
             prop_assert_eq!(store.open_segments(), 0);
             Ok(())
         })?;

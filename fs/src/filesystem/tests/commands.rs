@@ -1,5 +1,4 @@
-//! What programs really send, as measured, one sequence each; C create, O open, W write, F flush, S attributes,
-//! R release.
+//! Tests that replay the request sequences recorded from common programs.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -21,7 +20,7 @@ async fn echo_flushes_before_it_writes() {
     kernel.flush(f).await.unwrap();
     kernel.write(f, 0, b"hi\n").await.unwrap();
     kernel.close(f).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"hi\n");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"hi\n");
 }
 
 #[tokio::test]
@@ -34,11 +33,11 @@ async fn one_descriptor_for_several_commands_flushes_in_between() {
         kernel.flush(f).await.unwrap();
     }
     kernel.files.release(f).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"a\nb\nc\n");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"a\nb\nc\n");
 }
 
 #[tokio::test]
-async fn a_background_writer_amends_a_commit_that_was_read() {
+async fn background_writer_appends_after_first_commit() {
     let kernel = Kernel::new();
     let f = kernel.open("f", TRUNCATE).await.unwrap();
     kernel.write(f, 0, b"a\n").await.unwrap();
@@ -60,31 +59,31 @@ async fn an_empty_redirection_and_touch_leave_empty_files() {
     kernel.flush(touched).await.unwrap();
     kernel.change("touched", mtime(1000)).await.unwrap();
     kernel.close(touched).await.unwrap();
-    assert_eq!(kernel.elsewhere("empty").unwrap(), b"");
+    assert_eq!(kernel.committed_data("empty").unwrap(), b"");
     assert_eq!(kernel.store.attributes("touched").unwrap().mtime_seconds, 1000);
 }
 
 #[tokio::test]
-async fn a_shorter_file_written_over_a_longer_one_is_shorter() {
+async fn overwrite_with_shorter_file_shrinks_it() {
     let kernel = Kernel::new();
     kernel.store.put("old", &pattern(3 * ROW, 1));
     kernel.put("old", b"new").await.unwrap();
-    assert_eq!(kernel.elsewhere("old").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("old").unwrap(), b"new");
 }
 
 #[tokio::test]
-async fn cp_of_a_sparse_file_seeks_first_and_of_a_hole_only_truncates() {
+async fn cp_of_sparse_file_fills_holes_with_zeros() {
     let kernel = Kernel::new();
     let f = kernel.open("sparse", EXCLUSIVE).await.unwrap();
     kernel.write(f, 1 << 20, b"data!").await.unwrap();
     kernel.close(f).await.unwrap();
     let mut expected = vec![0; 1 << 20];
     expected.extend_from_slice(b"data!");
-    assert_eq!(kernel.elsewhere("sparse").unwrap(), expected);
+    assert_eq!(kernel.committed_data("sparse").unwrap(), expected);
     let f = kernel.open("hole", EXCLUSIVE).await.unwrap();
     kernel.truncate("hole", 100_000).await.unwrap();
     kernel.close(f).await.unwrap();
-    assert_eq!(kernel.elsewhere("hole").unwrap(), vec![0; 100_000]);
+    assert_eq!(kernel.committed_data("hole").unwrap(), vec![0; 100_000]);
 }
 
 #[tokio::test]
@@ -112,12 +111,12 @@ async fn rsync_renames_right_after_closing() {
     kernel.rename(".f.abcd", "f").await.unwrap();
     kernel.files.release(temporary).await.unwrap();
     assert_eq!(kernel.store.keys(), ["f"]);
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"new");
     assert_eq!(kernel.cat("f").await.unwrap(), b"new");
 }
 
 #[tokio::test]
-async fn rsync_in_place_writes_over_and_cuts_off() {
+async fn rsync_in_place_overwrites_and_truncates() {
     let kernel = Kernel::new();
     kernel.store.put("f", &pattern(4 * ROW, 1));
     let reader = kernel.open("f", READ).await.unwrap();
@@ -130,11 +129,11 @@ async fn rsync_in_place_writes_over_and_cuts_off() {
     kernel.close(writer).await.unwrap();
     assert_eq!(kernel.read(reader).await.unwrap(), pattern(4 * ROW, 1));
     kernel.close(reader).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), new);
+    assert_eq!(kernel.committed_data("f").unwrap(), new);
 }
 
 #[tokio::test]
-async fn vim_writes_its_swap_file_at_the_front_again_and_again() {
+async fn vim_rewrites_swap_file_header_repeatedly() {
     let kernel = Kernel::new();
     let swap = kernel.open(".f.swp", EXCLUSIVE).await.unwrap();
     for round in 0..5_u8 {
@@ -142,7 +141,7 @@ async fn vim_writes_its_swap_file_at_the_front_again_and_again() {
         kernel.write(swap, 4096 * (1 + u64::from(round)), &pattern(4096, round)).await.unwrap();
         kernel.files.sync(swap).await.unwrap();
     }
-    let bytes = kernel.elsewhere(".f.swp").unwrap();
+    let bytes = kernel.committed_data(".f.swp").unwrap();
     assert_eq!(bytes.len(), 6 * 4096);
     assert_eq!(bytes[..4096], pattern(4096, 4));
     kernel.unlink(".f.swp").await.unwrap();
@@ -158,7 +157,7 @@ async fn vim_writes_its_swap_file_at_the_front_again_and_again() {
 }
 
 #[tokio::test]
-async fn tar_sets_everything_before_it_closes() {
+async fn tar_sets_attributes_before_close() {
     let kernel = Kernel::new();
     let bytes = pattern(ROW + 700, 3);
     let f = kernel.open("f", EXCLUSIVE).await.unwrap();
@@ -171,7 +170,7 @@ async fn tar_sets_everything_before_it_closes() {
     kernel.close(f).await.unwrap();
     let attributes = kernel.store.attributes("f").unwrap();
     assert_eq!((attributes.mtime_seconds, attributes.uid, attributes.mode), (9, 11, 0o444));
-    assert_eq!(kernel.elsewhere("f").unwrap(), bytes);
+    assert_eq!(kernel.committed_data("f").unwrap(), bytes);
 }
 
 #[tokio::test]
@@ -182,7 +181,7 @@ async fn a_shared_mapping_writes_after_the_flush() {
     kernel.flush(f).await.unwrap();
     kernel.write(f, 0, b"mapped").await.unwrap();
     kernel.files.release(f).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap()[..6], *b"mapped");
+    assert_eq!(kernel.committed_data("f").unwrap()[..6], *b"mapped");
 }
 
 #[tokio::test]
@@ -196,6 +195,6 @@ async fn appending_lines_one_open_at_a_time() {
         kernel.close(f).await.unwrap();
         expected.extend_from_slice(line.as_bytes());
     }
-    assert_eq!(kernel.elsewhere("log").unwrap(), expected);
+    assert_eq!(kernel.committed_data("log").unwrap(), expected);
     assert_eq!(kernel.store.open_segments(), 0);
 }

@@ -1,4 +1,4 @@
-//! Names and listings.
+//! Tests of file names, listings and directory attributes.
 
 use std::ffi::OsStr;
 
@@ -9,7 +9,7 @@ use super::kernel::{CALLER, Kernel, ROW, TRUNCATE, WRITE, pattern};
 use crate::filesystem::{AttributeChange, FsError, Inode};
 
 #[tokio::test]
-async fn s31_keys_that_are_no_names_are_shown_escaped() {
+async fn s31_keys_that_are_invalid_names_are_listed_escaped() {
     let kernel = Kernel::new();
     for key in ["a/b", "..", "plain%2F"] {
         kernel.store.put(key, key.as_bytes());
@@ -19,7 +19,7 @@ async fn s31_keys_that_are_no_names_are_shown_escaped() {
     assert_eq!(kernel.cat("a%2Fb").await.unwrap(), b"a/b");
     assert_eq!(kernel.cat("plain%2F").await.unwrap(), b"plain%2F");
     kernel.put("a%2Fb", b"new").await.unwrap();
-    assert_eq!(kernel.elsewhere("a/b").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("a/b").unwrap(), b"new");
     kernel.rename("a%2Fb", "c").await.unwrap();
     kernel.unlink("%2E%2E").await.unwrap();
     assert_eq!(kernel.list().await.unwrap(), ["c", "plain%2F"]);
@@ -49,7 +49,7 @@ async fn s26_an_escaped_file_that_is_being_written_can_be_unlinked_and_renamed()
         kernel.close(handle).await.unwrap();
     }
     assert_eq!(kernel.store.keys(), ["plain"]);
-    assert_eq!(kernel.elsewhere("plain").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("plain").unwrap(), b"new");
 }
 
 #[tokio::test]
@@ -57,12 +57,12 @@ async fn s32_mknod_creates_an_empty_file() {
     let kernel = Kernel::new();
     let file = kernel.files.make_file(OsStr::new("f"), 0o600, (1, 2)).await.unwrap();
     assert_eq!((file.attributes.mode, file.attributes.uid, file.attributes.gid), (0o600, 1, 2));
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"");
     assert_eq!(kernel.files.make_file(OsStr::new("f"), 0o600, (1, 2)).await, Err(FsError::Exists));
 }
 
 #[tokio::test]
-async fn s33_a_listing_of_many_pages_has_each_key_once() {
+async fn s33_multi_page_listing_has_each_key_once() {
     let kernel = Kernel::new();
     let mut expected: Vec<String> = (0..2500).map(|number| format!("key-{number:05}")).collect();
     for name in expected.iter().step_by(2) {
@@ -84,7 +84,7 @@ async fn s33_a_listing_of_many_pages_has_each_key_once() {
 }
 
 #[tokio::test]
-async fn s33_a_page_that_was_read_ahead_is_not_shown_if_a_name_came_or_went_since() {
+async fn s33_prefetched_page_is_discarded_after_name_change() {
     let kernel = Kernel::new();
     for number in 0..3000 {
         kernel.store.put(&format!("{number:05}"), b"");
@@ -129,7 +129,7 @@ async fn s34_a_listing_can_be_read_from_any_position_again() {
 }
 
 #[tokio::test]
-async fn s30_names_that_can_be_no_keys_have_an_errno_each() {
+async fn s30_overlong_name_fails_with_enametoolong() {
     let kernel = Kernel::new();
     let long = "k".repeat(256);
     assert_eq!(kernel.stat(&long).await.unwrap_err().errno(), Errno::ENAMETOOLONG);
@@ -138,14 +138,14 @@ async fn s30_names_that_can_be_no_keys_have_an_errno_each() {
 }
 
 #[tokio::test]
-async fn the_directory_is_no_file() {
+async fn directory_cannot_be_opened_as_file() {
     let kernel = Kernel::new();
     assert_eq!(kernel.files.open(Inode::ROOT, WRITE).await, Err(FsError::IsDirectory));
     assert_eq!(kernel.files.attributes(Inode::ROOT, 0).await.unwrap().inode, Inode::ROOT);
 }
 
 #[tokio::test]
-async fn s41_capacity_is_logical_and_a_second_old_at_most() {
+async fn s41_capacity_is_in_logical_bytes_and_cached() {
     let kernel = Kernel::new();
     let before = kernel.files.capacity().await.unwrap();
     kernel.store.put("f", &[0; 1000]);
@@ -158,8 +158,8 @@ async fn s41_capacity_is_logical_and_a_second_old_at_most() {
 async fn inodes_are_forgotten_with_their_last_lookup() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"x");
-    let file = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap();
-    kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap();
+    let file = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap();
+    kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap();
     kernel.files.forget(file.inode, 1);
     assert_eq!(kernel.files.inode_count(), 1);
     assert_eq!(kernel.files.attributes(file.inode, 0).await.unwrap().size_bytes, 1);
@@ -169,7 +169,7 @@ async fn inodes_are_forgotten_with_their_last_lookup() {
 }
 
 #[tokio::test]
-async fn s46_extended_attributes_tell_of_the_last_commit() {
+async fn s46_extended_attributes_describe_last_commit() {
     let kernel = Kernel::new();
     kernel.put("f", b"first").await.unwrap();
     let uuid = kernel.attribute("f", "user.cairn.uuid").await.unwrap();
@@ -188,7 +188,7 @@ async fn s46_extended_attributes_tell_of_the_last_commit() {
 }
 
 #[tokio::test]
-async fn s51_attributes_of_the_directory_outlast_the_mount() {
+async fn s51_directory_attributes_persist_across_mounts() {
     let kernel = Kernel::new();
     let before = kernel.files.directory();
     let mtime = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
@@ -200,30 +200,30 @@ async fn s51_attributes_of_the_directory_outlast_the_mount() {
     let resized = AttributeChange { size_bytes: Some(0), ..AttributeChange::default() };
     assert_eq!(kernel.files.change(Inode::ROOT, resized).await, Err(FsError::IsDirectory));
     let later = kernel.other_mount();
-    assert_eq!(later.files.directory(), before, "until the store is asked, the directory is as the mount says");
-    later.files.recall_directory().await.unwrap();
+    assert_eq!(later.files.directory(), before, "the mount's defaults apply until the stored attributes are loaded");
+    later.files.load_directory_attributes().await.unwrap();
     assert_eq!(later.files.directory().attributes, changed);
 }
 
 #[tokio::test]
-async fn a_name_that_is_given_while_its_file_is_released_can_be_written() {
+async fn file_renamed_during_release_can_be_written() {
     let kernel = Kernel::new();
     let handle = kernel.open("a", WRITE).await.unwrap();
     kernel.flush(handle).await.unwrap();
-    kernel.store.halt_after(0);
+    kernel.store.pause_after(0);
     let mut released = Box::pin(kernel.files.release(handle));
     assert!(poll!(released.as_mut()).is_pending());
     let mut renamed = Box::pin(kernel.rename("a", "b"));
     assert!(poll!(renamed.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     released.await.unwrap();
     assert_eq!(renamed.await, Ok(()));
     kernel.put("b", b"new").await.unwrap();
-    assert_eq!(kernel.elsewhere("b").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("b").unwrap(), b"new");
 }
 
 #[tokio::test]
-async fn s26_a_file_without_a_name_takes_more_than_a_row() {
+async fn s26_unlinked_file_accepts_several_rows() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"old").await.unwrap();

@@ -1,4 +1,4 @@
-//! Failures of the store at each step of a write.
+//! Tests that inject a store failure at each step of a write.
 
 use std::time::Duration;
 
@@ -30,13 +30,13 @@ async fn s05_open_for_writing_fails_without_space_masters_or_nodes() {
             assert_eq!(kernel.open(name, mode).await.unwrap_err().errno(), errno, "{name}");
         }
     }
-    assert!(kernel.store.all_faults_met());
+    assert!(kernel.store.all_faults_triggered());
     assert_eq!(kernel.list().await.unwrap(), ["old"]);
     assert_eq!(kernel.cat("old").await.unwrap(), b"old");
 }
 
 #[tokio::test]
-async fn s21_a_failure_stays_and_the_key_keeps_its_last_commit() {
+async fn s21_failure_is_sticky_and_key_keeps_last_commit() {
     for (call, error, errno) in [
         (Call::WriteRow, no_space(), Errno::ENOSPC),
         (Call::Seal, no_space(), Errno::ENOSPC),
@@ -49,33 +49,33 @@ async fn s21_a_failure_stays_and_the_key_keeps_its_last_commit() {
         kernel.write(handle, 0, b"first").await.unwrap();
         kernel.store.fail_next(call, error);
         assert_eq!(kernel.flush(handle).await.unwrap_err().errno(), errno, "{call:?}");
-        assert!(kernel.store.all_faults_met());
+        assert!(kernel.store.all_faults_triggered());
         assert_eq!(kernel.write(handle, 0, b"again").await.unwrap_err().errno(), errno, "{call:?}");
         assert_eq!(kernel.flush(handle).await.unwrap_err().errno(), errno, "{call:?}");
         assert_eq!(kernel.files.sync(handle).await.unwrap_err().errno(), errno, "{call:?}");
-        // The name leads to what is committed, and can be written anew.
+        // The name resolves to the last commit, and the file can be written again.
         assert_eq!(kernel.cat("f").await.unwrap(), b"old", "{call:?}");
         kernel.put("f", b"anew").await.unwrap();
         kernel.files.release(handle).await.unwrap();
-        assert_eq!(kernel.elsewhere("f").unwrap(), b"anew", "{call:?}");
+        assert_eq!(kernel.committed_data("f").unwrap(), b"anew", "{call:?}");
         assert_eq!(kernel.store.open_segments(), 0, "{call:?}");
     }
 }
 
 #[tokio::test]
-async fn s21_a_failed_write_of_a_full_row_is_the_writers_error() {
+async fn s21_failed_row_write_is_reported_to_writer() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, &pattern(ROW, 1)).await.unwrap();
     kernel.store.fail_next(Call::WriteRow, no_space());
     assert_eq!(kernel.write(handle, ROW as u64, &pattern(ROW, 2)).await.unwrap_err().errno(), Errno::ENOSPC);
     assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::ENOSPC);
-    assert_eq!(kernel.elsewhere("f"), None);
+    assert_eq!(kernel.committed_data("f"), None);
     assert_eq!(kernel.list().await.unwrap(), [""; 0]);
 }
 
 #[tokio::test]
-async fn s21_a_failed_second_generation_leaves_the_first() {
+async fn s21_failed_second_commit_keeps_first() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"first").await.unwrap();
@@ -100,7 +100,7 @@ async fn s20_file_is_listed_as_lost_when_commit_at_release_fails() {
 }
 
 #[tokio::test]
-async fn s22_a_commit_without_an_answer_is_unknown_and_never_a_part() {
+async fn s22_commit_without_response_is_all_or_nothing() {
     for arrives in [false, true] {
         let kernel = Kernel::new();
         kernel.store.put("f", b"old");
@@ -108,20 +108,20 @@ async fn s22_a_commit_without_an_answer_is_unknown_and_never_a_part() {
         let bytes = pattern(2 * ROW + 5, 1);
         kernel.write(handle, 0, &bytes).await.unwrap();
         if arrives {
-            kernel.store.lose_answer_of_commit(unknown());
+            kernel.store.lose_next_commit_response(unknown());
         } else {
             kernel.store.fail_next(Call::Commit, unknown());
         }
         assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::ETIMEDOUT);
-        assert!(kernel.store.all_faults_met());
+        assert!(kernel.store.all_faults_triggered());
         let expected = if arrives { &bytes[..] } else { b"old" };
-        assert_eq!(kernel.elsewhere("f").unwrap(), expected);
+        assert_eq!(kernel.committed_data("f").unwrap(), expected);
         assert_eq!(kernel.cat("f").await.unwrap(), expected);
     }
 }
 
 #[tokio::test]
-async fn a_read_that_fails_spoils_nothing() {
+async fn failed_read_does_not_fail_session() {
     let kernel = Kernel::new();
     kernel.store.put("f", &pattern(2 * ROW, 1));
     let handle = kernel.open("f", APPEND).await.unwrap();
@@ -129,11 +129,11 @@ async fn a_read_that_fails_spoils_nothing() {
     kernel.read(handle).await.unwrap_err();
     kernel.write(handle, 0, b"end").await.unwrap();
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), [&pattern(2 * ROW, 1)[..], b"end"].concat());
+    assert_eq!(kernel.committed_data("f").unwrap(), [&pattern(2 * ROW, 1)[..], b"end"].concat());
 }
 
 #[tokio::test]
-async fn an_unlink_that_fails_leaves_the_file_as_it_was() {
+async fn failed_unlink_leaves_file_unchanged() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
     let handle = kernel.open("f", APPEND).await.unwrap();
@@ -141,10 +141,10 @@ async fn an_unlink_that_fails_leaves_the_file_as_it_was() {
     kernel.unlink("f").await.unwrap_err();
     kernel.write(handle, 0, b"er").await.unwrap();
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"older");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"older");
 }
 
-/// Its nodes may have been started again since the open, and then they refuse the segment that was begun there.
+/// The nodes may have restarted since the open, and would then refuse the original segment.
 #[tokio::test(start_paused = true)]
 async fn a_file_that_is_written_long_after_its_open_gets_a_new_segment() {
     let kernel = Kernel::new();
@@ -155,7 +155,7 @@ async fn a_file_that_is_written_long_after_its_open_gets_a_new_segment() {
     kernel.write(handle, 0, b"er").await.unwrap();
     kernel.close(handle).await.unwrap();
     assert_eq!(kernel.store.calls(Call::Begin), begun + 1);
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"older");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"older");
     assert_eq!(kernel.store.open_segments(), 0);
 }
 

@@ -1,4 +1,4 @@
-//! What the kernel does between a program and the file system.
+//! A simulation of the kernel that turns system calls into file system operations.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -14,12 +14,12 @@ use crate::filesystem::{
     AttributeChange, CopyRange, DeferredNames, FileAttributes, FileSystem, FileSystemOptions, FsError, OpenMode,
 };
 
-/// Bytes of a row in tests: two cells.
+/// The row size in tests: two cells.
 pub(super) const ROW: usize = 2 * CELL;
 const CELL: usize = 4096;
 pub(super) const CELL_BYTES: u32 = 4096;
 
-/// The thread of a program.
+/// The thread ID of the simulated program.
 pub(super) const CALLER: u32 = 1;
 pub(super) const READ: OpenMode = OpenMode {
     writes: false,
@@ -34,12 +34,12 @@ pub(super) const APPEND: OpenMode = OpenMode { appends: true, ..WRITE };
 pub(super) const TRUNCATE: OpenMode = OpenMode { truncates: true, ..WRITE };
 pub(super) const EXCLUSIVE: OpenMode = OpenMode { is_exclusive: true, ..WRITE };
 
-/// A mount as programs see it.
+/// A simulated mount with a system-call interface.
 #[derive(Clone)]
 pub(super) struct Kernel {
     pub(super) files: Arc<FileSystem<DeferredNames<FakeStore>>>,
     pub(super) store: FakeStore,
-    /// Handles whose writes go to the end.
+    /// The handles that were opened with `O_APPEND`.
     appending: Arc<Mutex<HashSet<u64>>>,
 }
 
@@ -54,24 +54,24 @@ impl Kernel {
         Self { files, store, appending: Arc::default() }
     }
 
-    /// From now on, changes of names are answered before the store has made them.
+    /// Connects the watch, so that deletions and attribute changes are deferred from now on.
     pub(super) async fn defer_names(&self) {
-        self.store.take_changes();
+        self.store.allow_deferred_changes();
         let files = self.files.clone();
-        tokio::spawn(async move { files.follow().await });
+        tokio::spawn(async move { files.watch_changes().await });
         while !self.store.is_watched() {
             tokio::task::yield_now().await;
         }
-        self.store.tell(&Ok(WatchEvent::Begun { applied_index: 1 }));
-        self.files.followed().await;
+        self.store.send_event(&Ok(WatchEvent::Begun { applied_index: 1 }));
+        self.files.wait_for_watch().await;
     }
 
-    /// Another mount of the same cluster.
+    /// Creates another mount of the same store.
     pub(super) fn other_mount(&self) -> Self {
         Self::on(self.store.clone(), FileSystemOptions::default())
     }
 
-    /// Opens, creating if needed, and looks a stale name up again, once.
+    /// Opens or creates a file, and retries once after ESTALE like the kernel.
     pub(super) async fn open(&self, name: &str, mode: OpenMode) -> Result<u64, FsError> {
         let opened = match self.open_once(name, mode).await {
             Err(FsError::LookAgain) => self.open_once(name, mode).await,
@@ -85,7 +85,7 @@ impl Kernel {
     }
 
     async fn open_once(&self, name: &str, mode: OpenMode) -> Result<u64, FsError> {
-        match self.files.look_up(OsStr::new(name), CALLER).await {
+        match self.files.lookup(OsStr::new(name), CALLER).await {
             Ok(_) if mode.is_exclusive => Err(FsError::Exists),
             Ok(file) => {
                 let opened = self.files.open(file.inode, mode).await;
@@ -122,12 +122,12 @@ impl Kernel {
     }
 
     pub(super) async fn stat(&self, name: &str) -> Result<FileAttributes, FsError> {
-        let file = self.files.look_up(OsStr::new(name), CALLER).await?;
+        let file = self.files.lookup(OsStr::new(name), CALLER).await?;
         self.files.forget(file.inode, 1);
         Ok(file)
     }
 
-    /// `chmod`, `touch -d`, `truncate` by name.
+    /// Changes attributes by name, like `chmod`, `touch -d` or `truncate`.
     pub(super) async fn change(&self, name: &str, change: AttributeChange) -> Result<FileAttributes, FsError> {
         match self.change_once(name, change).await {
             Err(FsError::LookAgain) => self.change_once(name, change).await,
@@ -136,7 +136,7 @@ impl Kernel {
     }
 
     async fn change_once(&self, name: &str, change: AttributeChange) -> Result<FileAttributes, FsError> {
-        let file = self.files.look_up(OsStr::new(name), CALLER).await?;
+        let file = self.files.lookup(OsStr::new(name), CALLER).await?;
         let changed = self.files.change(file.inode, change).await;
         self.files.forget(file.inode, 1);
         changed
@@ -155,7 +155,7 @@ impl Kernel {
         self.files.rename(OsStr::new(from), OsStr::new(to), false).await
     }
 
-    /// `cat name`.
+    /// Reads a whole file, like `cat`.
     pub(super) async fn cat(&self, name: &str) -> Result<Vec<u8>, FsError> {
         let handle = self.open(name, READ).await?;
         let bytes = self.read(handle).await;
@@ -163,7 +163,7 @@ impl Kernel {
         bytes
     }
 
-    /// `cp - name`.
+    /// Creates or replaces a file with `data`.
     pub(super) async fn put(&self, name: &str, data: &[u8]) -> Result<(), FsError> {
         let handle = self.open(name, TRUNCATE).await?;
         let written = self.write(handle, 0, data).await;
@@ -171,16 +171,16 @@ impl Kernel {
         written.and(closed)
     }
 
-    /// `getfattr -n attribute name`.
+    /// Reads an extended attribute, like `getfattr`.
     pub(super) async fn attribute(&self, name: &str, attribute: &str) -> Result<String, FsError> {
-        let file = self.files.look_up(OsStr::new(name), CALLER).await?;
+        let file = self.files.lookup(OsStr::new(name), CALLER).await?;
         let value = self.files.extended_attribute(file.inode, attribute).await;
         self.files.forget(file.inode, 1);
         value
     }
 
-    /// What `copy_file_range` moves from the start of one open file to the start of another, reading and writing where
-    /// the file system leaves it to the kernel.
+    /// Copies one open file to the start of another, like `copy_file_range`. Falls back to reading and writing if the
+    /// rows cannot be shared.
     pub(super) async fn copy(&self, from: u64, to: u64) -> Result<(), FsError> {
         let range = CopyRange { from, from_offset: 0, to, to_offset: 0, length: u64::MAX };
         match self.files.copy(range, false).await? {
@@ -189,7 +189,7 @@ impl Kernel {
         }
     }
 
-    /// `cp from to`.
+    /// Copies a file by name, like `cp`.
     pub(super) async fn cp(&self, from: &str, to: &str) -> Result<(), FsError> {
         let source = self.open(from, READ).await?;
         let target = self.open(to, TRUNCATE).await?;
@@ -199,7 +199,7 @@ impl Kernel {
         copied.and(closed)
     }
 
-    /// `ls`.
+    /// Lists the directory, like `ls`.
     pub(super) async fn list(&self) -> Result<Vec<String>, FsError> {
         let handle = self.files.open_directory().handle;
         let mut names = Vec::new();
@@ -215,13 +215,13 @@ impl Kernel {
         Ok(names.split_off(2))
     }
 
-    /// What everybody else sees under `name`.
-    pub(super) fn elsewhere(&self, name: &str) -> Option<Vec<u8>> {
+    /// Returns the committed data that other mounts see under `name`.
+    pub(super) fn committed_data(&self, name: &str) -> Option<Vec<u8>> {
         self.store.bytes(name).map(Vec::from)
     }
 }
 
-/// Bytes that differ from one another.
+/// Returns `length` bytes of test data derived from `seed`.
 pub(super) fn pattern(length: usize, seed: u8) -> Vec<u8> {
     (0..length).map(|index| (index / 7).to_le_bytes()[0] ^ (index % 251).to_le_bytes()[0] ^ seed).collect()
 }

@@ -1,8 +1,8 @@
-//! Random operations against files that are plain byte vectors.
+//! Property tests that compare random operations with a model of plain byte vectors.
 //!
-//! Two names; at most one handle that writes and one that reads on each. After every operation what this mount
-//! reads must be what was written, and what everybody else reads must be the last commit, whole. The mount may crash
-//! at any moment, also in the middle of a commit: the next one shows what everybody else reads, no more and no less.
+//! There are two names, each with at most one writer and one reader. After every operation, this mount must read what
+//! was written, and other mounts must read exactly the last commit. The mount may crash at any time, even during a
+//! commit, and the next mount must then show exactly what other mounts see.
 
 mod file;
 
@@ -20,7 +20,7 @@ use crate::filesystem::fake_store::FakeStore;
 use crate::filesystem::{AttributeChange, FileSystemOptions, FsError};
 
 const NAMES: [&str; 2] = ["a", "b"];
-/// Permissions of a new file.
+/// The permission bits of a new file.
 const NEW_MODE: u32 = 0o644;
 
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ struct Run {
     kernel: Kernel,
     options: FileSystemOptions,
     files: [File; 2],
-    /// Changes of names are answered before the store has made them.
+    /// Whether deletions and attribute changes are deferred.
     defers: bool,
 }
 
@@ -83,7 +83,7 @@ impl Run {
             Step::Unlink => {
                 let file = &mut self.files[index];
                 let expected = if file.here.is_some() { Ok(()) } else { Err(FsError::NotFound) };
-                // The kernel asks for no name that it has not looked up.
+                // The kernel always looks a name up before it unlinks it.
                 let unlinked = match self.kernel.stat(name).await {
                     Ok(_) => self.kernel.unlink(name).await,
                     Err(error) => Err(error),
@@ -98,11 +98,11 @@ impl Run {
             Step::Rename => self.rename(index).await?,
             Step::Copy => self.copy(index).await,
             Step::SetMode { mode } => self.set_mode(index, mode).await,
-            Step::Crash { polls } => return self.die(index, polls).await,
+            Step::Crash { polls } => return self.crash(index, polls).await,
             Step::Check => {}
         }
         if self.defers && !matches!(step, Step::Check) {
-            // Reading would have the store make them.
+            // Checking would flush the deferred changes.
             return Ok(());
         }
         self.check().await
@@ -116,7 +116,7 @@ impl Run {
         let mode = [WRITE, TRUNCATE, APPEND][usize::from(kind % 3)];
         let handle = self.kernel.open(NAMES[index], mode).await.unwrap();
         file.writer = Some((handle, mode.appends));
-        file.is_deliberate = false;
+        file.commits_if_empty = false;
         match &mut file.here {
             Some(bytes) if mode.truncates => {
                 file.is_dirty = true;
@@ -147,7 +147,7 @@ impl Run {
         self.kernel.truncate(NAMES[index], size as u64).await.unwrap();
         file.is_dirty |= size != bytes.len();
         bytes.resize(size, 0);
-        file.is_deliberate = true;
+        file.commits_if_empty = true;
         if file.writer.is_none() {
             file.mark_committed();
         }
@@ -158,7 +158,7 @@ impl Run {
         let Some((handle, _)) = file.writer else { return };
         if sync {
             self.kernel.files.sync(handle).await.unwrap();
-            file.is_deliberate = true;
+            file.commits_if_empty = true;
         } else {
             self.kernel.flush(handle).await.unwrap();
         }
@@ -182,14 +182,14 @@ impl Run {
         let change = AttributeChange { mode: Some(mode), ..AttributeChange::default() };
         self.kernel.change(NAMES[index], change).await.unwrap();
         file.mode = mode;
-        file.is_deliberate = true;
+        file.commits_if_empty = true;
         if !file.is_dirty {
             file.stored_mode = mode;
         }
     }
 
-    /// The mount dies after some steps of a flush, which is then there whole or not at all.
-    async fn die(&mut self, index: usize, polls: usize) -> Result<(), TestCaseError> {
+    /// Crashes the mount after `polls` steps of a flush. The flush must be applied either completely or not at all.
+    async fn crash(&mut self, index: usize, polls: usize) -> Result<(), TestCaseError> {
         prop_assert_eq!(self.kernel.files.sync_names().await, Ok(()));
         let file = &mut self.files[index];
         let Some((handle, _)) = file.writer else { return Ok(()) };
@@ -203,24 +203,24 @@ impl Run {
             tokio::task::yield_now().await;
         }
         let stored = self.kernel.store.attributes(NAMES[index]).map(|attributes| attributes.mode);
-        if file.flush_commits() && self.kernel.elsewhere(NAMES[index]) == file.here && stored == Some(file.mode) {
+        if file.flush_commits() && self.kernel.committed_data(NAMES[index]) == file.here && stored == Some(file.mode) {
             file.mark_committed();
         }
         Ok(())
     }
 
-    /// The next mount, when nothing of the one that died is left.
+    /// Starts a new mount after a crash.
     async fn restart(&mut self) -> Result<(), TestCaseError> {
         self.kernel = Kernel::on(self.kernel.store.clone(), self.options.clone());
         if self.defers {
             self.kernel.defer_names().await;
         }
-        prop_assert_eq!(self.kernel.store.open_segments(), 0, "a mount that is gone writes nothing");
+        prop_assert_eq!(self.kernel.store.open_segments(), 0, "a crashed mount must leave no open segment");
         self.files = self.files.each_ref().map(File::after_crash);
         self.check().await
     }
 
-    /// Copies the file over the start of the other one, which is open for writing.
+    /// Copies one file over the start of the other file, if that is open for writing.
     async fn copy(&mut self, index: usize) {
         let to = 1 - index;
         let (Some(bytes), Some((handle, false))) = (self.files[index].here.clone(), self.files[to].writer) else {
@@ -271,23 +271,28 @@ impl Run {
                 name
             );
             prop_assert_eq!(here == file.here, true, "bytes of {} here", name);
-            prop_assert_eq!(self.kernel.elsewhere(name) == file.elsewhere, true, "bytes of {} elsewhere", name);
+            prop_assert_eq!(
+                self.kernel.committed_data(name) == file.committed_data,
+                true,
+                "bytes of {} elsewhere",
+                name
+            );
             let mode = self.kernel.stat(name).await.ok().map(|shown| shown.attributes.mode);
             prop_assert_eq!(mode, file.here.as_ref().map(|_| file.mode), "mode of {} here", name);
             let stored = self.kernel.store.attributes(name).map(|attributes| attributes.mode);
-            let expected = file.elsewhere.as_ref().map(|_| file.stored_mode);
+            let expected = file.committed_data.as_ref().map(|_| file.stored_mode);
             prop_assert_eq!(stored, expected, "mode of {} elsewhere", name);
         }
         Ok(())
     }
 }
 
-/// Sequences for every change; ten thousand where `CAIRN_FULL=1` is set.
+/// Returns the number of test cases: 300, or 10,000 if `CAIRN_FULL=1` is set.
 fn cases() -> u32 {
     if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { 10_000 } else { 300 }
 }
 
-/// All that a process is made of.
+/// Creates the runtime that stands in for a mount's process.
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
@@ -305,7 +310,7 @@ fn run(steps: Vec<(usize, Step)>, row_memory_bytes: usize, defers: bool) -> Resu
         let crashes = matches!(step, Step::Crash { .. });
         process.block_on(run.step(index, step))?;
         if crashes {
-            // With it go the tasks of the mount, as with a process.
+            // Dropping the runtime stops the mount's tasks, like killing its process.
             drop(process);
             process = runtime();
             process.block_on(run.restart())?;
@@ -316,8 +321,8 @@ fn run(steps: Vec<(usize, Step)>, row_memory_bytes: usize, defers: bool) -> Resu
             run.close(index).await;
         }
         run.check().await?;
-        prop_assert_eq!(run.kernel.store.open_segments(), 0, "every segment is sealed or given up");
-        prop_assert_eq!(run.kernel.files.inode_count(), 0, "every look-up was given back");
+        prop_assert_eq!(run.kernel.store.open_segments(), 0, "every segment must be sealed or aborted");
+        prop_assert_eq!(run.kernel.files.inode_count(), 0, "every lookup count must have returned to zero");
         Ok(())
     })
 }
@@ -326,22 +331,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
-    fn files_hold_what_was_written(steps in proptest::collection::vec(step(), 1..40)) {
+    fn files_match_model(steps in proptest::collection::vec(step(), 1..40)) {
         run(steps, 1 << 20, false)?;
     }
 
     #[test]
-    fn files_hold_what_was_written_with_memory_for_one_row(steps in proptest::collection::vec(step(), 1..40)) {
+    fn files_match_model_with_memory_for_one_row(steps in proptest::collection::vec(step(), 1..40)) {
         run(steps, ROW, false)?;
     }
 
     #[test]
-    fn files_hold_what_was_written_while_names_change_later(steps in proptest::collection::vec(step(), 1..40)) {
+    fn files_match_model_with_deferred_changes(steps in proptest::collection::vec(step(), 1..40)) {
         run(steps, 1 << 20, true)?;
     }
 
     #[test]
-    fn reads_in_the_middle_agree(
+    fn random_reads_match_model(
         writes in proptest::collection::vec((offsets(), 1..2 * ROW, any::<u8>()), 1..8),
         reads in proptest::collection::vec((offsets(), 1..2 * ROW), 1..8),
     ) {

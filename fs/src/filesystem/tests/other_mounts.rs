@@ -1,4 +1,4 @@
-//! Two mounts of one store.
+//! Tests with two mounts of one store.
 
 use std::ffi::OsStr;
 use std::time::UNIX_EPOCH;
@@ -9,7 +9,7 @@ use super::kernel::{APPEND, CALLER, EXCLUSIVE, Kernel, READ, ROW, TRUNCATE, WRIT
 use crate::filesystem::{AttributeChange, FsError, Inode};
 
 #[tokio::test]
-async fn s02_of_two_exclusive_creators_one_wins() {
+async fn s02_only_one_exclusive_create_commits() {
     let here = Kernel::new();
     let there = here.other_mount();
     let (first, second) = (here.open("f", EXCLUSIVE).await.unwrap(), there.open("f", EXCLUSIVE).await.unwrap());
@@ -18,13 +18,13 @@ async fn s02_of_two_exclusive_creators_one_wins() {
     there.write(second, 0, b"there").await.unwrap();
     here.close(first).await.unwrap();
     assert_eq!(there.close(second).await.unwrap_err().errno(), Errno::EEXIST);
-    assert_eq!(here.elsewhere("f").unwrap(), b"here");
+    assert_eq!(here.committed_data("f").unwrap(), b"here");
     assert_eq!(there.cat("f").await.unwrap(), b"here");
     assert_eq!(there.open("f", EXCLUSIVE).await, Err(FsError::Exists));
 }
 
 #[tokio::test]
-async fn s03_of_two_who_replace_the_last_wins() {
+async fn s03_last_truncating_writer_wins() {
     let here = Kernel::new();
     let there = here.other_mount();
     let (first, second) = (here.open("f", TRUNCATE).await.unwrap(), there.open("f", TRUNCATE).await.unwrap());
@@ -36,7 +36,7 @@ async fn s03_of_two_who_replace_the_last_wins() {
 }
 
 #[tokio::test]
-async fn s04_writing_to_a_file_replaced_meanwhile_is_stale() {
+async fn s04_commit_fails_with_estale_if_file_was_replaced() {
     let here = Kernel::new();
     here.store.put("f", &pattern(ROW + 1, 1));
     let handle = here.open("f", WRITE).await.unwrap();
@@ -49,7 +49,7 @@ async fn s04_writing_to_a_file_replaced_meanwhile_is_stale() {
 }
 
 #[tokio::test]
-async fn s18_a_second_commit_never_replaces_a_stranger() {
+async fn s18_second_commit_does_not_replace_other_mounts_file() {
     let here = Kernel::new();
     let handle = here.open("f", WRITE).await.unwrap();
     here.write(handle, 0, b"one").await.unwrap();
@@ -58,11 +58,11 @@ async fn s18_a_second_commit_never_replaces_a_stranger() {
     here.write(handle, 3, b"two").await.unwrap();
     assert_eq!(here.flush(handle).await.unwrap_err().errno(), Errno::ESTALE);
     here.files.release(handle).await.unwrap();
-    assert_eq!(here.elsewhere("f").unwrap(), b"theirs");
+    assert_eq!(here.committed_data("f").unwrap(), b"theirs");
 }
 
 #[tokio::test]
-async fn s04_a_file_deleted_meanwhile_is_not_created_again_by_an_append() {
+async fn s04_append_does_not_recreate_deleted_file() {
     let here = Kernel::new();
     here.store.put("f", b"old");
     let handle = here.open("f", APPEND).await.unwrap();
@@ -70,7 +70,7 @@ async fn s04_a_file_deleted_meanwhile_is_not_created_again_by_an_append() {
     here.store.remove("f");
     assert_eq!(here.flush(handle).await.unwrap_err().errno(), Errno::ESTALE);
     here.files.release(handle).await.unwrap();
-    assert_eq!(here.elsewhere("f"), None);
+    assert_eq!(here.committed_data("f"), None);
 }
 
 #[tokio::test]
@@ -88,20 +88,20 @@ async fn s09_an_open_file_keeps_its_bytes() {
 }
 
 #[tokio::test]
-async fn a_name_that_leads_elsewhere_by_now_is_looked_up_again() {
+async fn open_of_replaced_file_triggers_new_lookup() {
     let here = Kernel::new();
     here.store.put("f", b"old");
-    let known = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap();
+    let known = here.files.lookup(OsStr::new("f"), CALLER).await.unwrap();
     here.store.remove("f");
     here.store.put("f", b"newer");
     assert_eq!(here.files.open(known.inode, READ).await, Err(FsError::LookAgain));
     assert_eq!(here.cat("f").await.unwrap(), b"newer");
-    // Once the caller has come back, the name leads to the committed file again.
+    // After the repeated open, the name resolves to the committed file again.
     assert!(here.stat("f").await.unwrap().is_committed);
 }
 
 #[tokio::test]
-async fn s39_a_file_keeps_its_inode_until_another_takes_its_name() {
+async fn s39_inode_number_is_stable_until_file_is_replaced() {
     let here = Kernel::new();
     let there = here.other_mount();
     let handle = here.open("f", WRITE).await.unwrap();
@@ -129,9 +129,9 @@ async fn s39_a_file_keeps_its_inode_until_another_takes_its_name() {
     assert!(anew != other && anew != new);
 }
 
-/// A mount on which somebody has looked `f` up, as the kernel does for as long as the file is open.
+/// Looks up `f` and keeps the lookup count, as the kernel does while the file is open.
 async fn known(mount: &Kernel) -> Inode {
-    mount.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode
+    mount.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode
 }
 
 #[tokio::test]
@@ -150,7 +150,11 @@ async fn s09_reader_at_eof_sees_later_appends_on_both_mounts() {
         here.write(appender, 0, b"line").await.unwrap();
         let end = bytes.len() as u64;
         let written = [&bytes[..], &b"line".repeat(line)].concat();
-        assert_eq!(here.read(tails[0].2).await.unwrap(), written, "at once where it is written");
+        assert_eq!(
+            here.read(tails[0].2).await.unwrap(),
+            written,
+            "appends are visible immediately on the writing mount"
+        );
         here.close(appender).await.unwrap();
         for (mount, inode, tail) in &tails {
             let file = mount.files.attributes(*inode, CALLER).await.unwrap();
@@ -161,13 +165,13 @@ async fn s09_reader_at_eof_sees_later_appends_on_both_mounts() {
 }
 
 #[tokio::test]
-async fn s09_bytes_that_somebody_reads_are_shown_beside_new_ones() {
+async fn s09_new_version_gets_separate_inode_while_reader_is_pinned() {
     let here = Kernel::new();
     let there = here.other_mount();
     here.store.put("f", b"old bytes");
     let (inode, reader) = (known(&there).await, there.open("f", READ).await.unwrap());
     here.put("f", b"new").await.unwrap();
-    let beside = there.files.look_up(OsStr::new("f"), CALLER).await.unwrap();
+    let beside = there.files.lookup(OsStr::new("f"), CALLER).await.unwrap();
     assert_ne!(beside.inode, inode);
     assert_eq!((beside.shown_inode, beside.size_bytes), (inode, 3));
     assert_eq!(there.files.attributes(inode, 7).await.unwrap().size_bytes, 9);
@@ -181,11 +185,11 @@ async fn s09_bytes_that_somebody_reads_are_shown_beside_new_ones() {
 }
 
 #[tokio::test]
-async fn a_changed_attribute_leaves_those_that_another_mount_changed() {
+async fn setattr_preserves_changes_by_other_mount() {
     let here = Kernel::new();
     let there = here.other_mount();
     here.store.put("f", b"old");
-    let inode = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = here.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     there.change("f", AttributeChange { mode: Some(0o600), ..AttributeChange::default() }).await.unwrap();
     here.files.change(inode, AttributeChange { mtime: Some(UNIX_EPOCH), ..AttributeChange::default() }).await.unwrap();
     let attributes = here.store.attributes("f").unwrap();

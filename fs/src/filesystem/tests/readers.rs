@@ -1,5 +1,5 @@
-//! What the kernel is told of a file that is written while a program has it open to read: its length and its bytes belong
-//! together, or pages end in zeros that nobody wrote.
+//! Tests of files that are written while a program reads them. The length and the data that the kernel gets must belong
+//! to the same version, or it pads pages with zeros that were never written.
 
 use std::ffi::OsStr;
 use std::future::ready;
@@ -15,38 +15,38 @@ use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern}
 use crate::client::ClientError;
 use crate::filesystem::fake_store::Call;
 use crate::filesystem::{
-    AttributeChange, Forgotten, FsError, Inode, Lock, LockFamily, LockKind, LockOwner, LockRange, NameCache, OpenMode,
-    Pages,
+    AttributeChange, FsError, Inode, Invalidation, Lock, LockFamily, LockKind, LockOwner, LockRange, NameCache,
+    OpenMode, Pages,
 };
 
 #[tokio::test]
-async fn a_reader_gets_what_was_added_while_its_writer_is_just_ending() {
+async fn reader_sees_appends_while_session_ends() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
-    kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap();
+    kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap();
     let reader = kernel.open("f", READ).await.unwrap();
     let writer = kernel.open("f", APPEND).await.unwrap();
     kernel.write(writer, 0, b", new").await.unwrap();
-    kernel.store.halt_after(0);
+    kernel.store.pause_after(0);
     let files = kernel.files.clone();
     let drained = tokio::spawn(async move { files.drain().await });
-    while kernel.store.halted_call().is_none() {
+    while kernel.store.paused_call().is_none() {
         tokio::task::yield_now().await;
     }
-    assert_eq!(kernel.store.halted_call(), Some(Call::WriteRow));
+    assert_eq!(kernel.store.paused_call(), Some(Call::WriteRow));
     let mut read = Box::pin(kernel.read(reader));
     assert!(poll!(read.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     assert_eq!(read.await.unwrap(), b"old, new");
     assert_eq!(drained.await.unwrap().committed, 1);
 }
 
 #[tokio::test]
-async fn a_file_has_the_length_that_is_stored_once_writing_it_has_failed() {
+async fn failed_write_reverts_to_committed_size() {
     for mode in [APPEND, TRUNCATE] {
         let kernel = Kernel::new();
         kernel.store.put("f", b"old");
-        let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+        let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
         let reader = kernel.open("f", READ).await.unwrap();
         let writer = kernel.open("f", mode).await.unwrap();
         kernel.write(writer, 0, b", new").await.unwrap();
@@ -58,14 +58,14 @@ async fn a_file_has_the_length_that_is_stored_once_writing_it_has_failed() {
 }
 
 #[tokio::test]
-async fn an_opening_that_a_writer_overtakes_is_made_again() {
+async fn open_is_repeated_after_race_with_writer() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
-    kernel.store.halt_after(0);
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.store.pause_after(0);
     let mut opening = Box::pin(kernel.files.open(inode, READ));
     assert!(poll!(opening.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     let writer = kernel.files.open(inode, WRITE).await.unwrap().handle;
     kernel.write(writer, 0, b"new").await.unwrap();
     assert_eq!(opening.await, Err(FsError::LookAgain));
@@ -74,24 +74,24 @@ async fn an_opening_that_a_writer_overtakes_is_made_again() {
 }
 
 #[tokio::test]
-async fn an_opening_that_writers_overtake_twice_succeeds_at_the_kernels_only_retry() {
+async fn repeated_open_succeeds_despite_second_race_with_writer() {
     let kernel = Kernel::new();
     let other = OpenMode { caller: CALLER + 1, ..WRITE };
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
-    kernel.store.halt_after(0);
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
+    kernel.store.pause_after(0);
     let mut first = Box::pin(kernel.files.open(inode, READ));
     assert!(poll!(first.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     let writer = kernel.files.open(inode, other).await.unwrap().handle;
     kernel.write(writer, 0, &pattern(ROW, 1)).await.unwrap();
     assert_eq!(first.await, Err(FsError::LookAgain));
     kernel.close(writer).await.unwrap();
 
-    kernel.store.halt_after(0);
+    kernel.store.pause_after(0);
     let mut retry = Box::pin(kernel.files.open(inode, READ));
     assert!(poll!(retry.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     let mut writing = Box::pin(kernel.files.open(inode, other));
     assert!(poll!(writing.as_mut()).is_pending());
     let reader = retry.await.unwrap().handle;
@@ -103,7 +103,7 @@ async fn an_opening_that_writers_overtake_twice_succeeds_at_the_kernels_only_ret
 async fn s09_s68_reader_keeps_its_version_when_an_appender_truncates_the_file() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     let reader = kernel.open("f", READ).await.unwrap();
     let writer = kernel.open("f", APPEND).await.unwrap();
     let emptied = AttributeChange { size_bytes: Some(0), handle: Some(writer), ..AttributeChange::default() };
@@ -121,13 +121,13 @@ async fn s09_s68_reader_keeps_its_version_when_an_appender_truncates_the_file() 
     assert_eq!(kernel.read(reader).await.unwrap(), b"old bytes");
 }
 
-/// A kernel that needs a permit for each drop of pages.
+/// A fake kernel that needs a permit for each page invalidation.
 struct SlowKernel(Semaphore);
 
 impl NameCache for SlowKernel {
     fn forget_name(&self, _name: &str) {}
 
-    fn forget(&self, _what: Forgotten) -> BoxFuture<'_, ()> {
+    fn forget(&self, _what: Invalidation) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))
     }
 
@@ -141,7 +141,7 @@ async fn s09_concurrent_opens_wait_for_one_drop_of_the_old_pages() {
     let (kernel, slow) = (Kernel::new(), Arc::new(SlowKernel(Semaphore::new(0))));
     kernel.files.set_name_cache(slow.clone());
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     kernel.cat("f").await.unwrap();
     kernel.store.put("f", b"new");
     let mut opens = [(); 2].map(|()| Box::pin(kernel.files.open(inode, READ)));
@@ -158,7 +158,7 @@ async fn s09_concurrent_opens_wait_for_one_drop_of_the_old_pages() {
 async fn s09_open_of_a_version_that_is_shorter_is_repeated_after_a_lookup() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     kernel.store.put("f", b"new");
     assert_eq!(kernel.files.open(inode, READ).await, Err(FsError::LookAgain));
     let file = kernel.stat("f").await.unwrap();
@@ -181,7 +181,7 @@ async fn s09_open_between_close_and_release_is_pinned_to_the_closed_version() {
 }
 
 #[tokio::test]
-async fn s09_reader_that_was_opened_during_a_write_keeps_the_result_when_another_mount_overwrites_it() {
+async fn s09_following_reader_ignores_remote_overwrite() {
     let kernel = Kernel::new();
     let writer = kernel.open("f", WRITE).await.unwrap();
     kernel.write(writer, 0, b"first").await.unwrap();
@@ -200,7 +200,7 @@ async fn s09_reader_that_was_opened_during_a_write_keeps_the_result_when_another
 async fn s09_writers_that_could_corrupt_cached_pages_bypass_them_on_every_kernel() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     for (mode, pages) in [(WRITE, Pages::Kept), (APPEND, Pages::Bypassed)] {
         let opened = kernel.files.open(inode, mode).await.unwrap();
         assert_eq!(opened.pages, pages);
@@ -217,13 +217,13 @@ async fn repeated_open_succeeds_although_the_name_is_renamed_over_twice() {
     let here = Kernel::new();
     let there = here.other_mount();
     here.store.put("f", b"first");
-    let inode = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = here.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     there.put("new", b"second").await.unwrap();
     there.rename("new", "f").await.unwrap();
     assert_eq!(here.files.open(inode, READ).await, Err(FsError::LookAgain));
     here.store.put("new", b"third");
     here.rename("new", "f").await.unwrap();
-    let inode = here.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = here.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     there.put("new", b"fourth").await.unwrap();
     there.rename("new", "f").await.unwrap();
     let reader = here.files.open(inode, READ).await.unwrap().handle;
@@ -234,14 +234,14 @@ async fn repeated_open_succeeds_although_the_name_is_renamed_over_twice() {
 async fn s52_lock_of_a_reader_succeeds_when_a_writer_opens_the_file_meanwhile() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     let handle = kernel.open("f", READ).await.unwrap();
     let owner = LockOwner { family: LockFamily::Flock, id: 1 };
     let lock = Lock { owner, kind: LockKind::Shared, range: LockRange::WHOLE_FILE, pid: 1, handle };
-    kernel.store.halt_after(0);
+    kernel.store.pause_after(0);
     let mut locking = Box::pin(kernel.files.lock(lock, false, CancellationToken::new()));
     assert!(poll!(locking.as_mut()).is_pending());
-    kernel.store.go_on();
+    kernel.store.resume();
     let writer = kernel.files.open(inode, WRITE).await.unwrap().handle;
     kernel.write(writer, 0, b"new").await.unwrap();
     assert_eq!(locking.await, Ok(()));

@@ -1,4 +1,4 @@
-//! What a write session promises, sentence by sentence of `SEMANTICS.md`.
+//! Tests of the write session guarantees in `SEMANTICS.md`.
 
 use std::ffi::OsStr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,7 +14,7 @@ fn mode(mode: u32) -> AttributeChange {
 }
 
 #[tokio::test]
-async fn s01_a_new_file_is_visible_here_only() {
+async fn s01_uncommitted_file_is_visible_only_on_its_mount() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"abc").await.unwrap();
@@ -28,16 +28,16 @@ async fn s01_a_new_file_is_visible_here_only() {
 }
 
 #[tokio::test]
-async fn s06_truncating_at_open_leaves_the_old_bytes_elsewhere() {
+async fn s06_other_mounts_see_old_data_until_truncation_commits() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
     let handle = kernel.open("f", TRUNCATE).await.unwrap();
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 0);
     kernel.write(handle, 0, b"ne").await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"old");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"old");
     kernel.write(handle, 2, b"w").await.unwrap();
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"new");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"new");
 }
 
 #[tokio::test]
@@ -55,11 +55,11 @@ async fn s07_a_second_open_joins_the_session() {
     kernel.close(second).await.unwrap();
     assert_eq!(kernel.read(reader).await.unwrap(), b"abcdef");
     kernel.close(reader).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"abcdef");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"abcdef");
 }
 
 #[tokio::test]
-async fn s08_opening_before_the_release_gives_what_was_closed() {
+async fn s08_open_before_release_sees_closed_data() {
     let kernel = Kernel::new();
     let writer = kernel.open("f", WRITE).await.unwrap();
     kernel.write(writer, 0, b"ab").await.unwrap();
@@ -92,7 +92,7 @@ async fn s10_reads_past_the_end_give_fewer_bytes_or_none() {
 }
 
 #[tokio::test]
-async fn s12_a_write_with_append_goes_to_the_end_wherever_that_is_by_then() {
+async fn s12_append_writes_at_current_end_of_file() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"ab");
     let appender = kernel.open("f", APPEND).await.unwrap();
@@ -102,7 +102,7 @@ async fn s12_a_write_with_append_goes_to_the_end_wherever_that_is_by_then() {
     kernel.write(appender, 1, b"end").await.unwrap();
     kernel.close(writer).await.unwrap();
     kernel.close(appender).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"abcd\0\0xend");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"abcd\0\0xend");
 }
 
 #[tokio::test]
@@ -115,11 +115,11 @@ async fn s11_bytes_never_written_are_zeros() {
     let mut expected = vec![0; 3 * ROW + 8];
     expected[ROW - 1..=ROW].copy_from_slice(b"xy");
     expected[3 * ROW + 5..].copy_from_slice(b"end");
-    assert_eq!(kernel.elsewhere("f").unwrap(), expected);
+    assert_eq!(kernel.committed_data("f").unwrap(), expected);
 }
 
 #[tokio::test]
-async fn s13_a_hole_that_is_too_large_changes_nothing() {
+async fn s13_oversized_hole_fails_with_efbig() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"ab").await.unwrap();
@@ -128,13 +128,13 @@ async fn s13_a_hole_that_is_too_large_changes_nothing() {
     assert_eq!(kernel.write(handle, u64::MAX - 1, b"c").await.unwrap_err().errno(), Errno::EFBIG);
     kernel.close(handle).await.unwrap();
     assert_eq!(kernel.truncate("f", 2 << 30).await.unwrap_err().errno(), Errno::EFBIG);
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"ab");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
     assert_eq!(kernel.cat("f").await.unwrap(), b"ab");
 }
 
-/// So does Windows copy a file to a share.
+/// Windows copies files to a network share this way.
 #[tokio::test]
-async fn s64_a_length_set_before_the_bytes_come_costs_nothing() {
+async fn s64_presizing_a_file_sends_no_extra_rows() {
     let kernel = Kernel::new();
     let bytes = pattern(9 * ROW + 100, 1);
     let handle = kernel.open("f", WRITE).await.unwrap();
@@ -147,9 +147,9 @@ async fn s64_a_length_set_before_the_bytes_come_costs_nothing() {
     assert_eq!(kernel.read(handle).await.unwrap(), bytes);
     let read = kernel.store.calls(Call::ReadRow);
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), bytes);
+    assert_eq!(kernel.committed_data("f").unwrap(), bytes);
     assert_eq!(kernel.store.calls(Call::WriteRow), 10, "each row is sent once");
-    assert_eq!(kernel.store.calls(Call::ReadRow), read, "none is read back for its commit");
+    assert_eq!(kernel.store.calls(Call::ReadRow), read, "the commit must not read rows back");
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn s64_file_extended_by_truncate_is_zero_filled_at_commit() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
     let handle = kernel.open("f", WRITE).await.unwrap();
-    // Longer than a hole may be.
+    // This exceeds the hole size limit.
     kernel.truncate("f", 3 << 30).await.unwrap();
     assert_eq!(kernel.files.read(handle, 2 << 30, 4).await.unwrap(), [0; 4][..]);
     kernel.write(handle, ROW as u64 + 7, b"new").await.unwrap();
@@ -166,27 +166,27 @@ async fn s64_file_extended_by_truncate_is_zero_filled_at_commit() {
     let mut expected = vec![0; 3 * ROW];
     expected[..3].copy_from_slice(b"old");
     expected[ROW + 7..ROW + 10].copy_from_slice(b"new");
-    assert_eq!(kernel.elsewhere("f").unwrap(), expected);
+    assert_eq!(kernel.committed_data("f").unwrap(), expected);
     kernel.truncate("f", 3 << 30).await.unwrap();
     assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::EFBIG);
-    assert_eq!(kernel.elsewhere("f").unwrap(), expected, "the last commit stays");
+    assert_eq!(kernel.committed_data("f").unwrap(), expected, "the last commit stays");
 }
 
 #[tokio::test]
-async fn s15_truncating_a_file_that_nobody_writes_commits_at_once() {
+async fn s15_truncate_without_writer_commits_immediately() {
     let kernel = Kernel::new();
     let bytes = pattern(2 * ROW + 10, 1);
     kernel.store.put("f", &bytes);
     kernel.truncate("f", ROW as u64 + 3).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), bytes[..ROW + 3]);
+    assert_eq!(kernel.committed_data("f").unwrap(), bytes[..ROW + 3]);
     kernel.truncate("f", ROW as u64 + 5).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), [&bytes[..ROW + 3], &[0, 0]].concat());
+    assert_eq!(kernel.committed_data("f").unwrap(), [&bytes[..ROW + 3], &[0, 0]].concat());
     kernel.truncate("f", 0).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"");
 }
 
 #[tokio::test]
-async fn s16_a_flush_with_nothing_new_does_nothing() {
+async fn s16_flush_without_changes_does_not_commit() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"ab").await.unwrap();
@@ -197,20 +197,20 @@ async fn s16_a_flush_with_nothing_new_does_nothing() {
 }
 
 #[tokio::test]
-async fn s17_an_empty_file_that_nobody_asked_for_stays_pending() {
+async fn s17_flush_does_not_commit_untouched_empty_file() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.flush(handle).await.unwrap();
     kernel.flush(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f"), None);
+    assert_eq!(kernel.committed_data("f"), None);
     kernel.change("f", mode(0o600)).await.unwrap();
     kernel.flush(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"");
     kernel.files.release(handle).await.unwrap();
 }
 
 #[tokio::test]
-async fn s18_a_later_flush_shares_full_rows_with_the_earlier() {
+async fn s18_second_commit_reuses_full_rows() {
     let kernel = Kernel::new();
     let bytes = pattern(3 * ROW + 100, 2);
     let handle = kernel.open("f", WRITE).await.unwrap();
@@ -220,7 +220,7 @@ async fn s18_a_later_flush_shares_full_rows_with_the_earlier() {
     let sent = kernel.store.calls(Call::WriteRow);
     kernel.write(handle, 2 * ROW as u64 + 50, &bytes[2 * ROW + 50..]).await.unwrap();
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), bytes);
+    assert_eq!(kernel.committed_data("f").unwrap(), bytes);
     let second = kernel.store.extents("f");
     assert_eq!((first.len(), second.len()), (1, 2));
     assert_eq!((second[0].segment, second[0].rows), (first[0].segment, 2));
@@ -229,31 +229,31 @@ async fn s18_a_later_flush_shares_full_rows_with_the_earlier() {
 }
 
 #[tokio::test]
-async fn s19_fsync_commits_an_empty_file_and_writing_goes_on() {
+async fn s19_fsync_commits_empty_file_and_writes_continue() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.files.sync(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"");
     kernel.write(handle, 0, b"ab").await.unwrap();
     kernel.files.sync(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"ab");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
     kernel.close(handle).await.unwrap();
 }
 
 #[tokio::test]
-async fn s20_the_release_alone_commits() {
+async fn s20_release_commits_without_flush() {
     let kernel = Kernel::new();
     let empty = kernel.open("empty", WRITE).await.unwrap();
     let full = kernel.open("full", WRITE).await.unwrap();
     kernel.write(full, 0, b"ab").await.unwrap();
     kernel.files.release(empty).await.unwrap();
     kernel.files.release(full).await.unwrap();
-    assert_eq!(kernel.elsewhere("empty").unwrap(), b"");
-    assert_eq!(kernel.elsewhere("full").unwrap(), b"ab");
+    assert_eq!(kernel.committed_data("empty").unwrap(), b"");
+    assert_eq!(kernel.committed_data("full").unwrap(), b"ab");
 }
 
 #[tokio::test]
-async fn s23_a_writer_that_runs_leaves_no_signal() {
+async fn s23_live_writer_records_no_signal() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"ab").await.unwrap();
@@ -263,7 +263,7 @@ async fn s23_a_writer_that_runs_leaves_no_signal() {
 }
 
 #[tokio::test]
-async fn s24_a_file_of_many_pieces_is_rewritten_as_one() {
+async fn s24_file_with_too_many_extents_is_rewritten() {
     let kernel = Kernel::new();
     let mut bytes = pattern(150 * ROW, 3);
     kernel.store.put("f", &bytes);
@@ -273,7 +273,7 @@ async fn s24_a_file_of_many_pieces_is_rewritten_as_one() {
         bytes[row * ROW + 1..row * ROW + 8].copy_from_slice(b"changed");
     }
     kernel.close(handle).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), bytes);
+    assert_eq!(kernel.committed_data("f").unwrap(), bytes);
     assert_eq!(kernel.store.extents("f").len(), 1);
 }
 
@@ -334,10 +334,14 @@ async fn s28_renaming_commits_a_file_that_is_being_written() {
     kernel.write(handle, 0, b"one").await.unwrap();
     kernel.rename("a", "b").await.unwrap();
     assert_eq!(kernel.stat("a").await, Err(FsError::NotFound));
-    assert_eq!(kernel.elsewhere("b").unwrap(), b"one", "its first commit came before the rename");
+    assert_eq!(kernel.committed_data("b").unwrap(), b"one", "its first commit came before the rename");
     kernel.write(handle, 3, b" two").await.unwrap();
     kernel.rename("b", "c").await.unwrap();
-    assert_eq!(kernel.elsewhere("c").unwrap(), b"one two", "brought up to date before its name changed");
+    assert_eq!(
+        kernel.committed_data("the rename must commit the new data first").unwrap(),
+        b"one two",
+        "brought up to date before its name changed"
+    );
     kernel.close(handle).await.unwrap();
     assert_eq!(kernel.store.keys(), ["c"]);
 }
@@ -350,7 +354,7 @@ async fn s29_a_file_replaced_while_being_written_is_unlinked() {
     kernel.write(loser, 0, b"loses").await.unwrap();
     kernel.rename("a", "b").await.unwrap();
     kernel.close(loser).await.unwrap();
-    assert_eq!(kernel.elsewhere("b").unwrap(), b"wins");
+    assert_eq!(kernel.committed_data("b").unwrap(), b"wins");
     assert_eq!(kernel.store.keys(), ["b"]);
 }
 
@@ -375,7 +379,7 @@ async fn s35_mode_owner_group_and_modification_time_are_kept() {
 }
 
 #[tokio::test]
-async fn s36_attributes_go_with_the_commit_or_at_once() {
+async fn s36_attributes_are_stored_with_commit_or_immediately() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", EXCLUSIVE).await.unwrap();
     kernel.write(handle, 0, b"ab").await.unwrap();
@@ -429,33 +433,33 @@ async fn s38_a_write_without_privilege_clears_set_user_id() {
 }
 
 #[tokio::test]
-async fn s43_draining_commits_what_is_still_being_written() {
+async fn s43_drain_commits_open_files() {
     let kernel = Kernel::new();
     kernel.store.put("kept", b"old");
     let writer = kernel.open("f", WRITE).await.unwrap();
     kernel.write(writer, 0, b"ab").await.unwrap();
-    // Opened by nobody: the truncation was never asked for to the end.
-    let inode = kernel.files.look_up(OsStr::new("kept"), CALLER).await.unwrap().inode;
+    // The truncating open is never repeated, so its session must not be committed.
+    let inode = kernel.files.lookup(OsStr::new("kept"), CALLER).await.unwrap().inode;
     kernel.files.open(inode, READ).await.unwrap();
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
     let drained = kernel.files.drain().await;
     assert_eq!((drained.committed, drained.lost.len()), (1, 0));
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"ab");
-    assert_eq!(kernel.elsewhere("kept").unwrap(), b"old");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"ab");
+    assert_eq!(kernel.committed_data("kept").unwrap(), b"old");
 }
 
-/// Opens a file by a descriptor of it: there is no name that the kernel could look up again.
+/// Reopens a file as through `/proc/self/fd`, where the kernel has no name to look up again.
 async fn open_again(kernel: &Kernel, inode: Inode, mode: OpenMode) -> u64 {
     assert_eq!(kernel.files.open(inode, mode).await, Err(FsError::LookAgain));
     kernel.files.open(inode, mode).await.unwrap().handle
 }
 
-/// So does Samba write over a file.
+/// Samba overwrites files this way.
 #[tokio::test]
-async fn s61_a_file_that_is_read_is_changed_by_a_descriptor_like_any() {
+async fn s61_reader_descriptor_can_be_reopened_for_writing() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     let reader = kernel.files.open(inode, READ).await.unwrap().handle;
     let writer = open_again(&kernel, inode, WRITE).await;
     for size_bytes in [4, 0, 7] {
@@ -466,17 +470,17 @@ async fn s61_a_file_that_is_read_is_changed_by_a_descriptor_like_any() {
     kernel.write(writer, 0, b"new bytes").await.unwrap();
     assert_eq!(kernel.files.attributes(inode, CALLER).await.unwrap().size_bytes, 9);
     kernel.close(writer).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"new bytes");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"new bytes");
     assert_eq!(kernel.store.attributes("f").unwrap().mode, 0o600);
     kernel.close(reader).await.unwrap();
     assert_eq!(kernel.store.open_segments(), 0);
 }
 
 #[tokio::test]
-async fn s61_the_descriptor_of_older_bytes_changes_the_file_that_is_written() {
+async fn s61_descriptor_of_old_version_modifies_current_version() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old bytes");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     let reader = kernel.files.open(inode, READ).await.unwrap().handle;
     let writer = kernel.open("f", WRITE).await.unwrap();
     kernel.write(writer, 0, b"longer than the old bytes").await.unwrap();
@@ -487,16 +491,16 @@ async fn s61_the_descriptor_of_older_bytes_changes_the_file_that_is_written() {
     assert_eq!(kernel.files.change(inode, change).await.unwrap().size_bytes, 6);
     kernel.close(again).await.unwrap();
     kernel.close(writer).await.unwrap();
-    assert_eq!(kernel.elsewhere("f").unwrap(), b"longer");
+    assert_eq!(kernel.committed_data("f").unwrap(), b"longer");
     assert_eq!(kernel.store.attributes("f").unwrap().mode, 0o600);
     kernel.close(reader).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_that_nobody_comes_to_open_ends_by_itself() {
+async fn session_expires_if_open_is_not_repeated() {
     let kernel = Kernel::new();
     kernel.store.put("f", b"old");
-    let inode = kernel.files.look_up(OsStr::new("f"), CALLER).await.unwrap().inode;
+    let inode = kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     kernel.files.open(inode, READ).await.unwrap();
     assert_eq!(kernel.files.open(inode, TRUNCATE).await, Err(FsError::LookAgain));
     assert_eq!(kernel.stat("f").await.unwrap().size_bytes, 0);

@@ -1,4 +1,4 @@
-//! A store of which the keys are written once.
+//! Tests on a write-once store.
 
 use nix::errno::Errno;
 
@@ -12,7 +12,7 @@ fn write_once() -> Kernel {
 }
 
 #[tokio::test]
-async fn s48_an_existing_file_is_not_opened_for_writing() {
+async fn s48_existing_file_cannot_be_opened_for_writing() {
     let here = write_once();
     for mode in [WRITE, APPEND, TRUNCATE] {
         assert_eq!(here.open("f", mode).await.unwrap_err().errno(), Errno::EEXIST, "{mode:?}");
@@ -21,25 +21,29 @@ async fn s48_an_existing_file_is_not_opened_for_writing() {
         assert_eq!(here.truncate("f", size_bytes).await.unwrap_err().errno(), Errno::EEXIST, "{size_bytes}");
     }
     assert_eq!(here.cat("f").await.unwrap(), b"old");
-    assert_eq!(here.store.open_segments(), 0, "nothing was begun");
+    assert_eq!(here.store.open_segments(), 0, "no transaction must stay open");
 }
 
 #[tokio::test]
-async fn s48_a_new_file_is_committed_at_each_flush_and_then_written_once() {
+async fn s48_new_file_commits_on_each_flush_but_cannot_be_reopened() {
     let here = write_once();
     let handle = here.open("g", WRITE).await.unwrap();
     here.write(handle, 0, b"one").await.unwrap();
     here.flush(handle).await.unwrap();
-    assert_eq!(here.open("g", APPEND).await.unwrap_err().errno(), Errno::EEXIST, "there is a commit");
+    assert_eq!(
+        here.open("the file is already committed", APPEND).await.unwrap_err().errno(),
+        Errno::EEXIST,
+        "there is a commit"
+    );
     here.write(handle, 3, b"two").await.unwrap();
     here.close(handle).await.unwrap();
-    assert_eq!(here.elsewhere("g").unwrap(), b"onetwo");
+    assert_eq!(here.committed_data("g").unwrap(), b"onetwo");
     assert_eq!(here.open("g", WRITE).await.unwrap_err().errno(), Errno::EEXIST);
     assert_eq!(here.cat("g").await.unwrap(), b"onetwo");
 }
 
 #[tokio::test]
-async fn s48_of_two_creators_the_second_is_refused_at_open_or_at_close() {
+async fn s48_second_creator_gets_eexist() {
     let here = write_once();
     let there = here.other_mount();
     let (first, second) = (here.open("g", WRITE).await.unwrap(), there.open("g", WRITE).await.unwrap());
@@ -51,13 +55,17 @@ async fn s48_of_two_creators_the_second_is_refused_at_open_or_at_close() {
 }
 
 #[tokio::test]
-async fn s48_no_rename_replaces() {
+async fn s48_rename_cannot_replace_file() {
     let here = write_once();
     here.put("g", b"new").await.unwrap();
     assert_eq!(here.rename("g", "f").await.unwrap_err().errno(), Errno::EEXIST);
     let handle = here.open("h", WRITE).await.unwrap();
     here.write(handle, 0, b"being written").await.unwrap();
-    assert_eq!(here.rename("h", "f").await.unwrap_err().errno(), Errno::EEXIST, "of a file that is being written");
+    assert_eq!(
+        here.rename("the source is being written", "f").await.unwrap_err().errno(),
+        Errno::EEXIST,
+        "of a file that is being written"
+    );
     here.rename("h", "i").await.unwrap();
     here.close(handle).await.unwrap();
     here.rename("f", "f").await.unwrap();
@@ -68,7 +76,7 @@ async fn s48_no_rename_replaces() {
 }
 
 #[tokio::test]
-async fn s48_a_deleted_name_is_free_again() {
+async fn s48_deleted_name_can_be_reused() {
     let here = write_once();
     let reader = here.open("f", READ).await.unwrap();
     here.unlink("f").await.unwrap();

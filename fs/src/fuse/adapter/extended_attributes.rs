@@ -3,10 +3,11 @@ use std::ffi::OsStr;
 use fuser::{Errno, INodeNo, ReplyXattr};
 
 use super::Adapter;
-use super::answers::errno;
+use super::replies::errno;
 use crate::filesystem::{BlobStore, EXTENDED_ATTRIBUTES, FsError, Inode};
 
-/// Requests for extended attributes. A mount without them says so once, and the kernel asks never again.
+/// Handlers for extended attributes. If these are disabled, the mount replies ENOSYS once and the kernel stops sending
+/// such requests.
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn extended_attribute(&self, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         if !self.shows_extended_attributes {
@@ -20,7 +21,7 @@ impl<S: BlobStore> Adapter<S> {
             files.extended_attribute(Inode::from_raw(inode.0), &name).await
         };
         self.runner.run(subject, operation, move |value| match value {
-            Ok(value) => answer(value.as_bytes(), size, reply),
+            Ok(value) => respond(value.as_bytes(), size, reply),
             Err(error) => reply.error(errno(&error)),
         });
     }
@@ -29,17 +30,17 @@ impl<S: BlobStore> Adapter<S> {
         if !self.shows_extended_attributes {
             reply.error(Errno::ENOSYS);
         } else if Inode::from_raw(inode.0) == Inode::ROOT {
-            answer(&[], size, reply);
+            respond(&[], size, reply);
         } else {
             let names: Vec<u8> = EXTENDED_ATTRIBUTES.iter().flat_map(|name| name.bytes().chain([0])).collect();
-            answer(&names, size, reply);
+            respond(&names, size, reply);
         }
     }
 }
 
-/// A size of 0 asks for the size.
-fn answer(value: &[u8], size: u32, reply: ReplyXattr) {
-    let length = u32::try_from(value.len()).expect("names and values are short");
+/// Replies with `value`, or with its length if `size` is 0.
+fn respond(value: &[u8], size: u32, reply: ReplyXattr) {
+    let length = u32::try_from(value.len()).expect("attribute names and values are short");
     match size {
         0 => reply.size(length),
         size if size < length => reply.error(Errno::ERANGE),

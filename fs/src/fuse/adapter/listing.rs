@@ -1,10 +1,10 @@
 use fuser::{FileHandle, Generation, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
 
 use super::Adapter;
-use super::answers::{attributes, errno, kind, time_to_live};
+use super::replies::{attributes, errno, kind, time_to_live};
 use crate::filesystem::BlobStore;
 
-/// Requests that list the directory.
+/// Handlers for READDIR and READDIRPLUS.
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn list(&self, inode: INodeNo, handle: FileHandle, position: u64, mut reply: ReplyDirectory) {
         let files = self.files.clone();
@@ -36,10 +36,10 @@ impl<S: BlobStore> Adapter<S> {
         self.runner.run(Self::on_inode("readdirplus", inode), operation, move |read| match read {
             Ok(entries) => {
                 for entry in entries {
-                    // The kernel may ask for it as soon as it has the answer, so that it is counted before.
-                    let counted = known.remember(&entry);
+                    // Count the lookup before replying, because the kernel may use the inode immediately.
+                    let counted = known.count_listed_entry(&entry);
                     let file = counted.as_ref().map_or(entry.file, |file| *file);
-                    let (ttl, attr) = (time_to_live(&file), attributes(&shown.of(file)));
+                    let (ttl, attr) = (time_to_live(&file), attributes(&shown.apply_to(file)));
                     let inode = INodeNo(file.inode.raw());
                     let is_full = reply.add(inode, entry.next_position, &entry.name, &ttl, &attr, Generation(0));
                     if is_full || counted.is_err() {

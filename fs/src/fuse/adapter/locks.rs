@@ -28,7 +28,7 @@ pub(super) struct LockRequest {
 pub(in crate::fuse) struct LockWaits(Mutex<HashMap<RequestId, CancellationToken>>);
 
 impl LockRequest {
-    /// Returns `None` for an unlock.
+    /// Returns the requested lock, or `None` for an unlock request.
     fn lock(self) -> Option<Lock> {
         let kind = match self.operation {
             F_RDLCK => LockKind::Shared,
@@ -40,7 +40,7 @@ impl LockRequest {
 }
 
 impl LockWaits {
-    /// Ends the wait of a lock request. Other requests run to their end.
+    /// Interrupts a waiting lock request. Has no effect on other kinds of request.
     pub(super) fn interrupt(&self, request: RequestId) {
         if let Some(interrupted) = self.0.lock().get(&request) {
             interrupted.cancel();
@@ -52,7 +52,7 @@ impl<S: BlobStore> Adapter<S> {
     pub(super) fn set_lock(&self, id: RequestId, request: LockRequest, waits: bool, reply: ReplyEmpty) {
         let Some(lock) = request.lock() else {
             let inode = Inode::from_raw(request.inode.0);
-            return answer(self.files.unlock_range(inode, request.owner, request.range), reply);
+            return respond(self.files.unlock_range(inode, request.owner, request.range), reply);
         };
         let (files, lock_waits, interrupted) =
             (self.files.clone(), Arc::clone(&self.lock_waits), CancellationToken::new());
@@ -61,7 +61,7 @@ impl<S: BlobStore> Adapter<S> {
         self.runner.run_without_deadline(async move {
             let locked = files.lock(lock, waits, interrupted).await;
             lock_waits.0.lock().remove(&id);
-            answer(locked, reply);
+            respond(locked, reply);
         });
     }
 
@@ -77,7 +77,7 @@ impl<S: BlobStore> Adapter<S> {
     }
 }
 
-fn answer(result: Result<(), LockError>, reply: ReplyEmpty) {
+fn respond(result: Result<(), LockError>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(error) => {

@@ -1,37 +1,37 @@
-/// A file as the model has it.
+/// The model's expected state of one file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct File {
-    /// What this mount shows; `None`: no such name.
+    /// The data that this mount shows, or `None` if the file does not exist.
     pub(super) here: Option<Vec<u8>>,
-    /// What the store has under the name.
-    pub(super) elsewhere: Option<Vec<u8>>,
-    /// Its permissions.
+    /// The committed data in the store.
+    pub(super) committed_data: Option<Vec<u8>>,
+    /// The permission bits that this mount shows.
     pub(super) mode: u32,
-    /// Those that the store has under the name.
+    /// The permission bits in the store.
     pub(super) stored_mode: u32,
-    /// Whether the store does not have it as it is here.
+    /// Whether the file has uncommitted changes.
     pub(super) is_dirty: bool,
-    /// The handle that writes, and whether it appends.
+    /// The writable handle, and whether it appends.
     pub(super) writer: Option<(u64, bool)>,
-    pub(super) is_deliberate: bool,
+    pub(super) commits_if_empty: bool,
 }
 
 impl File {
-    /// Whether a flush of what is not committed commits it.
+    /// Returns true if a flush would commit the uncommitted changes.
     pub(super) fn flush_commits(&self) -> bool {
-        self.is_deliberate || self.here.as_ref().is_some_and(|bytes| !bytes.is_empty())
+        self.commits_if_empty || self.here.as_ref().is_some_and(|bytes| !bytes.is_empty())
     }
 
-    /// The store has it as it is here.
+    /// Records that the store now matches this mount's view.
     pub(super) fn mark_committed(&mut self) {
-        self.elsewhere = self.here.clone();
+        self.committed_data = self.here.clone();
         self.stored_mode = self.mode;
         self.is_dirty = false;
     }
 
-    /// As the next mount finds it after this one died.
+    /// Returns the state that a new mount finds after a crash.
     pub(super) fn after_crash(&self) -> Self {
-        let (here, mode) = (self.elsewhere.clone(), self.stored_mode);
-        Self { elsewhere: here.clone(), here, stored_mode: mode, mode, ..Self::default() }
+        let (here, mode) = (self.committed_data.clone(), self.stored_mode);
+        Self { committed_data: here.clone(), here, stored_mode: mode, mode, ..Self::default() }
     }
 }

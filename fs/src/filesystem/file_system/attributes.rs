@@ -4,37 +4,37 @@ use std::sync::Arc;
 
 use cairn_proto::records::{Key, KeyEntry, StampedEntry};
 
-use super::versions::Refreshed;
-use super::{FileSystem, look_again};
+use super::invalidation::RefreshOutcome;
+use super::{FileSystem, stale_if_key_changed};
 use crate::client::ClientError;
 use crate::filesystem::attributes::{AttributeChange, FileAttributes};
 use crate::filesystem::blob_store::{BlobStore, OpenBlob};
 use crate::filesystem::caller::{check_caller, while_caller_waits};
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::{Cause, InodeFile};
-use crate::filesystem::session::{Locked, WriteSession};
+use crate::filesystem::inode_table::{InodeFile, SwitchCause};
+use crate::filesystem::session::{SessionGuard, WriteSession};
 use crate::filesystem::{FsError, Inode, extended_attributes};
 
-/// An operation that opens a file for itself is nobody who was told to look again.
+/// The caller ID of an internal open. It never matches a thread that is repeating an open.
 const NO_CALLER: u32 = u32::MAX;
 
 impl<S: BlobStore> FileSystem<S> {
-    /// What `stat` shows of an inode to `caller`, a thread id or 0. One whose key leads to another file now keeps what was last
-    /// known of it, and so do bytes that somebody reads although the file was written over.
+    /// Returns the attributes of `inode` for `caller`, which is a thread ID or 0. If the key now points to another
+    /// file, or a reader is pinned to an overwritten version, the last known attributes are returned.
     pub async fn attributes(&self, inode: Inode, caller: u32) -> Result<FileAttributes, FsError> {
         if inode == Inode::ROOT {
             return Ok(self.directory());
         }
         let stamp = self.kernel.stamp();
-        let refreshed = self.refresh(inode, Cause::Access).await?;
-        // Taken before the pages are dropped, so that the length is never newer than they are.
+        let refreshed = self.refresh(inode, SwitchCause::Access).await?;
+        // Read before the pages are dropped, so that the size is never newer than the pages.
         let shown = self.inodes.attributes(inode)?;
         let file = match refreshed {
-            Refreshed::Current => {
-                FileAttributes { is_followed: shown.is_committed && self.kernel.is_told_since(stamp), ..shown }
+            RefreshOutcome::Current => {
+                FileAttributes { is_watched: shown.is_committed && self.kernel.is_unchanged_since(stamp), ..shown }
             }
-            Refreshed::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
-            Refreshed::LastCommit | Refreshed::Overwritten => self.attributes_of_older_version(shown, caller),
+            RefreshOutcome::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
+            RefreshOutcome::LastCommit | RefreshOutcome::Overwritten => self.attributes_of_older_version(shown, caller),
         };
         self.drop_stale_pages_in_use(inode).await;
         if self.inodes.is_renumbered_for(inode, caller) {
@@ -43,11 +43,12 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(file)
     }
 
-    /// Returns `shown`, not to be cached. A thread that writes a newer version through the same inode gets that version's.
+    /// Returns `shown`, marked as uncacheable. A thread that is writing a newer version through the same inode gets the
+    /// attributes of that version instead.
     fn attributes_of_older_version(&self, shown: FileAttributes, caller: u32) -> FileAttributes {
         let inode = shown.inode;
         let key = self.inodes.get(inode).map(|node| node.key());
-        if let Some(key) = key.as_ref().filter(|key| self.inodes.of_key(key) == Some(inode)) {
+        if let Some(key) = key.as_ref().filter(|key| self.inodes.inode_for_key(key) == Some(inode)) {
             // The reader was pinned after the watch had reported the new version.
             self.forget_name(key);
         }
@@ -59,7 +60,7 @@ impl<S: BlobStore> FileSystem<S> {
         }
     }
 
-    /// Changes attributes, the length included.
+    /// Changes the attributes or the size of a file, or the attributes of the directory.
     pub async fn change(&self, inode: Inode, change: AttributeChange) -> Result<FileAttributes, FsError> {
         if inode == Inode::ROOT {
             return self.change_directory(&change).await;
@@ -67,7 +68,7 @@ impl<S: BlobStore> FileSystem<S> {
         let handle = change.handle.and_then(|handle| self.handles.get(handle).ok());
         let node = match handle.as_deref() {
             Some(Handle::Writer(writer)) => InodeFile::Session(Arc::clone(&writer.session)),
-            _ => self.settled_node(inode).await.ok_or(FsError::LookAgain)?,
+            _ => self.current_inode_file(inode).await.ok_or(FsError::LookAgain)?,
         };
         let changed = match node {
             InodeFile::Session(session) => self.change_session(inode, &session, &change).await?,
@@ -80,7 +81,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(FileAttributes { inode, size_bytes: shown.size_bytes, is_committed, ..changed })
     }
 
-    /// An extended attribute of the last commit of a file.
+    /// Returns an extended attribute of the file's last commit.
     pub async fn extended_attribute(&self, inode: Inode, name: &str) -> Result<String, FsError> {
         if inode == Inode::ROOT || !extended_attributes::NAMES.contains(&name) {
             return Err(FsError::NoAttribute);
@@ -90,7 +91,7 @@ impl<S: BlobStore> FileSystem<S> {
             InodeFile::Committed { key, entry } => Some((key, entry.file)),
         };
         let (key, file) = last_commit.ok_or(FsError::NoAttribute)?;
-        // Looked up anew each time: nodes come and go.
+        // Never cached, because the state of the nodes can change at any time.
         let found = self.store.open(&key).await?.filter(|found| found.entry().file == file);
         found.and_then(|found| extended_attributes::value(name, &found)).ok_or(FsError::NoAttribute)
     }
@@ -102,16 +103,16 @@ impl<S: BlobStore> FileSystem<S> {
         change: &AttributeChange,
     ) -> Result<FileAttributes, FsError> {
         let is_written = session.has_writers();
-        // Counts as a writer, so that the change is committed if nobody else is there to do it.
+        // Register as a writer, so that the change is committed even if no handle is open.
         let is_writer = session.add_writer(NO_CALLER);
-        let changed = self.change_counted(inode, session, change, is_writer, is_written).await;
+        let changed = self.change_as_writer(inode, session, change, is_writer, is_written).await;
         if is_writer && session.remove_writer() {
             self.finish(session).await;
         }
         changed.map(|()| session.file_attributes())
     }
 
-    async fn change_counted(
+    async fn change_as_writer(
         &self,
         inode: Inode,
         session: &Arc<WriteSession<S>>,
@@ -120,7 +121,7 @@ impl<S: BlobStore> FileSystem<S> {
         is_written: bool,
     ) -> Result<(), FsError> {
         let mut state = session.lock().await;
-        if !is_writer && (change.size_bytes.is_some() || !state.is_settled()) {
+        if !is_writer && (change.size_bytes.is_some() || !state.is_clean()) {
             return Err(FsError::LookAgain);
         }
         let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
@@ -149,23 +150,23 @@ impl<S: BlobStore> FileSystem<S> {
             // A descriptor of an older version has no name to look up again.
             return self.change_session(inode, &session, change).await;
         }
-        // All attributes are set together, and those that other clients changed in the meantime must stay.
+        // All attributes are stored together, so start from the current ones to preserve other clients' changes.
         let mut current =
             self.entry(key).await?.filter(|now| now.entry.file == entry.file).ok_or(FsError::LookAgain)?;
         if let Some(size_bytes) = change.size_bytes.filter(|size_bytes| *size_bytes != current.entry.size_bytes) {
             let resized = self.resize_committed(inode, key, size_bytes, current.entry.size_bytes).await?;
             current = StampedEntry::committed(resized, Some(current.changed));
             if !change.changes_attributes() {
-                return FileAttributes::of_stamped(&current);
+                return FileAttributes::from_stamped(&current);
             }
         }
         let new = self.set_attributes(key, current, change).await?;
-        let is_current = self.show_committed(inode, key, new, Cause::Access).await? == Refreshed::Current;
+        let is_current = self.show_committed(inode, key, new, SwitchCause::Access).await? == RefreshOutcome::Current;
         self.kernel.entry_changed();
-        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::of_stamped(&new)? })
+        Ok(FileAttributes { is_committed: is_current, ..FileAttributes::from_stamped(&new)? })
     }
 
-    /// Changes the attributes of a file, whatever is written to it meanwhile.
+    /// Changes the attributes of a committed file, and retries if a new version is committed concurrently.
     async fn set_attributes(
         &self,
         key: &Key,
@@ -173,17 +174,18 @@ impl<S: BlobStore> FileSystem<S> {
         change: &AttributeChange,
     ) -> Result<StampedEntry, FsError> {
         loop {
-            let attributes = change.applied_to(current.entry.attributes);
+            let attributes = change.apply_to(current.entry.attributes);
             let changed = while_caller_waits(self.store.set_attributes_stamped(key, &current, attributes)).await;
             if !matches!(changed, Err(FsError::Store(ClientError::KeyChanged { .. }))) {
-                return changed.map_err(look_again);
+                return changed.map_err(stale_if_key_changed);
             }
             let now = self.store.stamped_entry(key).await?.filter(|now| now.entry.file == current.entry.file);
             current = now.ok_or(FsError::LookAgain)?;
         }
     }
 
-    /// Commits the file with a new length. Fails with [`FsError::LookAgain`] afterwards if `inode` does not show the result.
+    /// Commits the file with a new length. Fails with [`FsError::LookAgain`] afterwards if `inode` does not show the
+    /// result.
     async fn resize_committed(
         &self,
         inode: Inode,
@@ -191,13 +193,13 @@ impl<S: BlobStore> FileSystem<S> {
         size_bytes: u64,
         old_size_bytes: u64,
     ) -> Result<KeyEntry, FsError> {
-        let session = self.begin_over(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
+        let session = self.begin_on_existing(key, size_bytes == 0, size_bytes < old_size_bytes).await?.session;
         if !session.add_writer(NO_CALLER) {
             return Err(FsError::LookAgain);
         }
         let mut state = session.lock().await;
         let resized = resize_and_commit(&session, &mut state, size_bytes).await;
-        let committed = state.left().map(|(entry, _)| entry);
+        let committed = state.final_entry().map(|(entry, _)| entry);
         self.unlock_after_resize(&session, state, inode).await;
         if session.remove_writer() {
             self.finish(&session).await;
@@ -207,9 +209,10 @@ impl<S: BlobStore> FileSystem<S> {
     }
 }
 
-/// `is_written`: a writable handle is open, so a new length may be set before its bytes are written.
+/// Applies `change` to a locked session. If `is_written` is set, a writable handle is open, so the size may be set
+/// before the data is written.
 async fn change_locked<S: BlobStore>(
-    state: &mut Locked<'_, S>,
+    state: &mut SessionGuard<'_, S>,
     change: &AttributeChange,
     is_written: bool,
 ) -> Result<(), FsError> {
@@ -220,14 +223,14 @@ async fn change_locked<S: BlobStore>(
         state.resize(size_bytes).await?;
     }
     if change.changes_attributes() {
-        state.change_attributes(change).await.map_err(look_again)?;
+        state.change_attributes(change).await.map_err(stale_if_key_changed)?;
     }
     Ok(())
 }
 
 async fn resize_and_commit<S: BlobStore>(
     session: &WriteSession<S>,
-    state: &mut Locked<'_, S>,
+    state: &mut SessionGuard<'_, S>,
     size_bytes: u64,
 ) -> Result<(), FsError> {
     state.check_hole(size_bytes)?;

@@ -3,14 +3,14 @@ use fuser::{Errno, FileHandle, INodeNo, OpenFlags, ReplyData, ReplyWrite, WriteF
 use nix::libc::{O_APPEND, O_DSYNC};
 
 use super::Adapter;
-use super::answers::errno;
+use super::replies::errno;
 use crate::filesystem::{BlobStore, CopyRange, FsError};
-use crate::fuse::measures::{READ_BYTES, WRITTEN_BYTES};
+use crate::fuse::metrics::{READ_BYTES, WRITTEN_BYTES};
 
-/// Writes up to this are done on the thread that read them, if nothing is in their way.
+/// The largest write that runs directly on the FUSE thread, provided that it does not have to wait.
 const INLINE_WRITE_LIMIT_BYTES: usize = 64 << 10;
 
-/// Requests on the bytes of an open file.
+/// Handlers for reading, writing and copying file data.
 impl<S: BlobStore> Adapter<S> {
     pub(super) fn read_bytes(&self, inode: INodeNo, handle: FileHandle, offset: u64, size: u32, reply: ReplyData) {
         let files = self.files.clone();
@@ -38,32 +38,34 @@ impl<S: BlobStore> Adapter<S> {
             files.write(handle.0, request.offset, data, request.drops_privileges).await?;
             if request.is_synchronous { files.sync(handle.0).await } else { Ok(()) }
         };
-        let answer = self.failing_writer(handle, move |written: Result<(), FsError>| match written {
+        let respond = self.fail_session_on_error(handle, move |written: Result<(), FsError>| match written {
             Ok(()) => {
                 WRITTEN_BYTES.inc_by(length as u64);
-                reply.written(u32::try_from(length).expect("a request is shorter than its limit"));
+                reply.written(u32::try_from(length).expect("the length of a WRITE request fits in u32"));
             }
             Err(error) => reply.error(errno(&error)),
         });
         let subject = Self::on_inode("write", inode);
         if length <= INLINE_WRITE_LIMIT_BYTES {
-            self.runner.run(subject, operation, answer);
+            self.runner.run(subject, operation, respond);
         } else {
-            self.runner.run_in_task(subject, operation, answer);
+            self.runner.run_in_task(subject, operation, respond);
         }
     }
 
-    /// Where bytes would have to move, the kernel is told to do that itself.
+    /// Copies a file by sharing its rows. Otherwise replies EOPNOTSUPP, so that the kernel copies the data itself.
     pub(super) fn copy_bytes(&self, inode: INodeNo, range: CopyRange, drops_privileges: bool, reply: ReplyWrite) {
         let files = self.files.clone();
-        // An answer has 32 bits for its length.
+        // The reply has only 32 bits for the length.
         let range = CopyRange { length: range.length.min(u64::from(u32::MAX)), ..range };
         let operation = async move { files.copy(range, drops_privileges).await };
         self.run_for_writer(
             (Self::on_inode("copy_file_range", inode), FileHandle(range.to)),
             operation,
             move |copied| match copied {
-                Ok(Some(copied)) => reply.written(u32::try_from(copied).expect("no more than was asked for")),
+                Ok(Some(copied)) => {
+                    reply.written(u32::try_from(copied).expect("the requested length was capped at u32::MAX"));
+                }
                 Ok(None) => reply.error(Errno::EOPNOTSUPP),
                 Err(error) => reply.error(errno(&error)),
             },
@@ -71,13 +73,14 @@ impl<S: BlobStore> Adapter<S> {
     }
 }
 
-/// What the flags of a WRITE request mean.
+/// The offset and the decoded flags of a WRITE request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WriteRequest {
-    /// `None` appends.
+    /// The offset to write at, or `None` to append.
     offset: Option<u64>,
     drops_privileges: bool,
-    /// The write must be committed before it returns. The kernel sends no FSYNC after a write that bypasses its pages.
+    /// Whether the write must be committed before it returns. The kernel sends no FSYNC after a write that bypasses the
+    /// page cache.
     is_synchronous: bool,
 }
 
@@ -103,7 +106,7 @@ mod tests {
     use super::WriteRequest;
 
     #[test]
-    fn only_writes_of_a_descriptor_that_appends_go_to_the_end() {
+    fn o_append_applies_only_to_unmapped_writes() {
         let offset = |write_flags, flags| WriteRequest::new(7, write_flags, OpenFlags(flags | O_RDWR)).offset;
         assert_eq!(offset(WriteFlags::empty(), O_APPEND), None);
         assert_eq!(offset(WriteFlags::empty(), 0), Some(7));

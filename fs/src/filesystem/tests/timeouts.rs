@@ -1,4 +1,4 @@
-//! Operations whose callers are told that they failed while the masters do not answer.
+//! Tests of operations that time out while the masters do not respond.
 
 use std::ffi::OsStr;
 use std::pin::pin;
@@ -11,38 +11,39 @@ use super::kernel::{APPEND, CALLER, Kernel, READ, ROW, TRUNCATE, WRITE, pattern}
 use crate::filesystem::fake_store::Call;
 use crate::filesystem::{AttributeChange, FsError, run_for_caller};
 
-/// Runs an operation of which so many requests to the store are answered, and the next one only after the caller was told
-/// that it took too long. `None`: it needs no more requests. Says which request it was, too.
-async fn late<T>(
+/// Runs `operation`, lets `completed_requests` store requests complete, and delays the next request until the caller
+/// has timed out. Returns the delayed call and the operation's result, or `None` if the operation needed no further
+/// request.
+async fn run_with_timeout<T>(
     kernel: &Kernel,
-    answered_requests: usize,
+    completed_requests: usize,
     operation: impl Future<Output = Result<T, FsError>>,
 ) -> Option<(Call, Result<T, FsError>)> {
-    let answered = CancellationToken::new();
-    kernel.store.halt_after(answered_requests);
-    let mut operation = pin!(run_for_caller(answered.clone(), operation));
+    let timed_out = CancellationToken::new();
+    kernel.store.pause_after(completed_requests);
+    let mut operation = pin!(run_for_caller(timed_out.clone(), operation));
     let halted = loop {
         if let Poll::Ready(ended) = poll!(operation.as_mut()) {
-            kernel.store.go_on();
-            assert!(ended.is_ok(), "with all answers it succeeds");
+            kernel.store.resume();
+            assert!(ended.is_ok(), "the operation must succeed if no request is delayed");
             return None;
         }
-        if let Some(halted) = kernel.store.halted_call() {
+        if let Some(halted) = kernel.store.paused_call() {
             break halted;
         }
         tokio::task::yield_now().await;
     };
-    answered.cancel();
-    // It hears of that before the store answers.
+    timed_out.cancel();
+    // The operation sees the cancellation before the store responds.
     let ended = poll!(operation.as_mut());
-    kernel.store.go_on();
+    kernel.store.resume();
     let ended = if let Poll::Ready(ended) = ended { ended } else { operation.await };
     Some((halted, ended))
 }
 
-/// What everybody sees, and whether anything is left of an operation.
+/// The visible state of the files, and the resources that an operation could leak.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct VisibleState {
     files: Vec<(String, Vec<u8>)>,
     mode: u32,
     here: Vec<String>,
@@ -50,10 +51,10 @@ struct Seen {
     open_segments: usize,
 }
 
-async fn seen(kernel: &Kernel) -> Seen {
+async fn visible_state(kernel: &Kernel) -> VisibleState {
     let keys = kernel.store.keys();
-    Seen {
-        files: keys.iter().map(|key| (key.clone(), kernel.elsewhere(key).unwrap())).collect(),
+    VisibleState {
+        files: keys.iter().map(|key| (key.clone(), kernel.committed_data(key).unwrap())).collect(),
         mode: kernel.store.attributes("f").unwrap().mode,
         here: kernel.list().await.unwrap(),
         inodes: kernel.files.inode_count(),
@@ -61,28 +62,28 @@ async fn seen(kernel: &Kernel) -> Seen {
     }
 }
 
-/// Has each request of an operation be the one that is answered too late.
+/// Delays each store request of `operation` in turn, and checks that the timed-out operation has no effect.
 async fn check<T>(what: &str, operation: impl AsyncFn(&Kernel) -> Result<T, FsError>) {
-    for answered_requests in 0.. {
+    for completed_requests in 0.. {
         let kernel = Kernel::new();
         kernel.store.put("f", b"precious");
         kernel.store.put("g", b"other");
-        let before = seen(&kernel).await;
-        let Some((halted, ended)) = late(&kernel, answered_requests, operation(&kernel)).await else {
-            assert!(answered_requests > 0, "{what} asks the store");
+        let before = visible_state(&kernel).await;
+        let Some((halted, ended)) = run_with_timeout(&kernel, completed_requests, operation(&kernel)).await else {
+            assert!(completed_requests > 0, "{what} must send a request to the store");
             return;
         };
-        // A commit that is under way is not broken off: what becomes of it is unknown.
+        // A commit in flight is never cancelled, so its outcome is unknown.
         if !matches!(halted, Call::WriteRow | Call::Seal | Call::Commit) {
             assert_eq!(ended.err(), Some(FsError::Abandoned), "{what}, {halted:?}");
-            assert_eq!(seen(&kernel).await, before, "{what}, {halted:?}");
+            assert_eq!(visible_state(&kernel).await, before, "{what}, {halted:?}");
         }
     }
 }
 
-/// One request of the kernel; where it is told to look the name up again, the change is made.
+/// Sends a single SETATTR request. `LookAgain` counts as success, because the change has been made by then.
 async fn change_once(kernel: &Kernel, change: AttributeChange) -> Result<(), FsError> {
-    let file = kernel.files.look_up(OsStr::new("f"), CALLER).await?;
+    let file = kernel.files.lookup(OsStr::new("f"), CALLER).await?;
     let changed = kernel.files.change(file.inode, change).await;
     kernel.files.forget(file.inode, 1);
     match changed {
@@ -107,28 +108,28 @@ async fn s60_operation_reported_as_failed_is_not_applied_later() {
 }
 
 #[tokio::test]
-async fn s60_a_file_that_another_program_writes_is_as_it_was_after_a_late_truncation() {
+async fn s60_timed_out_truncate_leaves_open_file_unchanged() {
     let kernel = Kernel::new();
     let log = kernel.open("log", APPEND).await.unwrap();
     kernel.write(log, 0, b"precious").await.unwrap();
     kernel.files.sync(log).await.unwrap();
-    late(&kernel, 0, kernel.open("log", TRUNCATE)).await.unwrap().1.unwrap_err();
-    late(&kernel, 0, kernel.truncate("log", 3)).await.unwrap().1.unwrap_err();
+    run_with_timeout(&kernel, 0, kernel.open("log", TRUNCATE)).await.unwrap().1.unwrap_err();
+    run_with_timeout(&kernel, 0, kernel.truncate("log", 3)).await.unwrap().1.unwrap_err();
     assert_eq!(kernel.read(log).await.unwrap(), b"precious");
     kernel.write(log, 0, b" more").await.unwrap();
     kernel.close(log).await.unwrap();
-    assert_eq!(kernel.elsewhere("log").unwrap(), b"precious more");
+    assert_eq!(kernel.committed_data("log").unwrap(), b"precious more");
     assert_eq!(kernel.store.open_segments(), 0);
 }
 
 #[tokio::test]
-async fn s60_a_file_is_whole_after_reading_what_is_left_of_it_took_too_long() {
+async fn s60_timeout_while_reading_rows_for_truncate_leaves_file_intact() {
     let kernel = Kernel::new();
     let (log, bytes) = (kernel.open("log", WRITE).await.unwrap(), pattern(3 * ROW, 1));
     kernel.write(log, 0, &bytes).await.unwrap();
     kernel.files.sync(log).await.unwrap();
-    let (halted, ended) = late(&kernel, 1, kernel.truncate("log", 3)).await.unwrap();
+    let (halted, ended) = run_with_timeout(&kernel, 1, kernel.truncate("log", 3)).await.unwrap();
     assert_eq!((halted, ended), (Call::Read, Err(FsError::Abandoned)));
     kernel.close(log).await.unwrap();
-    assert_eq!(kernel.elsewhere("log").unwrap(), bytes);
+    assert_eq!(kernel.committed_data("log").unwrap(), bytes);
 }

@@ -1,4 +1,4 @@
-//! What the file system says, in the words of the kernel.
+//! Converts file system results into FUSE replies.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,18 +8,20 @@ use fuser::{
 
 use crate::filesystem::{Capacity, FileAttributes, FsError, Inode, OpenedDirectory, Pages};
 
-/// How long the kernel believes a committed name and its attributes. Of a file being written it believes nothing.
+/// How long the kernel caches the name and attributes of a committed file without a watch. Files that are being written
+/// are never cached.
 const COMMITTED_TTL: Duration = Duration::from_secs(1);
-/// The same while a change of them would be told.
-const FOLLOWED_TTL: Duration = Duration::from_mins(10);
-/// Buffer size that programs are advised to use.
+/// How long the kernel caches the name and attributes of a committed file while the watch is connected.
+const WATCHED_TTL: Duration = Duration::from_mins(10);
+/// The preferred I/O size reported in `st_blksize`.
 const PREFERRED_BLOCK_BYTES: u32 = 1 << 20;
-/// Unit of `st_blocks`.
+/// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
-/// Unit of `statfs`.
+/// The block size reported by `statfs`.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
-/// `FOPEN_NOFLUSH` is never set: closing any descriptor of a file releases the process's POSIX locks on it.
+/// Returns the flags for an OPEN reply. `FOPEN_NOFLUSH` is never set, because closing any descriptor of a file must
+/// release the process's POSIX locks on it.
 pub(super) const fn open_flags(pages: Pages) -> FopenFlags {
     match pages {
         Pages::Kept => FopenFlags::FOPEN_KEEP_CACHE,
@@ -38,23 +40,23 @@ pub(super) fn errno(error: &FsError) -> Errno {
     Errno::from_i32(error.errno() as i32)
 }
 
-pub(super) fn answer_empty(result: Result<(), FsError>, reply: ReplyEmpty) {
+pub(super) fn reply_empty(result: Result<(), FsError>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(errno(&error)),
     }
 }
 
-pub(super) fn answer_entry(found: Result<FileAttributes, FsError>, reply: ReplyEntry) {
+pub(super) fn reply_entry(found: Result<FileAttributes, FsError>, reply: ReplyEntry) {
     match found {
         Ok(file) => reply.entry(&time_to_live(&file), &attributes(&file), Generation(0)),
         Err(error) => reply.error(errno(&error)),
     }
 }
 
-pub(super) fn answer_attributes(found: Result<FileAttributes, FsError>, reply: ReplyAttr) {
+pub(super) fn reply_attributes(found: Result<FileAttributes, FsError>, reply: ReplyAttr) {
     match found {
-        // An entry must have the number that the kernel asks by; here it takes what programs are to see.
+        // An entry reply must carry the kernel inode, but an attribute reply carries the number that programs see.
         Ok(file) => {
             let shown = FileAttr { ino: INodeNo(file.shown_inode.raw()), ..attributes(&file) };
             reply.attr(&time_to_live(&file), &shown);
@@ -64,12 +66,12 @@ pub(super) fn answer_attributes(found: Result<FileAttributes, FsError>, reply: R
 }
 
 pub(super) const fn time_to_live(file: &FileAttributes) -> Duration {
-    // The kernel takes the inode for what programs are to see, unless it asks each time.
+    // With cached attributes, the kernel would report its own inode number instead of the file's.
     let shows_itself = file.inode.raw() == file.shown_inode.raw();
-    match (file.is_committed && shows_itself, file.is_followed) {
+    match (file.is_committed && shows_itself, file.is_watched) {
         (false, _) => Duration::ZERO,
         (true, false) => COMMITTED_TTL,
-        (true, true) => FOLLOWED_TTL,
+        (true, true) => WATCHED_TTL,
     }
 }
 
@@ -90,7 +92,7 @@ pub(super) fn attributes(file: &FileAttributes) -> FileAttr {
         ctime: changed,
         crtime: modified,
         kind: kind(file),
-        perm: u16::try_from(file.attributes.mode & 0o7777).expect("twelve bits"),
+        perm: u16::try_from(file.attributes.mode & 0o7777).expect("twelve bits fit in u16"),
         nlink: u32::from(file.has_name),
         uid: file.attributes.uid,
         gid: file.attributes.gid,
@@ -108,12 +110,12 @@ fn modified(file: &FileAttributes) -> SystemTime {
     seconds.and_then(|seconds| seconds.checked_add(nanoseconds)).unwrap_or(UNIX_EPOCH)
 }
 
-pub(super) fn answer_capacity(capacity: Result<Capacity, FsError>, reply: ReplyStatfs) {
+pub(super) fn reply_capacity(capacity: Result<Capacity, FsError>, reply: ReplyStatfs) {
     match capacity {
         Ok(capacity) => {
             let total = capacity.total_bytes / u64::from(STATFS_BLOCK_BYTES);
             let free = capacity.free_bytes / u64::from(STATFS_BLOCK_BYTES);
-            // Nothing but room limits the number of files, and each takes some.
+            // Only free space limits the number of files, so report one free file per free block.
             let files = capacity.keys.saturating_add(free);
             reply.statfs(total, free, free, files, free, STATFS_BLOCK_BYTES, 255, STATFS_BLOCK_BYTES);
         }

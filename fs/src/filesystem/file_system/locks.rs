@@ -1,5 +1,5 @@
-//! File locks. They belong to the file, whichever of its inodes a handle has, and taking one moves the handle to the
-//! current version.
+//! File locks. A lock belongs to the file and not to one of its inodes. Acquiring a lock moves the handle to the
+//! current version of the file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,21 +8,22 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::FileSystem;
-use super::versions::Refreshed;
+use super::invalidation::RefreshOutcome;
 use crate::filesystem::blob_store::BlobStore;
 use crate::filesystem::handle_table::Handle;
-use crate::filesystem::inode_table::{Cause, InodeFile};
+use crate::filesystem::inode_table::{InodeFile, SwitchCause};
 use crate::filesystem::reader::Reader;
 use crate::filesystem::session::WriteSession;
 use crate::filesystem::{FsError, Inode, Lock, LockError, LockFamily, LockOwner, LockRange};
 
-/// How long a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the last close of a
-/// handle only after `close` has returned.
+/// How long a non-blocking request waits for a holder that has closed a descriptor. The kernel reports the last close
+/// of a handle only after `close` has returned.
 const RELEASE_WAIT: Duration = Duration::from_millis(250);
-/// How long a blocking request waits for pinned readers to leave its inode. Readers that are about to lock need far less.
+/// How long a blocking request waits for pinned readers to leave its inode. Readers that are about to lock need far
+/// less.
 const PINNED_READERS_WAIT: Duration = Duration::from_secs(2);
 
-/// The locks on a file before one was granted.
+/// The locks that existed on a file before a new lock was granted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EarlierLocks {
     None,
@@ -31,7 +32,8 @@ enum EarlierLocks {
 }
 
 impl<S: BlobStore> FileSystem<S> {
-    /// Takes a lock. If `waits`, it waits for conflicting locks without a deadline, until `interrupted` is cancelled.
+    /// Acquires a lock. If `waits` is set, waits for conflicting locks without a timeout, until `interrupted` is
+    /// cancelled.
     pub(crate) async fn lock(
         &self,
         request: Lock,
@@ -47,7 +49,7 @@ impl<S: BlobStore> FileSystem<S> {
         let file = self.inodes.home(inode);
         self.inodes.mark_locked(inode);
         if let Some(reader) = reader {
-            // Before it waits, so that waiters do not keep the holder on an old version.
+            // Unpin before waiting, so that waiters do not keep the lock holder on an old version.
             let was_pinned = reader.is_pinned();
             reader.unpin();
             if was_pinned {
@@ -55,7 +57,7 @@ impl<S: BlobStore> FileSystem<S> {
             }
         }
         let earlier = self.acquire(file, request, waits, &interrupted).await?;
-        // Further locks of a transaction must not change the version under it.
+        // Later locks of the same owner must not change the version in the middle of its transaction.
         if earlier == EarlierLocks::OfOwner {
             return Ok(());
         }
@@ -82,7 +84,7 @@ impl<S: BlobStore> FileSystem<S> {
         Ok(())
     }
 
-    /// Returns a lock that prevents `request`.
+    /// Returns a lock that conflicts with `request`, if there is one.
     pub(crate) fn conflicting_lock(&self, inode: Inode, request: &Lock) -> Option<Lock> {
         let file = self.inodes.home(inode);
         self.locks.lock().conflicts(file, request).min_by_key(|held| held.range.first).copied()
@@ -154,7 +156,7 @@ impl<S: BlobStore> FileSystem<S> {
             Some(InodeFile::Committed { key, .. }) => self.session_of_file(inode, &key),
             None => None,
         };
-        if let Some(session) = session.filter(|session| session.settled_commit().is_some())
+        if let Some(session) = session.filter(|session| session.clean_commit().is_some())
             && let Err(error) = self.reload(&session).await
         {
             // The next commit still fails if the key has changed.
@@ -163,13 +165,13 @@ impl<S: BlobStore> FileSystem<S> {
     }
 
     async fn reload(&self, session: &Arc<WriteSession<S>>) -> Result<(), FsError> {
-        let (key, settled) = (session.key(), session.settled_commit());
+        let (key, settled) = (session.key(), session.clean_commit());
         let current = self.store.entry(&key).await?.filter(|entry| session.is_of_file(entry));
         if current.is_none_or(|entry| Some(entry.blob) == settled) {
             return Ok(());
         }
         let mut state = session.lock().await;
-        if !session.is_over() {
+        if !session.has_ended() {
             state.reload().await?;
         }
         self.unlock(session, state, None).await;
@@ -178,16 +180,16 @@ impl<S: BlobStore> FileSystem<S> {
 
     /// Makes `inode` show the current version to `reader`, which has just been granted its first lock.
     ///
-    /// That is impossible while other readers are pinned to the pages of an older version. A non-blocking request then fails.
-    /// A blocking one keeps the lock, so that it still excludes, and its reads fail with ESTALE.
+    /// That is impossible while other readers are pinned to the pages of an older version. A non-blocking request then
+    /// fails. A blocking one keeps the lock, so that it still excludes, and its reads fail with ESTALE.
     async fn move_reader(&self, inode: Inode, reader: &Reader<S::Blob>, waits: bool) -> Result<(), LockError> {
         let deadline = Instant::now() + if waits { PINNED_READERS_WAIT } else { RELEASE_WAIT };
         let reason = loop {
             let (released, is_last_attempt) = (self.released.notified(), Instant::now() >= deadline);
-            match self.refresh(inode, Cause::Lock).await {
-                Ok(Refreshed::Current | Refreshed::Nameless) => break None,
-                Ok(Refreshed::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
-                Ok(Refreshed::LastCommit | Refreshed::Overwritten) => {}
+            match self.refresh(inode, SwitchCause::Lock).await {
+                Ok(RefreshOutcome::Current | RefreshOutcome::Nameless) => break None,
+                Ok(RefreshOutcome::LastCommit) if self.has_nothing_uncommitted(inode) => break None,
+                Ok(RefreshOutcome::LastCommit | RefreshOutcome::Overwritten) => {}
                 Err(error) => break Some(error.to_string()),
             }
             if is_last_attempt {
@@ -213,6 +215,6 @@ impl<S: BlobStore> FileSystem<S> {
 
     fn has_nothing_uncommitted(&self, inode: Inode) -> bool {
         let session = self.inodes.get(inode).and_then(|node| self.session_of_file(inode, &node.key()));
-        session.is_none_or(|session| session.settled_commit().is_some())
+        session.is_none_or(|session| session.clean_commit().is_some())
     }
 }

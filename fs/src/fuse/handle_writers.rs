@@ -1,0 +1,128 @@
+//! Tracks which threads have written through each handle. A process that only inherited a descriptor has nothing to
+//! commit when it closes it, and need not wait for other processes' data.
+
+use std::collections::HashMap;
+
+use parking_lot::RwLock;
+
+/// The maximum number of threads tracked per handle. Beyond that, every process counts as a writer.
+const THREAD_LIMIT: usize = 16;
+
+/// The threads that have opened or written through each writable handle.
+#[derive(Debug, Default)]
+pub(super) struct HandleWriters {
+    handles: RwLock<HashMap<u64, Writers>>,
+}
+
+#[derive(Debug, Default)]
+struct Writers {
+    threads: Vec<Thread>,
+    /// Whether every process counts as a writer, because a writer could not be identified or there were too many.
+    matches_any_thread: bool,
+}
+
+/// A thread that has written. FUSE requests identify the thread, but another thread of the same process may close the
+/// file.
+#[derive(Debug, Clone, Copy)]
+struct Thread {
+    id: u32,
+    /// The thread's process ID, if it has been looked up.
+    process: Option<u32>,
+}
+
+impl HandleWriters {
+    /// Records that `thread` opened `handle` for writing.
+    pub(super) fn record_open(&self, handle: u64, thread: u32) {
+        // Most files are closed by the thread that opened them, so the process ID is looked up lazily.
+        let opener = Thread { id: thread, process: None };
+        let writers = Writers { threads: vec![opener], matches_any_thread: thread == 0 };
+        self.handles.write().insert(handle, writers);
+    }
+
+    /// Records that `thread` wrote through `handle`. A thread ID of 0 means that the writer is unknown.
+    pub(super) fn record_write(&self, handle: u64, thread: u32) {
+        if self.handles.read().get(&handle).is_none_or(|writers| writers.has(thread)) {
+            return;
+        }
+        let writer = Thread { id: thread, process: process_of(thread) };
+        if let Some(writers) = self.handles.write().get_mut(&handle) {
+            writers.matches_any_thread |= writer.process.is_none() || writers.threads.len() == THREAD_LIMIT;
+            writers.threads.push(writer);
+        }
+    }
+
+    /// Returns true if the process of `thread` may have opened or written through `handle`.
+    pub(super) fn may_have_written(&self, handle: u64, thread: u32) -> bool {
+        let threads = match self.handles.read().get(&handle) {
+            Some(writers) if !writers.has(thread) => writers.threads.clone(),
+            _ => return true,
+        };
+        let Some(process) = process_of(thread) else { return true };
+        // A writer that has exited may have belonged to this process.
+        threads
+            .iter()
+            .any(|writer| writer.process.or_else(|| process_of(writer.id)).is_none_or(|other| other == process))
+    }
+
+    /// Removes the record of a released handle.
+    pub(super) fn remove(&self, handle: u64) {
+        self.handles.write().remove(&handle);
+    }
+}
+
+impl Writers {
+    fn has(&self, thread: u32) -> bool {
+        self.matches_any_thread || self.threads.iter().any(|writer| writer.id == thread)
+    }
+}
+
+/// Returns the process ID of `thread`, or `None` if the thread has exited or is not visible.
+fn process_of(thread: u32) -> Option<u32> {
+    let status = std::fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use nix::unistd::gettid;
+
+    use super::HandleWriters;
+
+    const HANDLE: u64 = 7;
+
+    fn this_thread() -> u32 {
+        gettid().as_raw().unsigned_abs()
+    }
+
+    #[test]
+    fn only_threads_of_writing_process_count_as_writers() {
+        let writers_by_handle = HandleWriters::default();
+        writers_by_handle.record_open(HANDLE, std::process::id());
+        let mut other = Command::new("sleep").arg("60").spawn().unwrap();
+        assert!(
+            !writers_by_handle.may_have_written(HANDLE, other.id()),
+            "the child has at most inherited the descriptor"
+        );
+        assert!(std::thread::scope(|scope| scope
+            .spawn(|| writers_by_handle.may_have_written(HANDLE, this_thread()))
+            .join()
+            .unwrap()));
+        writers_by_handle.record_write(HANDLE, other.id());
+        assert!(writers_by_handle.may_have_written(HANDLE, other.id()));
+        other.kill().unwrap();
+        other.wait().unwrap();
+    }
+
+    #[test]
+    fn unidentified_callers_count_as_writers() {
+        let writers_by_handle = HandleWriters::default();
+        assert!(writers_by_handle.may_have_written(HANDLE, 1), "an unknown handle");
+        writers_by_handle.record_open(HANDLE, std::process::id());
+        writers_by_handle.record_write(HANDLE, 0);
+        assert!(writers_by_handle.may_have_written(HANDLE, 1), "an unidentified thread has written");
+        writers_by_handle.remove(HANDLE);
+        assert!(writers_by_handle.handles.read().is_empty());
+    }
+}

@@ -1,0 +1,96 @@
+use std::ffi::OsStr;
+use std::path::Path;
+
+use fuser::{INodeNo, Notifier};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use super::MountError;
+use crate::filesystem::{Inode, Invalidation, NameCache};
+
+/// The capacity of the invalidation queue. When it is full, names are left to expire and watch events wait.
+const INVALIDATION_QUEUE_LIMIT: usize = 1024;
+/// The offset that invalidates only an inode's attributes and none of its pages.
+const ATTRIBUTES_ONLY: i64 = -1;
+/// The length that extends an invalidation to the end of the file.
+const TO_THE_END: i64 = 0;
+
+/// Sends cache invalidations to the kernel. The kernel takes the directory's lock to invalidate a name, so this runs on
+/// a dedicated thread that no request waits for.
+pub(super) struct KernelNotifier {
+    queue: Sender<Invalidation>,
+    notifier: Notifier,
+}
+
+impl KernelNotifier {
+    pub(super) fn start(notifier: Notifier, path: &Path) -> Result<Self, MountError> {
+        let (queue, receiver) = channel(INVALIDATION_QUEUE_LIMIT);
+        std::thread::Builder::new()
+            .name("kernel-names".to_owned())
+            .spawn({
+                let notifier = notifier.clone();
+                move || Self::work(&notifier, receiver)
+            })
+            .map_err(|source| MountError::Mount { path: path.to_path_buf(), source })?;
+        Ok(Self { queue, notifier })
+    }
+
+    fn work(notifier: &Notifier, mut queue: Receiver<Invalidation>) {
+        let root = INodeNo(Inode::ROOT.raw());
+        while let Some(invalidation) = queue.blocking_recv() {
+            let sent = match &invalidation {
+                Invalidation::Name(name) => notifier.inval_entry(root, OsStr::new(name)),
+                Invalidation::Attributes(inode) => {
+                    notifier.inval_inode(INodeNo(inode.raw()), ATTRIBUTES_ONLY, TO_THE_END)
+                }
+                Invalidation::Listing => notifier.inval_inode(root, 0, TO_THE_END),
+            };
+            if let Err(error) = sent {
+                tracing::debug!(%invalidation, %error, "cannot invalidate the kernel's cache");
+            }
+        }
+    }
+}
+
+impl NameCache for KernelNotifier {
+    fn forget_name(&self, name: &str) {
+        // If the queue is full, the name stays cached until its timeout expires.
+        if self.queue.try_send(Invalidation::Name(name.to_owned())).is_err() {
+            tracing::trace!(name, "invalidation queue is full; the name stays cached until it expires");
+        }
+    }
+
+    fn forget(&self, what: Invalidation) -> BoxFuture<'_, ()> {
+        async move {
+            if self.queue.send(what).await.is_err() {
+                tracing::debug!("dropping an invalidation because the mount has ended");
+            }
+        }
+        .boxed()
+    }
+
+    /// Bypasses the invalidation thread, because the caller may be blocking a request that holds the directory's lock.
+    fn drop_pages(&self, inode: Inode, from: u64) -> BoxFuture<'_, ()> {
+        let notifier = self.notifier.clone();
+        let drop_pages = move || {
+            let from = i64::try_from(from).unwrap_or(i64::MAX);
+            if let Err(error) = notifier.inval_inode(INodeNo(inode.raw()), from, TO_THE_END) {
+                tracing::debug!(%inode, from, %error, "cannot invalidate the kernel's cached pages");
+            }
+        };
+        async move {
+            if let Err(panic) = tokio::task::spawn_blocking(drop_pages).await {
+                tracing::warn!(%inode, %panic, "the task that invalidates cached pages panicked");
+            }
+        }
+        .boxed()
+    }
+
+    /// Raises the kernel's file length by storing zero bytes at the new end.
+    fn extend(&self, inode: Inode, size_bytes: u64) {
+        if let Err(error) = self.notifier.store(INodeNo(inode.raw()), size_bytes, &[]) {
+            tracing::debug!(%inode, size_bytes, %error, "cannot raise the kernel's length of a file");
+        }
+    }
+}
