@@ -1,4 +1,4 @@
-//! Follows this master's leadership: a term begins with each election won and ends with it.
+//! Starts and stops serving as this master acquires and loses the leader lease.
 
 #[cfg(test)]
 mod tests;
@@ -18,10 +18,10 @@ use crate::leader_state::{Dependencies, LeaderState, Settings};
 use crate::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus};
 
-/// How soon the state is read again after it could not be loaded.
+/// Delay before retrying a failed load of the leader state.
 const LOAD_RETRY: Duration = Duration::from_millis(200);
 
-/// Who serves here now.
+/// Holder of the [`LeaderState`] while this master is elected.
 pub struct Leadership {
     around: Dependencies,
     settings: Settings,
@@ -29,7 +29,7 @@ pub struct Leadership {
     leader: ArcSwapOption<LeaderState>,
 }
 
-/// A term under way and its tasks.
+/// The epoch and background tasks of one period as the elected master.
 struct Term {
     epoch: Epoch,
     stop: CancellationToken,
@@ -37,13 +37,14 @@ struct Term {
 }
 
 impl Leadership {
-    /// Nobody serves before [`Self::follow`] runs.
+    /// Creates the tracker. The master serves no requests until [`Self::follow`] runs.
     pub fn new(around: Dependencies, settings: Settings) -> Self {
         let leader_status = around.store.leader_status();
         Self { around, settings, leader_status, leader: ArcSwapOption::empty() }
     }
 
-    /// What this master serves with, if it may serve now; otherwise who may, or that it is loading.
+    /// Returns the leader state. Fails with `NotElected` without a valid lease, and with `NotReady` while the state is
+    /// loading.
     pub fn leader(&self) -> Result<Arc<LeaderState>, Refusal> {
         let now = self.around.clock.now();
         let leader_status = self.leader_status.borrow().clone();
@@ -52,21 +53,22 @@ impl Leadership {
         };
         match self.leader.load_full() {
             Some(leader) if leader.epoch() == epoch => Ok(leader),
-            _ => Err(Refusal::NotReady { why: "just elected, reading the state".to_owned() }),
+            _ => Err(Refusal::NotReady { why: "just elected; still loading the state".to_owned() }),
         }
     }
 
-    /// Address of the elected master, if it is another one.
+    /// Returns the address of the elected master, unless this master is elected or the address is unknown.
     pub fn elected_elsewhere(&self) -> Option<String> {
         elsewhere(&self.leader_status.borrow())
     }
 
-    /// The outside world as a leader sees it.
+    /// Returns the store, clock and node client that the leader state uses.
     pub fn dependencies(&self) -> &Dependencies {
         &self.around
     }
 
-    /// Begins and ends terms until told to stop, and says what this master's configuration contradicts.
+    /// Starts and ends serving terms until `stop` is cancelled. Also logs configured values that conflict with the
+    /// cluster settings.
     pub async fn follow(&self, stop: CancellationToken) {
         let telling = tell_contradictions(Arc::clone(&self.around.store), &self.settings.cluster);
         tokio::join!(self.hold_terms(&stop), stop.run_until_cancelled(telling));
@@ -107,11 +109,11 @@ impl Leadership {
                 let (leader, stop) = (Arc::new(leader), CancellationToken::new());
                 let tasks = leader.start(&stop);
                 self.leader.store(Some(leader));
-                tracing::info!(%epoch, "elected, serving");
+                tracing::info!(%epoch, "this master is elected and serving");
                 Some(Term { epoch, stop, tasks })
             }
             Err(error) => {
-                tracing::error!(%epoch, %error, "elected, but cannot read the state");
+                tracing::error!(%epoch, %error, "this master is elected but cannot load the state; retrying");
                 None
             }
         }
@@ -121,10 +123,10 @@ impl Leadership {
         self.leader.store(None);
         if let Some(mut term) = term {
             term.stop.cancel();
-            // Whatever a task or a request still has under way carries the old epoch. It applies before the lease is
-            // taken again, so that the next term reads of it, or never.
+            // Commands still in flight carry the old epoch. Each either applies before the lease is acquired again, so
+            // that the next term sees it, or never applies.
             term.tasks.shutdown().await;
-            tracing::info!(epoch = %term.epoch, "not elected any more");
+            tracing::info!(epoch = %term.epoch, "this master is no longer elected");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The leader lease: which master is the elected one.
+//! The leader lease, which determines the elected master.
 //!
-//! [`decide`] holds the rules as a pure state machine; [`keeper`] runs it against the store and the clock.
+//! [`state_machine`] implements the rules without I/O; [`keeper`] drives it with the store and the clock.
 
 pub(crate) mod decide;
 pub(crate) mod keeper;

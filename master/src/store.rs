@@ -1,7 +1,7 @@
-//! The replicated store: one key-value state that every master applies in the same order.
+//! The replicated store: a key-value state to which every master applies the same commands in the same order.
 //!
-//! Managers see the [`Store`] and [`View`] traits. [`ReplicatedStore`] stands behind them in a daemon,
-//! [`MemoryStore`] in their tests; both run commands through the same [`apply`](apply::apply).
+//! Managers use the [`Store`] and [`View`] traits. [`ReplicatedStore`] implements them in the daemon and
+//! [`MemoryStore`] in tests; both run commands through [`apply`](apply::apply).
 
 mod administration;
 pub mod apply;
@@ -72,44 +72,45 @@ use tonic::async_trait;
 /// Key of the leader lease.
 pub const LEASE_KEY: &[u8] = b"lease";
 
-/// Key of the cluster's id, written once.
+/// Key of the cluster id, which is written once.
 pub const CLUSTER_KEY: &[u8] = b"cluster";
 
-/// In front of the records whose changes can be watched.
+/// Key prefix of the records that clients can watch.
 pub const WATCHED_PREFIX: &[u8] = b"key/";
 
-/// Bytes of the keys and values of one command.
+/// Maximum total size of the keys and values in one command.
 pub(crate) const COMMAND_LIMIT_BYTES: usize = 8 << 20;
 
-/// First byte of every record in the store: the version of its format.
+/// Format version, stored as the first byte of every record.
 pub const RECORD_FORMAT: u8 = 1;
 
-/// What the managers of a master need of the replicated state.
+/// The interface through which a master's managers read and change the replicated state.
 #[async_trait]
 pub trait Store: Send + Sync {
-    /// Applies all operations of the command, or none. Returns once a majority of masters has the command on
-    /// stable storage and this master has applied it, so that a later [`view`](Self::view) shows it.
+    /// Applies a command atomically. Returns once a quorum has the command on stable storage and this master has
+    /// applied it, so a later [`view`](Self::view) includes it.
     ///
-    /// `epoch` is the epoch of the lease under which the caller decided.
+    /// `epoch` is the lease epoch in which the caller built the command.
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError>;
 
-    /// One consistent snapshot of the state that this master has applied.
+    /// Returns a consistent snapshot of the state that this master has applied.
     fn view(&self) -> Result<Box<dyn View>, ReadError>;
 
-    /// Index of the last command that was answered before this call, whoever was elected then: a state not older than it
-    /// holds all that anybody has been told. One round to a majority of masters, shared by all calls that wait for it.
-    /// `None`: this master cannot tell, since it has lost the majority.
+    /// Returns a log index that covers every command acknowledged before this call, by any master. Reading at or after
+    /// this index is linearizable.
+    ///
+    /// Costs one round trip to a quorum, shared among concurrent callers. Returns `None` if no quorum responds.
     async fn read_index(&self) -> Option<u64>;
 
-    /// Returns once this master has applied the command at `index`. Waits for ever if none comes: bound it.
+    /// Waits until this master has applied the command at `index`. Has no timeout, so the caller must set one.
     async fn wait_applied(&self, index: u64);
 
-    /// Whether this master is the elected one, and every change of that.
+    /// Subscribes to this master's leader status.
     fn leader_status(&self) -> watch::Receiver<LeaderStatus>;
 
-    /// The latest changes of watched records that this master has applied.
+    /// Returns the history of recently applied changes to watched records.
     fn changes(&self) -> Arc<ChangeHistory>;
 
-    /// Why the masters' disks take nothing now that makes the state grow; `None` while they do.
+    /// Returns the reason if the masters' disks are too full to accept commands that grow the state.
     fn shortage(&self) -> Option<String>;
 }

@@ -1,4 +1,4 @@
-//! Terms on a log that stalls for longer than the lease lasts.
+//! Tests of serving terms when the log stalls for longer than the lease period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::store::{
     ReadError, Store, View,
 };
 
-/// Commands that the log takes before it stalls of itself.
+/// Initial number of commit permits, more than any test uses.
 const PLENTY: usize = 10_000;
 
-/// A store in memory whose log takes commands in their turn, and no more than there is room for.
+/// An in-memory store in which each commit waits for a permit, in FIFO order.
 struct StallingStore {
     inner: MemoryStore,
     room: Semaphore,
@@ -104,11 +104,11 @@ impl LeaseStore for Arc<StallingStore> {
     }
 }
 
-/// A lone master that keeps its lease on such a store.
+/// A single master with a lease keeper on a [`StallingStore`].
 struct LoneMaster {
     store: Arc<StallingStore>,
     leadership: Arc<Leadership>,
-    /// The keeper of the lease stops when this is gone.
+    /// Dropping this sender stops the lease keeper.
     _stop_keeper: oneshot::Sender<()>,
 }
 
@@ -141,7 +141,7 @@ impl LoneMaster {
         Self { store, leadership, _stop_keeper: stop_keeper }
     }
 
-    /// What a master serves with, as soon as it does.
+    /// Waits until the master is serving and returns its leader state.
     async fn leader(&self) -> Arc<LeaderState> {
         loop {
             match self.leadership.leader() {
@@ -151,13 +151,13 @@ impl LoneMaster {
         }
     }
 
-    /// Takes no command any more until an extension of the lease is on its way.
+    /// Blocks all commits and waits until a lease extension is pending.
     async fn stall(&self) {
         self.store.room.forget_permits(PLENTY);
         sleep(LeaseOptions::default().extension).await;
     }
 
-    /// Has the lease run out, and its extension apply after that.
+    /// Lets the lease expire, then lets the pending extension apply.
     async fn extend_too_late(&self) {
         let mut leader_status = self.store.leader_status();
         leader_status.wait_for(|leader_status| matches!(leader_status, LeaderStatus::Following { .. })).await.unwrap();
@@ -171,7 +171,7 @@ impl LoneMaster {
     }
 }
 
-/// On paused time, a moment passes only when nobody has anything left to do.
+/// Waits until all other tasks are idle, because paused time only advances then.
 async fn everything_due() {
     sleep(Duration::from_millis(1)).await;
 }

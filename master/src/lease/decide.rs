@@ -1,4 +1,4 @@
-//! The rules of the lease: what to do, given what was seen and what the clock says.
+//! The lease protocol as a pure state machine over the applied lease record and the current time.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use tokio::time::Instant;
 use super::{Life, SeenLease};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
-/// What one life of a master knows of the lease.
+/// Lease state of one master process.
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
     me: Life,
     options: LeaseOptions,
     seen: Option<SeenLease>,
-    /// The lease this life holds, or has held last if it has run out and nothing has replaced it. Its epoch ends with
-    /// it: whoever served in it has been told so, and is not told otherwise by an extension that applies too late.
+    /// The lease that this process holds, or last held if it expired and was not replaced. Expiry ends the epoch: the
+    /// loss has been published, and a late extension must not revive it.
     held: Option<Held>,
-    /// An acquisition of unknown outcome: its epoch, and when it was first proposed.
+    /// Epoch and first proposal time of an acquisition whose outcome is unknown.
     attempt: Option<(Epoch, Instant)>,
-    /// No proposal before this time: the last one failed, or an extension is not due.
+    /// Earliest time for the next proposal: a backoff after a failure, or the time of the next extension.
     quiet_until: Instant,
-    /// Whether this master leads Raft: only the one that does takes and holds the lease.
+    /// Whether this master is the Raft leader. Only the Raft leader acquires and holds the lease.
     leads: bool,
     stopping: bool,
 }
@@ -28,7 +28,7 @@ pub(crate) struct Lease {
 #[derive(Debug, Clone, Copy)]
 struct Held {
     epoch: Epoch,
-    /// Counted from before the proposal that wrote it.
+    /// Expiry time, measured from just before the lease was proposed.
     until: Instant,
 }
 
@@ -38,60 +38,58 @@ impl Held {
     }
 }
 
-/// What to do now.
+/// The actions that the lease keeper must take next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// What this master is.
+    /// The status to publish.
     pub(crate) leader_status: LeaderStatus,
-    /// A write of the lease to propose.
+    /// A lease write to propose now.
     pub(crate) proposal: Option<LeaseProposal>,
-    /// When to look again, if nothing happens before.
+    /// Time of the next step, unless an event arrives earlier.
     pub(crate) wake_at: Option<Instant>,
 }
 
-/// A write of the lease, on condition that it is still the one that was seen.
+/// A lease write, conditional on the last observed version of the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseProposal {
-    /// What it is for.
     pub(crate) purpose: Purpose,
-    /// Its epoch.
     pub(crate) epoch: Epoch,
-    /// Log index of the lease it replaces; `None` if there was none.
+    /// Log index of the lease record to replace, or `None` if there is no record.
     pub(crate) replaces: Option<u64>,
-    /// When it was decided: the lease counts from here.
+    /// Time of the proposal. The lease period starts here.
     pub(crate) proposed_at: Instant,
 }
 
-/// What a write of the lease is for.
+/// The kind of a lease write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Takes the lease.
+    /// Acquires the lease in a new epoch.
     Acquire,
-    /// Keeps it for another period.
+    /// Extends the lease by another period.
     Extend,
-    /// Gives it up.
+    /// Releases the lease before it expires.
     Release,
 }
 
-/// What became of a proposal.
+/// The outcome of a lease proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProposalResult {
-    /// It is applied here.
+    /// The write was applied on this master.
     Applied,
-    /// It will never apply.
+    /// The write will never apply.
     Refused,
-    /// It may apply.
+    /// The write may have applied, or may apply later.
     Unknown,
 }
 
 impl Lease {
-    /// A new life that starts at `now`, with the lease it found in its state.
+    /// Creates the state for a process that starts at `now` and finds the lease `seen` in its store.
     pub(crate) fn new(me: Life, options: LeaseOptions, seen: Option<SeenLease>, now: Instant) -> Self {
         let seen = seen.map(|seen| SeenLease { seen_at: now, ..seen });
         Self { me, options, seen, held: None, attempt: None, quiet_until: now, leads: false, stopping: false }
     }
 
-    /// Whether this master leads Raft at `now`. Who ceases to lead ceases to serve, and gives up what it held.
+    /// Records whether this master is the Raft leader. Losing Raft leadership ends the held lease immediately.
     pub(crate) fn lead(&mut self, leads: bool, now: Instant) {
         if self.leads && !leads {
             self.end(now);
@@ -100,7 +98,7 @@ impl Lease {
         self.leads = leads;
     }
 
-    /// The lease in the applied state has changed.
+    /// Records a change of the lease in the applied state.
     pub(crate) fn saw(&mut self, seen: Option<SeenLease>) {
         let mine = seen.as_ref().filter(|seen| seen.record.is_of(self.me) && !seen.record.is_released());
         let epoch = mine.map(|seen| seen.record.epoch);
@@ -117,12 +115,12 @@ impl Lease {
         self.seen = seen;
     }
 
-    /// This master is shutting down: it takes no lease any more.
+    /// Stops acquiring and extending the lease, for shutdown.
     pub(crate) fn stop(&mut self) {
         self.stopping = true;
     }
 
-    /// A proposal has come to an end at `now`. `saw` must have been told of what it wrote.
+    /// Records the outcome of a proposal. If the write applied, the caller must call `observe` first.
     pub(crate) fn finished(&mut self, proposal: LeaseProposal, result: ProposalResult, now: Instant) {
         match (proposal.purpose, result) {
             (Purpose::Acquire | Purpose::Extend, ProposalResult::Applied) => {
@@ -138,7 +136,7 @@ impl Lease {
                 self.attempt = None;
             }
             (Purpose::Acquire, ProposalResult::Unknown) => {
-                // What an earlier proposal for the same epoch took, or may have taken, counts from that one.
+                // If an earlier proposal may have acquired this epoch, the period starts at that proposal.
                 let taken = self.held.is_some_and(|held| held.epoch == proposal.epoch);
                 let tried = self.attempt.is_some_and(|(epoch, _)| epoch == proposal.epoch);
                 if !taken && !tried {
@@ -153,7 +151,7 @@ impl Lease {
         }
     }
 
-    /// What to do at `now`, while no proposal is under way.
+    /// Returns the actions due at `now`. Must not be called while a proposal is in flight.
     pub(crate) fn step(&self, now: Instant) -> Step {
         let leader_status = self.leader_status(now);
         match self.proposal_due(now) {
@@ -169,7 +167,7 @@ impl Lease {
         }
     }
 
-    /// The release to propose at `now`, if this life holds the lease. It serves no more from here on.
+    /// Stops serving, and returns a release proposal if this process holds the lease.
     pub(crate) fn release(&mut self, now: Instant) -> Option<LeaseProposal> {
         self.end(now);
         let held = self.held?;
@@ -177,7 +175,7 @@ impl Lease {
         Some(LeaseProposal { purpose: Purpose::Release, epoch: held.epoch, replaces, proposed_at: now })
     }
 
-    /// What this master is at `now`.
+    /// Returns whether this master is elected at `now`.
     pub(crate) fn leader_status(&self, now: Instant) -> LeaderStatus {
         match self.held {
             Some(held) if self.leads && !self.stopping && !held.is_over(now) => {
@@ -187,21 +185,21 @@ impl Lease {
         }
     }
 
-    /// Whether the lease on record is this life's, of this epoch.
+    /// Returns true if the stored lease belongs to this process and `epoch`, and is not released.
     fn is_on_record(&self, epoch: Epoch) -> bool {
         self.seen
             .as_ref()
             .is_some_and(|seen| seen.record.is_of(self.me) && seen.record.epoch == epoch && !seen.record.is_released())
     }
 
-    /// Nothing is served any more on the lease that is held.
+    /// Expires the held lease at `now`.
     fn end(&mut self, now: Instant) {
         if let Some(held) = &mut self.held {
             held.until = held.until.min(now);
         }
     }
 
-    /// What is taken just when the lead is lost is over as it begins.
+    /// Records an acquired or extended lease. The lease gains no time if Raft leadership was lost meanwhile.
     fn hold(&mut self, epoch: Epoch, proposed_at: Instant) {
         let until = if self.leads { proposed_at + self.options.period } else { proposed_at };
         let until = self.held.filter(|held| held.epoch == epoch).map_or(until, |held| held.until.max(until));
@@ -216,7 +214,7 @@ impl Lease {
         (alive && other).then(|| seen.record.address.clone())
     }
 
-    /// How long a lease lasts that was seen: its holder serves by its own configuration, not by this master's.
+    /// Returns the period of an observed lease. The holder's configuration applies, not this master's.
     fn period_of(&self, seen: &SeenLease) -> Duration {
         if seen.record.period.is_zero() { self.options.period } else { seen.record.period }
     }
@@ -225,16 +223,16 @@ impl Lease {
         self.period_of(seen) + self.options.buffer
     }
 
-    /// The next proposal and when it is due; its time is filled in when it is made.
+    /// Returns the next proposal and its due time. `step` sets the final `proposed_at`.
     fn proposal_due(&self, now: Instant) -> Option<(Instant, LeaseProposal)> {
         if self.stopping {
             return None;
         }
         let (at, purpose, epoch) = match (&self.held, &self.seen) {
-            // So that the master that leads need not wait until it runs out.
+            // Release, so that the new Raft leader need not wait for expiry.
             (Some(held), _) if !self.leads => (self.quiet_until, Purpose::Release, held.epoch),
             _ if !self.leads => return None,
-            // Nobody else serves on it, and this life no more: there is no one to wait for.
+            // This process's own lease has expired, so no master is serving and there is no need to wait.
             (Some(held), _) if held.is_over(now) => (self.quiet_until, Purpose::Acquire, Epoch(held.epoch.0 + 1)),
             (Some(held), _) => (self.quiet_until, Purpose::Extend, held.epoch),
             (None, None) => (self.quiet_until, Purpose::Acquire, Epoch(1)),
@@ -247,19 +245,19 @@ impl Lease {
         Some((at, LeaseProposal { purpose, epoch, replaces, proposed_at: at }))
     }
 
-    /// From when this life may take a lease that it does not hold.
+    /// Returns the earliest time at which this process may acquire a lease that it does not hold.
     fn free_at(&self, seen: &SeenLease) -> Instant {
         if seen.record.is_released() {
             seen.seen_at
         } else if seen.record.leader == self.me.master {
-            // Written by an earlier life: seen when this one started.
+            // A previous process of this master wrote the lease; `seen_at` is this process's start time.
             seen.seen_at + self.period_of(seen)
         } else {
             seen.seen_at + self.contender_wait(seen)
         }
     }
 
-    /// When the leadership changes by the clock alone.
+    /// Returns the next time at which an expiry changes the leader status.
     fn next_change(&self, now: Instant) -> Option<Instant> {
         let held = self.held.map(|held| held.until);
         let others = self.seen.as_ref().map(|seen| seen.seen_at + self.contender_wait(seen));

@@ -14,34 +14,34 @@ use crate::store::{
     encode_lease,
 };
 
-/// The store as the keeper of the lease needs it.
+/// The store operation that the lease keeper needs.
 #[async_trait]
 pub(crate) trait LeaseStore: Send + Sync {
-    /// Has a command that writes the lease applied, wherever Raft is led; when it returns `Ok`, it is applied here and its
-    /// notice sent. Within `limit` it is through, refused, or its outcome is unknown.
+    /// Commits a lease write through the current Raft leader. On `Ok`, the write is applied locally and the lease watch
+    /// is updated. Returns within `limit`, with `OutcomeUnknown` if necessary.
     async fn write_lease(&self, command: Command, limit: Duration) -> Result<(), CommitError>;
 }
 
-/// Who keeps a lease, and how.
+/// Identity and lease options of this master.
 pub(crate) struct Holder {
     pub(crate) life: Life,
     pub(crate) master: u64,
     pub(crate) address: String,
     pub(crate) options: LeaseOptions,
-    /// For the times in the record, which are for people.
+    /// Source of the record's timestamps, which are informational.
     pub(crate) wall_clock: Arc<dyn WallClock>,
 }
 
-/// What the keeper watches.
+/// Watch channels that drive the lease keeper.
 pub(crate) struct Watched {
     pub(crate) lease: watch::Receiver<Option<SeenLease>>,
     pub(crate) cluster: watch::Receiver<Option<ClusterId>>,
-    /// Whether this master leads Raft.
+    /// Whether this master is the Raft leader.
     pub(crate) leads: watch::Receiver<bool>,
 }
 
-/// Keeps this master's lease: holds it while this master leads the Raft group, gives it up when another one does, and
-/// tells everybody what the leadership is.
+/// The task that holds the lease while this master is the Raft leader, releases it otherwise, and publishes the
+/// [`LeaderStatus`].
 pub(crate) struct LeaseKeeper<S> {
     holder: Holder,
     watched: Watched,
@@ -62,7 +62,8 @@ impl<S: LeaseStore> LeaseKeeper<S> {
         Self { holder, watched, store, lease, leader_status }
     }
 
-    /// Runs until told to stop, then releases the lease if it is held. False if it ends although nobody told it to.
+    /// Runs until `stopped` fires, then releases the lease if it is held. Returns false if an input channel closed
+    /// first.
     pub(crate) async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> bool {
         let told = loop {
             let now = Instant::now();
@@ -95,7 +96,8 @@ impl<S: LeaseStore> LeaseKeeper<S> {
         alive
     }
 
-    /// While a proposal is under way the lease may run out, or another master take the lead: the leadership follows.
+    /// Proposes a lease write. Keeps the leader status current while waiting, since the lease may expire or Raft
+    /// leadership may change.
     async fn propose(&mut self, proposal: LeaseProposal) {
         let command = self.command(proposal);
         let limit = self.holder.options.period;
@@ -125,7 +127,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             }
             Err(CommitError::OutcomeUnknown { .. }) => ProposalResult::Unknown,
         };
-        tracing::debug!(?proposal, ?result, "wrote the leader lease");
+        tracing::debug!(?proposal, ?result, "lease proposal finished");
         self.saw(true);
         self.lease.finished(proposal, result, Instant::now());
     }
@@ -142,7 +144,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
                 ProposalResult::Applied
             }
             Err(error) => {
-                tracing::info!(%error, "the leader lease runs out by itself");
+                tracing::info!(%error, "cannot release the leader lease; it will expire");
                 ProposalResult::Unknown
             }
         };
@@ -199,7 +201,7 @@ fn announce(channel: &watch::Sender<LeaderStatus>, leader_status: LeaderStatus) 
             return false;
         }
         if epoch(current) != epoch(&leader_status) {
-            tracing::info!(?leader_status, "the leadership of this master has changed");
+            tracing::info!(elected = epoch(&leader_status).is_some(), "leader status changed");
         }
         *current = leader_status;
         true

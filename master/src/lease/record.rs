@@ -6,55 +6,54 @@ use tokio::time::Instant;
 
 use crate::store::Epoch;
 
-/// One life of one master's process.
+/// Identity of one run of a master process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Life {
-    /// Its disk.
+    /// UUID of the master's data directory.
     pub(crate) master: MasterId,
-    /// Its process.
+    /// Id generated at process start.
     pub(crate) boot: BootId,
 }
 
-/// The lease as it stands in the store.
+/// The leader lease as stored under `LEASE_KEY`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseRecord {
-    /// The holder's disk.
+    /// UUID of the holder's data directory.
     pub(crate) leader: MasterId,
-    /// The life of the holder's process: an epoch belongs to one life.
+    /// Boot id of the holder. An epoch belongs to a single process.
     pub(crate) boot: BootId,
-    /// Counts how often the lease was taken: from another hand, as a restarted process is one, or after it ran out.
+    /// Number of acquisitions so far. A new holder, a restart and an expiry each start a new epoch.
     pub(crate) epoch: Epoch,
-    /// Milliseconds since 1970 on the holder's clock, for people.
+    /// Start time in Unix milliseconds on the holder's clock.
     pub(crate) start_at_ms: u64,
-    /// The same, for the end. Not after the start: the holder has released the lease.
+    /// End time in Unix milliseconds. A value not above `start_at_ms` marks the lease as released.
     pub(crate) end_at_ms: u64,
     /// Number of writes of the record so far.
     pub(crate) version: u64,
     /// Raft id of the holder.
     pub(crate) master: u64,
-    /// `host:port` the holder serves at.
+    /// The holder's `host:port`.
     pub(crate) address: String,
-    /// How long it lasts from its writing on, as the holder is configured. Zero: written by a program that does not say so.
+    /// The holder's configured lease period, or zero if the writer did not record it.
     pub(crate) period: Duration,
 }
 
-/// A stored lease that no master writes.
+/// Error for a stored lease that contains an invalid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
 pub(crate) struct InvalidLease(#[from] InvalidId);
 
 impl LeaseRecord {
-    /// True if this life of a master has written it.
+    /// Returns true if the given process wrote this record.
     pub(crate) fn is_of(&self, life: Life) -> bool {
         self.leader == life.master && self.boot == life.boot
     }
 
-    /// True once the holder has given it up.
+    /// Returns true if the holder has released the lease.
     pub(crate) fn is_released(&self) -> bool {
         self.end_at_ms <= self.start_at_ms
     }
 
-    /// From its message.
     pub(crate) fn from_wire(lease: wire::LeaderLease) -> Result<Self, InvalidLease> {
         Ok(Self {
             leader: MasterId::from_wire(&lease.leader)?,
@@ -69,7 +68,6 @@ impl LeaseRecord {
         })
     }
 
-    /// As its message.
     pub(crate) fn to_wire(&self) -> wire::LeaderLease {
         wire::LeaderLease {
             leader: self.leader.to_wire(),
@@ -85,13 +83,12 @@ impl LeaseRecord {
     }
 }
 
-/// A lease that this master has applied.
+/// A lease record that this master has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SeenLease {
-    /// What it says.
     pub(crate) record: LeaseRecord,
     /// Log index of the command that wrote it.
     pub(crate) version: u64,
-    /// When this master applied it, by its own clock.
+    /// Local monotonic time at which the record was applied.
     pub(crate) seen_at: Instant,
 }

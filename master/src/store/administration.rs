@@ -1,4 +1,4 @@
-//! Changes of the group of masters that an administrator asks for.
+//! Administrative operations on the master group: add, remove and transfer leadership.
 
 use std::io;
 
@@ -7,24 +7,24 @@ use tokio::time::timeout;
 use super::raft::ChangeError;
 use super::{LeaderStatus, MemberRole, MemberState, ReplicatedStore, Store};
 
-/// Why the masters did not do what was asked of them.
+/// Error from an administrative operation on the masters.
 #[derive(Debug, thiserror::Error)]
 pub enum AdministrationError {
-    /// The group was not changed.
+    /// The membership change failed.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// Nobody who can be added is at the address.
-    #[error("no master answers at {address}: {why}; start it with join before it is added")]
+    /// No master responded at the given address.
+    #[error("no master responds at {address}: {why}; start it with `join` in its configuration, then add it")]
     NoMaster {
-        /// The address.
+        /// Address of the master to add.
         address: String,
-        /// What happened.
+        /// The connection error.
         why: String,
     },
-    /// The state cannot be copied.
+    /// The state could not be copied for a backup.
     #[error("cannot copy the masters' state: {source}")]
     Backup {
-        /// What the system or the database says.
+        /// The underlying I/O or database error.
         source: io::Error,
     },
     /// The state of this master failed verification.
@@ -35,19 +35,20 @@ pub enum AdministrationError {
     DamagedState {
         /// Name of this master.
         master: String,
-        /// The damage.
+        /// Description of the damage.
         what: String,
     },
-    /// Another master is elected.
+    /// This master is not the elected master.
     #[error("this master is not elected")]
     NotElected {
-        /// Address of the one that is, where known.
+        /// Address of the elected master, if known.
         elected: Option<String>,
     },
 }
 
 impl ReplicatedStore {
-    /// Takes the master that waits at `address` into the group and answers its Raft id. It becomes a voter by itself.
+    /// Adds the master at `address` as a learner and returns its Raft id. It is promoted to voter once it has caught
+    /// up.
     pub async fn add_master(&self, address: &str) -> Result<u64, AdministrationError> {
         self.must_lead()?;
         let newcomer =
@@ -60,7 +61,8 @@ impl ReplicatedStore {
         Ok(newcomer.member.id)
     }
 
-    /// Takes a master out of the group for ever. One that is to remove itself hands over first, and names who leads.
+    /// Removes a master from the group permanently. If `id` is this master, transfers leadership instead and fails with
+    /// `NotLeading`, so that the caller retries at the new leader.
     pub async fn remove_master(&self, id: u64) -> Result<(), AdministrationError> {
         self.must_lead()?;
         let members = self.members_status();
@@ -72,17 +74,17 @@ impl ReplicatedStore {
             .iter()
             .any(|status| status.member.id == id && status.elected && status.state == MemberState::Active);
         if elected && id != self.group().me() {
-            // Removing it now would leave nobody elected until its lease runs out.
+            // Removing the lease holder now would leave no master elected until its lease expires.
             let me = self.group().me();
             let why =
-                format!("master {id} is still elected; ask again, or run `cairn master transfer-leader {me}` first");
+                format!("master {id} is still elected; retry, or run `cairn master transfer-leader {me}` first");
             return Err(ChangeError::Unfinished { why }.into());
         }
         let highest = self.state().masters().borrow().highest();
         Ok(self.group().remove(id, highest, self.fresh()).await?)
     }
 
-    /// Has the master `id` lead Raft and be elected. Does nothing if it is elected already.
+    /// Transfers Raft leadership and the lease to master `id`. Does nothing if that master is already elected.
     pub async fn transfer_to(&self, id: u64) -> Result<(), AdministrationError> {
         let leader_status = self.leader_status().borrow().clone();
         if let LeaderStatus::Following { elected } = leader_status {
@@ -96,19 +98,19 @@ impl ReplicatedStore {
             return Err(ChangeError::Refused { why: format!("there is no master {id}") }.into());
         };
         if successor.role != MemberRole::Voter {
-            let why = format!("master {id} does not vote yet: it is still catching up");
+            let why = format!("master {id} is a learner that is still catching up; retry once it is a voter");
             return Err(ChangeError::Refused { why }.into());
         }
         if !self.group().is_heard(id, self.fresh()).await {
-            // A leader that hands over to nobody takes no commands until the next election.
-            let why = format!("master {id} does not answer: start it first, or name another");
+            // After a transfer to an unreachable master, no command is accepted until the next election.
+            let why = format!("master {id} does not respond; start it, or choose another master");
             return Err(ChangeError::Refused { why }.into());
         }
         self.step_down(Some(id)).await
     }
 
-    /// Hands Raft over, to the voter that is furthest ahead where none is named. Returns once the lease is given up as well:
-    /// a master that is removed before that could not do it any more.
+    /// Transfers Raft leadership to `successor`, or by default to the most up-to-date voter. Also waits for the lease
+    /// to be released, which a removed master could no longer do.
     async fn step_down(&self, successor: Option<u64>) -> Result<(), AdministrationError> {
         let unfinished = |why: &str| AdministrationError::Change(ChangeError::Unfinished { why: why.to_owned() });
         let mut lease = self.state().lease();
@@ -118,14 +120,14 @@ impl ReplicatedStore {
             None => self.group().hand_over().await,
         };
         if !handed_over {
-            return Err(unfinished("no other master has taken the lead of Raft; ask again"));
+            return Err(unfinished("no other master took over as Raft leader; retry"));
         }
         let given_up = lease.wait_for(|seen| {
             seen.as_ref().is_none_or(|seen| seen.record.is_released() || Some(seen.record.epoch) != epoch)
         });
         match timeout(self.fresh(), given_up).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(unfinished("the lease has to run out; ask again")),
+            Ok(Err(_)) | Err(_) => Err(unfinished("the lease was not released and must expire first; retry")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What a command does to the state: a pure function, the same on every master.
+//! Applies a command to the state. The function is pure, so every master computes the same result.
 
 mod overlay;
 #[cfg(test)]
@@ -12,39 +12,39 @@ use prost::Message;
 
 use super::{Epoch, Expected, LEASE_KEY, Operation, RECORD_FORMAT, ReadError, Versioned};
 
-/// State that a command is applied to.
+/// Read access to the state that a command is applied to.
 pub trait AppliedState {
-    /// The value of a key.
+    /// Returns the value and version of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError>;
 
-    /// The epoch in the lease record, if there is one.
+    /// Returns the epoch of the stored lease, if any.
     fn epoch(&self) -> Result<Option<Epoch>, ReadError> {
         let Some(stored) = self.get(LEASE_KEY)? else { return Ok(None) };
         decode_lease(&stored.value).map(|lease| Some(Epoch(lease.epoch)))
     }
 }
 
-/// A write that applying leads to; `None` removes the key.
+/// A key and its new value. `None` deletes the key.
 pub type Write = (Bytes, Option<Versioned>);
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// Its writes, each key once.
+    /// The command succeeded with these writes, one per key.
     Writes(Vec<Write>),
-    /// A condition did not hold: nothing is written.
+    /// A condition failed; nothing is written.
     ConditionFailed {
-        /// Position of the operation, from 0.
+        /// Zero-based position of the failed operation.
         operation: usize,
     },
-    /// It was proposed under an epoch that is not the current one: nothing is written.
+    /// The command's epoch is not the current one; nothing is written.
     Deposed,
 }
 
-/// Applies `operations`, proposed under `epoch`, at log index `index`.
+/// Applies `operations`, proposed in `epoch`, at log index `index`.
 ///
-/// A command whose first operation is a `PutIf` of the lease needs no epoch: its condition is the check.
-/// Any other write of the lease counts as proposed by nobody.
+/// A command that starts with a `PutIf` of the lease skips the epoch check, because the condition guards it. Any other
+/// command that writes the lease is rejected as `Deposed`.
 pub fn apply(
     state: &dyn AppliedState,
     epoch: Epoch,
@@ -63,7 +63,7 @@ pub fn apply(
     Ok(Applied::Writes(overlay.into_writes()))
 }
 
-/// The lease in its stored form: format version, then the message.
+/// Encodes a lease for storage: the format byte, then the protobuf message.
 pub(crate) fn encode_lease(lease: &wire::LeaderLease) -> Bytes {
     let mut value = BytesMut::with_capacity(1 + lease.encoded_len());
     value.put_u8(RECORD_FORMAT);
@@ -71,17 +71,17 @@ pub(crate) fn encode_lease(lease: &wire::LeaderLease) -> Bytes {
     value.freeze()
 }
 
-/// The lease from its stored form.
+/// Decodes a stored lease.
 pub(crate) fn decode_lease(value: &[u8]) -> Result<wire::LeaderLease, ReadError> {
     match value.split_first() {
         Some((&RECORD_FORMAT, message)) => wire::LeaderLease::decode(message)
-            .map_err(|error| ReadError::Damaged { what: format!("the leader lease: {error}") }),
-        Some((format, _)) => Err(ReadError::Damaged { what: format!("a leader lease of format {format}") }),
-        None => Err(ReadError::Damaged { what: "an empty leader lease".to_owned() }),
+            .map_err(|error| ReadError::Damaged { what: format!("cannot decode the leader lease: {error}") }),
+        Some((format, _)) => Err(ReadError::Damaged { what: format!("the leader lease has unknown format {format}") }),
+        None => Err(ReadError::Damaged { what: "the leader lease record is empty".to_owned() }),
     }
 }
 
-/// Whether a command is a conditional write of the lease.
+/// Returns true if the first operation is a conditional write of the lease.
 pub(crate) fn takes_lease(operations: &[Operation]) -> bool {
     matches!(operations.first(), Some(Operation::PutIf { key, .. }) if key == LEASE_KEY)
 }
@@ -96,7 +96,7 @@ fn writes_lease(operations: &[Operation]) -> bool {
     })
 }
 
-/// One operation; false if its condition does not hold.
+/// Applies one operation. Returns false if its condition fails.
 fn step(overlay: &mut Overlay<'_>, operation: &Operation, index: u64) -> Result<bool, ReadError> {
     match operation {
         Operation::Put { key, value } => overlay.put(key.clone(), value.clone(), index),
@@ -132,7 +132,7 @@ fn holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool,
     })
 }
 
-/// What appending makes of a value.
+/// Concatenates two byte strings.
 pub(super) fn joined(front: &[u8], back: &[u8]) -> Bytes {
     let mut joined = BytesMut::with_capacity(front.len() + back.len());
     joined.extend_from_slice(front);

@@ -1,4 +1,4 @@
-//! Takes a verified copy of the state while the masters serve.
+//! Online backup: a verified copy of the state, taken while the masters serve requests.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::state::state_database::index_of;
 use super::{AdministrationError, LeaderStatus, ReadError, ReplicatedStore, Store, run_cancellable};
 
 impl ReplicatedStore {
-    /// Fails unless this master is elected: no other is known to have every acknowledged change.
+    /// Fails unless this master is elected. Only the elected master is known to have every acknowledged change.
     pub(crate) fn require_elected(&self) -> Result<(), AdministrationError> {
         match self.leader_status().borrow().clone() {
             LeaderStatus::Following { elected } => Err(AdministrationError::NotElected { elected }),
@@ -20,8 +20,8 @@ impl ReplicatedStore {
         }
     }
 
-    /// Returns the state of some moment after the call, in pieces. Reads all of it first, and fails if it is damaged or
-    /// this master is not elected.
+    /// Streams a snapshot that is at least as recent as this call. Verifies the whole snapshot first, and fails if it
+    /// is damaged or this master is not elected.
     pub async fn backup(&self) -> Result<ReceiverStream<wire::SnapshotPiece>, AdministrationError> {
         self.require_elected()?;
         let applied_index = *self.state().applied().borrow();

@@ -3,8 +3,8 @@ use std::io;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-/// Runs `work` on a blocking thread, and cancels its token if the returned future is dropped. A process cannot exit
-/// before such a thread ends. Fails if `work` panics.
+/// Runs `work` on a blocking thread, and cancels its token if the returned future is dropped. Without cancellation, the
+/// thread would delay process exit. Fails if `work` panics.
 pub(crate) async fn run_cancellable<T: Send + 'static>(
     work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
 ) -> io::Result<T> {

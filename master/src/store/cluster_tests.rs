@@ -1,5 +1,5 @@
-//! Groups of real stores over real connections, in one process: each master has a runtime of its own, so that one can
-//! be killed with all its tasks and connections.
+//! Tests of Raft groups over real connections in one process. Each master has its own runtime, so a test can kill it
+//! together with its tasks and connections.
 
 mod appending;
 mod bounds;
@@ -38,7 +38,7 @@ async fn a_fresh_group_elects_one_master_and_its_commands_reach_all() {
         let started = Instant::now();
         let cluster = Cluster::start_with(size, LogOptions::default(), LONG_LEASE).await;
         let (elected, epoch) = cluster.elected().await;
-        println!("{size} fresh masters: one served after {:?}", started.elapsed());
+        println!("new group of size {size} was serving after {:?}", started.elapsed());
         cluster.steady().await;
         assert_eq!(epoch, Epoch(1));
         let committed = elected.commit(epoch, put("key/a", "1")).await.unwrap();
@@ -123,7 +123,7 @@ async fn when_the_elected_master_dies_another_serves_in_a_later_epoch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn raft_leader_change_moves_service_without_waiting_for_lease_expiry() {
-    // Nobody waits until this lease runs out.
+    // The lease is too long to expire during the test.
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;
     let next = (cluster.number_of(&elected) + 1) % 3;
@@ -171,7 +171,7 @@ async fn everything_is_there_after_all_masters_died() {
     cluster.commit(put("key/00", "2")).await;
 }
 
-/// How long it takes from the stop of an elected master until another serves.
+/// Measures the time from shutting down the elected master until another master serves.
 async fn graceful_stop() -> Duration {
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;
@@ -187,12 +187,12 @@ async fn graceful_stop() -> Duration {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_that_stops_hands_over_at_once() {
-    // The machine may stand still for a moment itself; a lease that has to run out takes two minutes every time.
+    // Retry in case the test machine stalls. Without a handover, every attempt would wait two minutes for expiry.
     let mut all = Vec::new();
     while all.len() < 3 && all.iter().all(|took| *took >= Duration::from_secs(1)) {
         all.push(graceful_stop().await);
     }
-    assert!(all.iter().any(|took| *took < Duration::from_secs(1)), "graceful stops cost {all:?}");
+    assert!(all.iter().any(|took| *took < Duration::from_secs(1)), "graceful handovers took {all:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -214,14 +214,14 @@ async fn a_follower_catches_up_by_a_snapshot_when_the_log_is_purged() {
     assert_eq!(follower.view().unwrap().scan(b"key/", b"key0", usize::MAX).unwrap().len(), written);
     assert!(cluster.states(absent) > 1, "caught up without a snapshot");
 
-    // What came as a snapshot is as durable as what came as entries.
+    // An installed snapshot must survive a crash.
     drop(follower);
     cluster.kill(absent).await;
     cluster.restart(absent).await;
     assert_eq!(cluster.store(absent).view().unwrap().scan(b"key/", b"key0", usize::MAX).unwrap().len(), written);
 }
 
-/// How long one command takes, and so many at once.
+/// Measures the latency of one command, and the total time for `commands` concurrent commands.
 async fn one_and_many(elected: &Arc<ReplicatedStore>, epoch: Epoch, commands: u32) -> (Duration, Duration) {
     let one = Instant::now();
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
@@ -244,18 +244,19 @@ async fn proposals_made_at_the_same_time_share_writes_to_the_log() {
     const COMMANDS: u32 = 2000;
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;
-    // The machine may stand still for a moment; commands that share nothing are slow every time.
+    // Retry in case the test machine stalls. Without batching, every attempt would be slow.
     for _ in 0..3 {
         let (one, many) = one_and_many(&elected, epoch, COMMANDS).await;
-        println!("one command {one:?}; {COMMANDS} at once {many:?}");
+        println!("one command took {one:?}; {COMMANDS} concurrent commands took {many:?}");
         if many < one * COMMANDS / 4 {
             return;
         }
     }
-    panic!("{COMMANDS} commands one after the other?");
+    panic!("{COMMANDS} concurrent commands were not batched");
 }
 
-/// The first refusal: a master that has not heard yet that the group is committed cannot know its disks.
+/// Sends vote requests until one is refused. A master can check disk ids only after it learns that the membership is
+/// committed.
 async fn refusal_of_a_vote(cluster: &Cluster, header: &wire::RaftHeader) -> tonic::Status {
     let refused = async {
         loop {
@@ -265,7 +266,7 @@ async fn refusal_of_a_vote(cluster: &Cluster, header: &wire::RaftHeader) -> toni
             }
         }
     };
-    tokio::time::timeout(PATIENCE, refused).await.unwrap_or_else(|_| panic!("{header:?} is not refused"))
+    tokio::time::timeout(PATIENCE, refused).await.unwrap_or_else(|_| panic!("{header:?} was not refused"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

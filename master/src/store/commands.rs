@@ -1,4 +1,4 @@
-//! What goes into the log, and what becomes of it.
+//! Log commands and their outcomes.
 
 pub(super) mod command;
 pub(super) mod command_number;

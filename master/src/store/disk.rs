@@ -1,4 +1,4 @@
-//! A master's folder, and the files and databases in it.
+//! A master's data directory, and the files and databases in it.
 
 pub(super) mod database;
 pub(super) mod directory;

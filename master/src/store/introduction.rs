@@ -4,31 +4,31 @@ use cairn_proto::wire::MemberStanding;
 
 use super::Member;
 
-/// Who a master is, in its own words.
+/// The identity that a master reports to its peers in the `Introduce` RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Introduction {
-    /// Its Raft id, name and address.
+    /// Raft id, name and address.
     pub(crate) member: Member,
-    /// Its disk.
+    /// UUID of the master's data directory.
     pub(crate) disk: MasterId,
-    /// Its cluster, once it has one.
+    /// The cluster id, once known.
     pub(crate) cluster: Option<ClusterId>,
-    /// Ids of the masters that it is to found a group with, in rising order; none: it waits to be added to one.
+    /// Sorted ids of the configured initial members. Empty if the master is to join an existing group.
     pub(crate) founders: Vec<u64>,
-    /// Its disk has been part of a group.
+    /// Whether this data directory has ever belonged to a group.
     pub(crate) grouped: bool,
 }
 
-/// The answer to an introduction.
+/// A peer's response to the `Introduce` RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Introduced {
-    /// Who answers.
+    /// Identity of the responding master.
     pub(crate) introduction: Introduction,
-    /// What the asking master is to the group of the answering one.
+    /// The caller's membership status in the responder's group.
     pub(crate) standing: MemberStanding,
 }
 
-/// An introduction that no master gives.
+/// Error for a malformed `Introduce` message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidIntroduction {
     #[error(transparent)]
@@ -37,13 +37,13 @@ pub(crate) enum InvalidIntroduction {
     Field,
 }
 
-/// Bytes of a name or an address.
+/// Maximum length of a name or address.
 const TEXT_LIMIT_BYTES: usize = 255;
-/// Masters that found a group.
+/// Maximum number of initial members.
 const FOUNDERS_LIMIT: usize = 64;
 
 impl Introduction {
-    /// From its message, checked.
+    /// Validates and converts the protobuf message.
     pub(crate) fn from_wire(message: Option<wire::Introduction>) -> Result<Self, InvalidIntroduction> {
         let message = message.ok_or(InvalidIntroduction::Field)?;
         let texts = [&message.name, &message.address];
@@ -60,7 +60,6 @@ impl Introduction {
         })
     }
 
-    /// As its message.
     pub(crate) fn to_wire(&self) -> wire::Introduction {
         wire::Introduction {
             master: self.member.id,
@@ -75,7 +74,7 @@ impl Introduction {
 }
 
 impl Introduced {
-    /// From its message, checked.
+    /// Validates and converts the protobuf message.
     pub(crate) fn from_wire(message: wire::IntroduceResponse) -> Result<Self, InvalidIntroduction> {
         let standing = MemberStanding::try_from(message.standing).map_err(|_| InvalidIntroduction::Field)?;
         Ok(Self { introduction: Introduction::from_wire(message.introduction)?, standing })

@@ -1,6 +1,6 @@
 use tokio::time::Instant;
 
-/// Number of times the lease was taken. Once a master has ceased to serve in an epoch, nobody serves in it again.
+/// The lease epoch, incremented at each acquisition of the lease. An epoch that has ended is never served again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -10,25 +10,25 @@ impl std::fmt::Display for Epoch {
     }
 }
 
-/// What this master is to the cluster.
+/// Whether this master is the elected master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaderStatus {
-    /// It holds the lease, has applied every command before it, and may serve until `serve_until`.
+    /// This master holds the lease, has applied all earlier commands, and may serve until `serve_until`.
     Elected {
-        /// Epoch of its lease, for every command it commits.
+        /// The lease epoch, to be passed with every commit.
         epoch: Epoch,
-        /// When its lease ends by its own clock. Moves on with every extension.
+        /// Expiry of the lease on the local clock. Each extension advances it.
         serve_until: Instant,
     },
-    /// It does not hold the lease.
+    /// This master does not hold the lease.
     Following {
-        /// Address of the holder, where one is known.
+        /// Address of the lease holder, if known.
         elected: Option<String>,
     },
 }
 
 impl LeaderStatus {
-    /// The epoch to act under at `now`: none unless elected and inside the lease.
+    /// Returns the epoch if this master is elected and its lease is still valid at `now`.
     pub fn epoch_at(&self, now: Instant) -> Option<Epoch> {
         match self {
             Self::Elected { epoch, serve_until } if now < *serve_until => Some(*epoch),

@@ -1,4 +1,4 @@
-//! How a store is opened, founded and recovered, and what ends it.
+//! Opening, bootstrapping, recovering and restoring a store, and detection of fatal errors.
 
 mod failures;
 mod foreign_folder;

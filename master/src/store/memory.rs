@@ -16,13 +16,13 @@ use super::{
     Versioned, View,
 };
 
-/// How long a master of [`MemoryStore::elected`] may serve.
+/// Lease duration used by [`MemoryStore::elected`].
 const LONG_LEASE: Duration = Duration::from_hours(24);
 
 type Contents = BTreeMap<Bytes, Versioned>;
 
-/// The store of one master in memory: for tests of what stands on it. Commands go through the same
-/// [`apply`](apply::apply) as in the replicated store; nothing is kept or replicated.
+/// An in-memory [`Store`] for tests. Commands go through the same [`apply`](apply::apply) as in the replicated store,
+/// but nothing is persisted or replicated.
 pub struct MemoryStore {
     inner: Mutex<Inner>,
     applied: watch::Sender<u64>,
@@ -36,12 +36,12 @@ pub struct MemoryStore {
 struct Inner {
     index: u64,
     contents: Arc<Contents>,
-    /// How many commits go well before one fails, and how that one does.
+    /// An injected failure: the number of commits that succeed first, and the error.
     failure: Option<(usize, CommitError)>,
 }
 
 impl MemoryStore {
-    /// A store in the given leadership; one that is elected has its lease on record.
+    /// Creates a store with the given leader status. If elected, also writes the lease record.
     pub fn new(leader_status: LeaderStatus) -> Self {
         let store = Self {
             inner: Mutex::default(),
@@ -55,12 +55,12 @@ impl MemoryStore {
         store
     }
 
-    /// A store whose master is elected in epoch 1.
+    /// Creates a store whose master is elected in epoch 1.
     pub fn elected() -> Self {
         Self::new(LeaderStatus::Elected { epoch: Epoch(1), serve_until: Instant::now() + LONG_LEASE })
     }
 
-    /// Changes the leadership. Elected: the lease record becomes one of that epoch.
+    /// Sets the leader status. If elected, also writes a lease record with that epoch.
     pub fn set_leader_status(&self, leader_status: LeaderStatus) {
         if let LeaderStatus::Elected { epoch, .. } = leader_status {
             self.record_lease(epoch);
@@ -68,32 +68,33 @@ impl MemoryStore {
         self.leader_status.send_replace(leader_status);
     }
 
-    /// Gives the lease record another epoch while this master still believes that it is elected.
+    /// Writes a lease with another epoch but leaves the leader status unchanged, as if this master were deposed
+    /// unnoticed.
     pub fn depose(&self, successor: Epoch) {
         self.record_lease(successor);
     }
 
-    /// From now on the store cannot tell how far a read has to go, as on a master that has lost the majority.
+    /// Makes `read_index` return `None`, as on a master that has lost its quorum.
     pub fn lose_read_index(&self) {
         self.confirms_reads.store(false, Ordering::Relaxed);
     }
 
-    /// From now on nobody knows how the state came to be as it is, as after a snapshot was installed.
+    /// Discards the change history, as a snapshot installation does.
     pub fn lose_history(&self) {
         self.changes.begin(self.inner.lock().index);
     }
 
-    /// From now on the masters' disks are full, for this reason; or have room again.
+    /// Simulates full disks with the given reason, or clears the condition with `None`.
     pub fn set_shortage(&self, why: Option<&str>) {
         *self.shortage.lock() = why.map(str::to_owned);
     }
 
-    /// The next commit fails so and applies nothing.
+    /// Makes the next commit fail with `failure` without applying.
     pub fn fail_next(&self, failure: CommitError) {
         self.fail_after(0, failure);
     }
 
-    /// The commit after so many others fails so and applies nothing.
+    /// Lets `commits` commits succeed, then makes one fail with `failure` without applying.
     pub fn fail_after(&self, commits: usize, failure: CommitError) {
         self.inner.lock().failure = Some((commits, failure));
     }

@@ -8,25 +8,25 @@ use cairn_proto::wire::DiskRoom;
 
 use crate::clock::WallClock;
 
-/// One master of the group.
+/// A member of the master group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its Raft id. Never given to another disk.
+    /// Raft id, which is never reused for another data directory.
     pub id: u64,
-    /// Its name, for people.
+    /// Display name.
     pub name: String,
-    /// `host:port` it serves at.
+    /// The `host:port` that the master serves at.
     pub address: String,
 }
 
-/// Times of the leader lease.
+/// Timing of the leader lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseOptions {
-    /// How long a lease lasts without an extension.
+    /// Duration of a lease that is not extended.
     pub period: Duration,
-    /// How often the holder extends it.
+    /// Interval at which the holder extends the lease.
     pub extension: Duration,
-    /// How much longer than the period a contender waits.
+    /// Extra time beyond the period that another master waits before acquiring the lease.
     pub buffer: Duration,
 }
 
@@ -40,12 +40,13 @@ impl Default for LeaseOptions {
     }
 }
 
-/// Bounds of the Raft log.
+/// Log compaction settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Entries kept behind a snapshot, so that a follower that is not far behind goes on from the log.
+    /// Number of entries retained before the latest snapshot, so that a slightly lagging follower can catch up from the
+    /// log.
     pub keep_entries: u64,
-    /// Entries after which a snapshot is taken.
+    /// Number of entries between snapshots.
     pub snapshot_every_entries: u64,
 }
 
@@ -55,90 +56,90 @@ impl Default for LogOptions {
     }
 }
 
-/// Who writes the log and waits for its syncs.
+/// The mode in which the Raft log is written and synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogWriting {
-    /// A thread of its own, so that appends do not wait and share syncs.
+    /// A dedicated thread writes the log, so appends do not block and can share syncs.
     #[default]
     Thread,
-    /// Whoever appends, at once. For simulated time, which does not wait for threads that it does not know.
+    /// The appending task writes synchronously. For simulated time, which does not wait for other threads.
     Inline,
-    /// As [`Self::Thread`], and nothing is ever durable. For the power cut that must be noticed, and for nothing else: no
-    /// configuration asks for it.
+    /// Like [`Self::Thread`], but never syncs. Only for checking that power-loss tests detect data loss; no
+    /// configuration selects it.
     Unsynced,
 }
 
-/// What a master's store is opened with.
+/// Options for opening a master's store.
 #[derive(Debug, Clone)]
 pub struct StoreOptions {
-    /// Directory of its own; made if missing.
+    /// This master's data directory, created if missing.
     pub dir: PathBuf,
     /// This master's Raft id.
     pub master: u64,
-    /// This master's name, for people.
+    /// This master's display name.
     pub name: String,
-    /// `host:port` that the other masters and clients reach it at.
+    /// The `host:port` at which other masters and clients reach this master.
     pub address: String,
-    /// The masters that a new group starts with, this one among them; the same on all of them. Once a group
-    /// exists, its log says who belongs to it. Empty: this master is to be added to a group.
+    /// Initial members of a new group, including this master; must be identical on all of them. After bootstrap, the
+    /// log defines the membership. Empty if this master joins an existing group.
     pub members: Vec<Member>,
-    /// Addresses of masters of the group that this one is to be added to; empty where `members` is not.
+    /// Addresses of masters in the group to join. Must be empty if `members` is set.
     pub join: Vec<String>,
-    /// Times of the leader lease.
+    /// Timing of the leader lease.
     pub lease: LeaseOptions,
-    /// How the other masters are connected to.
+    /// Opens connections to the other masters.
     pub connector: Arc<dyn Connector>,
-    /// Bounds of the Raft log.
+    /// Log compaction settings.
     pub log: LogOptions,
-    /// The time in records that are for people.
+    /// Clock for informational timestamps in records.
     pub wall_clock: Arc<dyn WallClock>,
-    /// Who writes the log.
+    /// The mode in which the log is written.
     pub log_writing: LogWriting,
-    /// Free space below which nothing is taken that makes the state grow; `None`: a part of the disk.
+    /// Free space below which commands that grow the state are refused. `None` derives it from the disk size.
     pub min_free_bytes: Option<u64>,
 }
 
-/// What a master is to elections.
+/// A master's role in the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberRole {
-    /// It votes.
+    /// The master votes and counts toward the quorum.
     Voter,
-    /// It is still catching up.
+    /// The master is catching up and does not vote.
     Learner,
 }
 
-/// Whether a master is heard.
+/// Reachability of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has answered within the last lease period.
+    /// The master responded within the last lease period.
     Active,
-    /// It has not.
+    /// The master did not respond within the last lease period.
     Unreachable,
-    /// Only the Raft leader hears from all; another master knows of itself and of the leader.
+    /// Reachability is unknown. A follower knows only its own state and the leader's.
     Unknown,
 }
 
-/// One master as this one sees it.
+/// The status of one member, as seen by this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// The master.
+    /// Id, name and address.
     pub member: Member,
-    /// Whether it is heard.
+    /// Reachability from this master.
     pub state: MemberState,
-    /// What it is to elections.
+    /// Voter or learner.
     pub role: MemberRole,
-    /// Its disk.
+    /// UUID of the member's data directory.
     pub disk: MasterId,
-    /// It leads the Raft group.
+    /// Whether the member is the Raft leader.
     pub raft_leader: bool,
-    /// It holds the lease.
+    /// Whether the member holds the lease.
     pub elected: bool,
-    /// Log index it has applied (this master) or stored (the others, as the Raft leader knows it).
+    /// For this master, the last applied log index. For others, the last replicated index known to the Raft leader.
     pub applied_index: Option<u64>,
-    /// Room on its disk, where it has told.
+    /// The member's disk space, if reported.
     pub room: Option<DiskRoom>,
-    /// Version of its program, where it has told.
+    /// The member's software version, or empty if not reported.
     pub program: String,
-    /// It lacks entries that it had confirmed: its data was put back to an older copy.
+    /// Whether the member lacks entries that it had acknowledged, because its data was rolled back to an older copy.
     pub lapsed: bool,
 }

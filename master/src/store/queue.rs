@@ -1,4 +1,4 @@
-//! The command queue: commands that touch the same keys take turns.
+//! The command queue, which serializes commands that conflict on a key.
 
 mod claims;
 mod line;
@@ -16,12 +16,11 @@ use tokio::sync::oneshot;
 
 use line::Line;
 
-/// Lets a command run when no running one conflicts with it on any key, and nobody who came earlier waits for such a
-/// key.
+/// A FIFO lock table that admits a command once no running or earlier waiting command conflicts with it.
 ///
-/// Conditions on a key share it, and so do blind writes; a command that does both has it alone. A command stands in the
-/// lines of all its keys at once, under one lock, so that every line has the same order and no two commands wait for
-/// each other. It waits in memory of whoever asks, so the queue is as long as there are callers.
+/// Conditions share a key with each other, as do blind writes; a command that does both needs the key exclusively. A
+/// command joins the queues of all its keys under one mutex, so all queues have the same order and deadlock is
+/// impossible. The queue's length is bounded only by the number of callers.
 #[derive(Clone, Default)]
 pub struct CommandQueue {
     lines: Arc<Mutex<Lines>>,
@@ -34,14 +33,14 @@ struct Lines {
     waiting: HashMap<u64, QueuedCommand>,
 }
 
-/// A command that does not run yet.
+/// A command that is waiting for at least one key.
 struct QueuedCommand {
-    /// Keys whose turn has not come.
+    /// Number of keys not yet granted.
     blocked: usize,
     ready: oneshot::Sender<()>,
 }
 
-/// A place in the lines of some keys; given up when dropped, whether its turn came or not.
+/// A command's held or pending key locks. Dropping it releases the locks or cancels the wait.
 pub struct Turn {
     lines: Arc<Mutex<Lines>>,
     ticket: u64,
@@ -50,13 +49,13 @@ pub struct Turn {
 }
 
 impl CommandQueue {
-    /// Stands in line for the keys.
+    /// Enqueues a request for the claimed keys.
     pub fn enter(&self, claims: Claims) -> Turn {
         let (ticket, ready) = self.lines.lock().enter(&claims);
         Turn { lines: Arc::clone(&self.lines), ticket, claims, ready }
     }
 
-    /// Keys that somebody has or waits for.
+    /// Returns the number of keys that are locked or waited for.
     #[cfg(test)]
     pub(crate) fn keys(&self) -> usize {
         self.lines.lock().by_key.len()
@@ -64,18 +63,18 @@ impl CommandQueue {
 }
 
 impl Turn {
-    /// Waits until no command conflicts: each that does ends within the deadline of a commit. `true`: one did, so that what
-    /// was read before may be old.
+    /// Waits until all keys are granted; each conflicting command ends within the commit timeout. Returns true if the
+    /// command was queued behind another, in which case earlier reads may be stale.
     pub async fn come(&mut self) -> bool {
         let Some(ready) = self.ready.as_mut() else { return false };
-        // The sender goes only by sending: the lines live as long as this.
+        // The sender is dropped only after sending, because `self` keeps the lock table alive.
         let sent = ready.await;
         debug_assert!(sent.is_ok(), "a waiting ticket is woken before it is forgotten");
         self.ready = None;
         true
     }
 
-    /// Whether a command with these claims may run in this turn.
+    /// Returns true if the held locks include all of `claims`.
     pub fn covers(&self, claims: &Claims) -> bool {
         self.claims.cover(claims)
     }
@@ -118,7 +117,7 @@ impl Lines {
         }
     }
 
-    /// The turn of a command has come on one more key.
+    /// Grants one more key to a waiting command, and wakes it once it has all its keys.
     fn unblock(&mut self, ticket: u64) {
         let Some(waiting) = self.waiting.get_mut(&ticket) else { return };
         waiting.blocked -= 1;
@@ -126,7 +125,7 @@ impl Lines {
             && let Some(waiting) = self.waiting.remove(&ticket)
             && waiting.ready.send(()).is_err()
         {
-            tracing::trace!(ticket, "a command was given up just when its turn came");
+            tracing::trace!(ticket, "a queued command was cancelled just as its keys were granted");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The Raft group. This is the only module that knows openraft.
+//! The Raft group. This is the only module that depends on openraft.
 
 mod admission;
 mod append_stream;
@@ -65,7 +65,7 @@ pub(crate) use stored_group::StoredGroup;
 use super::Outcome;
 
 openraft::declare_raft_types!(
-    /// The types of this group, fixed once.
+    /// The openraft type configuration.
     pub(crate) Types:
         D = LoggedCommand,
         R = Outcome,

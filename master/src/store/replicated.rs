@@ -19,14 +19,14 @@ use super::{
     LeaseOptions, LogSize, MemberStatus, Operation, RaftProgress, ReadError, Store, View,
 };
 
-/// How long a command may take before the caller is told that the outcome is open.
+/// Commit timeout, after which the outcome is reported as unknown.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
-/// How long a command that is certainly not in the log waits before it is proposed again.
+/// Delay before retrying a command that did not enter the log.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// How long a stop waits for the databases to close.
+/// Maximum wait for the log database to close at shutdown.
 const CLOSE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The process can take no further part and must end.
+/// An error after which the master process must exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the replicated store has failed: {why}")]
 pub struct FatalError {
@@ -34,7 +34,7 @@ pub struct FatalError {
     pub why: String,
 }
 
-/// The store of one master of the group.
+/// The [`Store`] implementation that is replicated with Raft.
 pub struct ReplicatedStore {
     group: Group,
     state: Arc<StateStore>,
@@ -47,7 +47,7 @@ pub struct ReplicatedStore {
     running: Mutex<Option<Running>>,
 }
 
-/// What a stop takes apart.
+/// The tasks and resources that [`ReplicatedStore::shutdown`] releases.
 pub(super) struct Running {
     pub(super) stop_keeper: oneshot::Sender<()>,
     pub(super) keeper: JoinHandle<()>,
@@ -56,7 +56,7 @@ pub(super) struct Running {
     pub(super) directory: StoreDirectory,
 }
 
-/// What a store is put together from.
+/// The constructor arguments of [`ReplicatedStore`].
 pub(super) struct Parts {
     pub(super) group: Group,
     pub(super) state: Arc<StateStore>,
@@ -84,7 +84,7 @@ impl ReplicatedStore {
         }
     }
 
-    /// The members of the group as this master sees them.
+    /// Returns the status of each member, as seen by this master.
     pub fn members_status(&self) -> Vec<MemberStatus> {
         let elected = self.elected();
         let mut members = self.group.members(self.fresh());
@@ -94,37 +94,37 @@ impl ReplicatedStore {
         members
     }
 
-    /// How long ago a master that answers has answered at most.
+    /// Returns the time within which a member must have responded to count as active.
     pub(super) fn fresh(&self) -> Duration {
         self.lease_options.period
     }
 
-    /// The lease as this master has applied it.
+    /// Returns the last lease record that this master applied.
     pub fn lease(&self) -> Option<wire::LeaderLease> {
         self.state.lease().borrow().as_ref().map(|seen| seen.record.to_wire())
     }
 
-    /// The cluster, once an elected master has given it an id.
+    /// Returns the cluster id, which the first elected master assigns.
     pub fn cluster(&self) -> Option<ClusterId> {
         *self.state.cluster().borrow()
     }
 
-    /// How much of the log this master keeps.
+    /// Returns the range of entries in this master's log.
     pub fn log_size(&self) -> LogSize {
         self.group.log_size()
     }
 
-    /// How far this master is in the Raft group.
+    /// Returns this master's Raft term and log position.
     pub fn raft_progress(&self) -> RaftProgress {
         self.group.progress()
     }
 
-    /// This master's disk.
+    /// Returns the UUID of this master's data directory.
     pub fn master_id(&self) -> MasterId {
         self.own.disk
     }
 
-    /// Returns when the process must end: its log or state can no longer be trusted.
+    /// Waits for a fatal error, such as a storage failure or removal from the group. The process must then exit.
     pub async fn fatal(&self) -> FatalError {
         let mut failure = self.failure.clone();
         let failed = failure.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
@@ -134,16 +134,16 @@ impl ReplicatedStore {
         }
     }
 
-    /// Ends scans of the state, gives up the lease, hands the group over, stops, and waits until the log is closed. Further
-    /// calls do nothing.
+    /// Shuts down gracefully: aborts scans, releases the lease, transfers Raft leadership, stops Raft and waits for the
+    /// log to close. Later calls do nothing.
     pub async fn shutdown(&self) {
         let Some(running) = self.running.lock().take() else { return };
         self.state.stop_scans();
         if running.stop_keeper.send(()).is_ok() && running.keeper.await.is_err() {
-            tracing::error!("the keeper of the leader lease panicked");
+            tracing::error!("the lease keeper panicked");
         }
         if *self.group.leads().borrow() && !self.group.hand_over().await {
-            tracing::info!("stopping before another master leads the Raft group");
+            tracing::info!("stopping without a successor as Raft leader");
         }
         self.group.stop().await;
         for task in running.tasks {
@@ -153,13 +153,12 @@ impl ReplicatedStore {
         let closing = async { while log_closed.changed().await.is_ok() {} };
         let dir = running.directory.root();
         if timeout(CLOSE_LIMIT, closing).await.is_err() {
-            tracing::warn!(dir = %dir.display(), "stopping while the Raft log is still read");
+            tracing::warn!(dir = %dir.display(), "stopping although the Raft log is still in use");
         } else if let Err(error) = Identity::lower_format(dir) {
-            tracing::warn!(%error, dir = %dir.display(), "earlier versions will refuse this folder");
+            tracing::warn!(%error, dir = %dir.display(), "cannot lower the directory format; versions that support only format 1 will refuse this directory");
         }
     }
 
-    /// This master's part in the Raft group.
     pub(super) fn group(&self) -> &Group {
         &self.group
     }
@@ -172,17 +171,17 @@ impl ReplicatedStore {
         &self.state
     }
 
-    /// Where copies of the state are kept while they are sent; `None` once this master stops.
+    /// Returns the directory for outgoing snapshots, or `None` after shutdown.
     pub(super) fn snapshots_dir(&self) -> Option<PathBuf> {
         self.running.lock().as_ref().map(|running| running.directory.snapshots())
     }
 
-    /// Who this master is, to others.
+    /// Returns the identity that this master reports to its peers.
     pub(super) fn introduction(&self) -> Introduction {
         Introduction { cluster: self.cluster(), grouped: true, ..self.own.clone() }
     }
 
-    /// Channels that close with the databases: whoever opens the directory again in this process waits for them.
+    /// Returns channels that close when the databases do. Wait for them before reopening the directory in this process.
     pub fn closed(&self) -> Vec<watch::Receiver<()>> {
         let log = self.running.lock().as_ref().map(|running| running.log_closed.clone());
         log.into_iter().chain([self.state.current().closed()]).collect()
@@ -202,7 +201,7 @@ impl Store for ReplicatedStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
         let size_bytes: usize = command.operations().iter().map(Operation::size_bytes).sum();
         if size_bytes > COMMAND_LIMIT_BYTES {
-            let why = format!("a command of {size_bytes} bytes is over the limit of {COMMAND_LIMIT_BYTES}");
+            let why = format!("the command's size ({size_bytes} bytes) exceeds the limit of {COMMAND_LIMIT_BYTES} bytes");
             return Err(CommitError::Unavailable { why });
         }
         let committing = async {
@@ -215,14 +214,14 @@ impl Store for ReplicatedStore {
                     }
                 }
                 match self.group.propose(epoch, command.clone()).await {
-                    // The leader takes nothing into the log for a moment when it has not heard from a majority lately.
+                    // The leader briefly rejects proposals when it has no recent quorum acknowledgement.
                     Err(CommitError::Unavailable { .. }) => sleep(RETRY_AFTER).await,
                     done => return done,
                 }
             }
         };
         timeout(COMMIT_DEADLINE, committing).await.unwrap_or_else(|_| {
-            Err(CommitError::OutcomeUnknown { why: "no majority of masters answered in time".to_owned() })
+            Err(CommitError::OutcomeUnknown { why: "a majority of the masters did not respond in time".to_owned() })
         })
     }
 

@@ -1,4 +1,4 @@
-//! Room on the disk of a master's data: how much there is, whether it takes more, and what is done to have some again.
+//! Free space on a master's data disk: monitoring, refusal of growth, and reclamation.
 
 mod disk_room;
 mod keeper;

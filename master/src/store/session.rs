@@ -1,4 +1,4 @@
-//! A session: what one commit will read and write, before it is committed.
+//! Optimistic transactions: the reads and buffered writes of one commit.
 
 #[cfg(test)]
 mod tests;
@@ -11,23 +11,23 @@ use parking_lot::Mutex;
 use super::apply::joined;
 use super::{Command, Expected, ReadError, Versioned, View};
 
-/// The version of a value that its session has not committed yet.
+/// Placeholder version of a value that the session has written but not committed.
 const UNCOMMITTED: u64 = u64::MAX;
 
-/// Uncommitted writes over one view. Its own reads see them; nobody else does before the commit.
+/// An optimistic transaction: buffered writes over a [`View`], visible only to this session until they are committed.
 ///
-/// Each key that is read through it is a condition of the commit: that nobody has written the key since. So what was
-/// decided from what was read is still true where the command applies, or nothing of it applies.
+/// Each key that is read becomes a commit condition. The command therefore applies only if none of those keys has
+/// changed.
 pub struct StoreSession {
     view: Box<dyn View>,
-    /// The version found at each key that was read; `None` where there was nothing.
+    /// The version of each key that was read, or `None` if the key was absent.
     read: Mutex<BTreeMap<Bytes, Option<u64>>>,
     conditions: Vec<(Bytes, Expected)>,
     writes: BTreeMap<Bytes, Write>,
     writes_at_index: Vec<(Bytes, Bytes)>,
 }
 
-/// What becomes of a key.
+/// A buffered write to one key.
 enum Write {
     Put(Bytes),
     Delete,
@@ -35,7 +35,7 @@ enum Write {
 }
 
 impl StoreSession {
-    /// Nothing written over `view`.
+    /// Starts an empty session over `view`.
     pub fn new(view: Box<dyn View>) -> Self {
         Self {
             view,
@@ -46,7 +46,7 @@ impl StoreSession {
         }
     }
 
-    /// The state without the session's writes. What is read there is no condition of the commit.
+    /// Returns the underlying view. Reads from it ignore the session's writes and add no commit condition.
     pub fn view(&self) -> &dyn View {
         &*self.view
     }
@@ -56,12 +56,12 @@ impl StoreSession {
         self.writes.insert(key.into(), Write::Put(value.into()));
     }
 
-    /// Removes a key.
+    /// Deletes a key.
     pub fn delete(&mut self, key: impl Into<Bytes>) {
         self.writes.insert(key.into(), Write::Delete);
     }
 
-    /// Adds to the end of a value.
+    /// Appends to a key's value.
     pub fn append(&mut self, key: impl Into<Bytes>, suffix: impl Into<Bytes>) {
         let (key, suffix) = (key.into(), suffix.into());
         let write = match self.writes.remove(&key) {
@@ -73,35 +73,35 @@ impl StoreSession {
         self.writes.insert(key, write);
     }
 
-    /// Writes under `prefix` followed by the log index of the commit in network order. The key is not known before, so
-    /// no read sees it.
+    /// Writes the key made of `prefix` and the commit's big-endian log index. The session's reads do not see this
+    /// write, because the index is not yet known.
     pub fn put_at_index(&mut self, prefix: impl Into<Bytes>, value: impl Into<Bytes>) {
         let prefix = prefix.into();
         debug_assert!(
             self.writes_at_index.iter().all(|(other, _)| *other != prefix),
-            "the later one would count alone"
+            "a second write with this prefix would overwrite the first"
         );
         self.writes_at_index.push((prefix, value.into()));
     }
 
-    /// A further condition of the commit.
+    /// Adds an explicit commit condition.
     pub fn require(&mut self, key: impl Into<Bytes>, expected: Expected) {
         self.conditions.push((key.into(), expected));
     }
 
-    /// Takes back every write and further condition. What was read stays a condition.
+    /// Discards all writes and explicit conditions. Keys that were read remain conditions.
     pub fn discard(&mut self) {
         self.conditions.clear();
         self.writes.clear();
         self.writes_at_index.clear();
     }
 
-    /// Whether a commit would change anything.
+    /// Returns true if the session has buffered writes.
     pub fn has_writes(&self) -> bool {
         !self.writes.is_empty() || !self.writes_at_index.is_empty()
     }
 
-    /// Everything as one command: conditions first, then the writes, each key once.
+    /// Builds the command: conditions first, then one write per key.
     pub fn into_command(self) -> Command {
         let mut read = self.read.into_inner();
         let mut command = Command::new();
@@ -160,14 +160,14 @@ impl View for StoreSession {
         }
     }
 
-    /// Unlike [`Self::get`], a scan makes no condition of what it finds.
+    /// Scans a key range. Unlike [`Self::get`], it adds no commit conditions.
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Versioned)>, ReadError> {
         if start >= end {
             return Ok(Vec::new());
         }
         let range = Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end);
         let own: Vec<_> = self.writes.range(range).collect();
-        // As many more as the session may have removed.
+        // Read extra keys, in case the session has deleted some.
         let below = self.view.scan(start, end, limit.saturating_add(own.len()))?;
         let mut found: BTreeMap<Bytes, Versioned> = below.into_iter().collect();
         for (key, write) in own {

@@ -1,4 +1,4 @@
-//! The applied state in RocksDB, its snapshots and its latest changes.
+//! The applied state in RocksDB, with its snapshots and change history.
 
 pub(super) mod change;
 pub(super) mod change_history;

@@ -13,22 +13,22 @@ use super::state::state_database::StateDatabase;
 use super::state::state_store::StateStore;
 use super::{ReadError, StateError, View};
 
-/// Why a backup cannot be restored.
+/// Error unpacking or verifying a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum UnpackError {
     /// The file cannot be read.
     #[error("cannot read the backup: {0}")]
     Read(io::Error),
-    /// The file, or the state in it, is not what a master wrote.
+    /// The file, or the state in it, is corrupt.
     #[error("the backup is damaged: {why}")]
     Damaged {
-        /// The damage.
+        /// Description of the damage.
         why: String,
     },
-    /// The backup may be sound, but the directory cannot hold it.
+    /// The backup could not be written to the scratch directory. It may still be valid.
     #[error("cannot unpack the backup in {}: {why}", dir.display())]
     Scratch {
-        /// The directory.
+        /// The scratch directory.
         dir: PathBuf,
         /// The cause.
         why: String,
@@ -101,7 +101,7 @@ pub(crate) fn unpack_backup<T>(
     let header = match backup.next_piece()?.map(|piece| piece.piece) {
         Some(Some(Piece::Header(header))) => header,
         Some(_) => return Err(UnpackError::damaged(&"its list of files is missing")),
-        None => return Err(UnpackError::damaged(&"it is cut short")),
+        None => return Err(UnpackError::damaged(&"it is truncated")),
     };
     let mut receiver = SnapshotReceiver::begin(scratch, header.files).map_err(of_receiver)?;
     while let Some(piece) = backup.next_piece()? {
@@ -113,7 +113,7 @@ pub(crate) fn unpack_backup<T>(
     let (snapshot, verified) = receiver.finish_verified(cancel).map_err(of_receiver)?;
     // File names have no checksum, and RocksDB opens an older state if its write-ahead log has a wrong name.
     if header.meta.as_ref() != Some(&verified.position) {
-        return Err(UnpackError::damaged(&"its header and its state name different log positions"));
+        return Err(UnpackError::damaged(&"its header and its state have different log positions"));
     }
     let inspected = open_and_inspect(snapshot.dir(), inspect).map_err(|error| match error {
         StateError::Database(error) => UnpackError::of_state(error, scratch),

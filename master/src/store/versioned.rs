@@ -2,10 +2,10 @@ use bytes::{Bytes, BytesMut};
 
 use super::ReadError;
 
-/// Bytes of the version in front of a stored value.
+/// Size of the version prefix of a stored value.
 const VERSION_BYTES: usize = size_of::<u64>();
 
-/// A value and the command that wrote it.
+/// A value and its version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Versioned {
     /// Log index of the command that last wrote the key.
@@ -15,7 +15,7 @@ pub struct Versioned {
 }
 
 impl Versioned {
-    /// As it is stored: 8 bytes of version in network order, then the value.
+    /// Encodes the value for storage: the version (8 bytes, big-endian), then the value.
     pub(crate) fn encode(&self) -> Bytes {
         let mut stored = BytesMut::with_capacity(VERSION_BYTES + self.value.len());
         stored.extend_from_slice(&self.version.to_be_bytes());
@@ -23,10 +23,10 @@ impl Versioned {
         stored.freeze()
     }
 
-    /// From its stored form.
+    /// Decodes a stored value.
     pub(crate) fn decode(mut stored: Bytes) -> Result<Self, ReadError> {
         if stored.len() < VERSION_BYTES {
-            return Err(ReadError::Damaged { what: format!("a stored value of {} bytes", stored.len()) });
+            return Err(ReadError::Damaged { what: format!("a stored value is too short (length {})", stored.len()) });
         }
         let value = stored.split_off(VERSION_BYTES);
         let mut version = [0; VERSION_BYTES];

@@ -2,40 +2,40 @@ use bytes::Bytes;
 
 use super::Versioned;
 
-/// Why the state could not be read. No kind passes by itself.
+/// Error accessing the state. Retrying immediately does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The database failed.
+    /// RocksDB reported an error.
     #[error("cannot read the store: {why}")]
     Database {
-        /// What it said.
+        /// The database's error message.
         why: String,
     },
-    /// The disk has no room for a write.
+    /// A write failed because the disk is full.
     #[error("cannot write the store: {why}")]
     NoRoom {
-        /// What the database said.
+        /// The database's error message.
         why: String,
     },
-    /// What was stored is not what any master writes.
+    /// The stored data is corrupt.
     #[error("the store is damaged: {what}")]
     Damaged {
-        /// What was found.
+        /// Description of the damage.
         what: String,
     },
-    /// The store stops, and with it whatever goes through many keys.
+    /// The scan was aborted because the store is shutting down.
     #[error("this master is stopping")]
     Stopping,
 }
 
-/// One consistent snapshot of the applied state. It keeps old data alive: hold it for one request.
+/// A consistent snapshot of the applied state. It pins old data, so hold it for only one request.
 pub trait View: Send + Sync {
-    /// Log index of the last command that the snapshot shows.
+    /// Returns the log index of the last command that the view includes.
     fn applied_index(&self) -> u64;
 
-    /// The value of a key.
+    /// Returns the value and version of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError>;
 
-    /// At most `limit` keys from `start` up to, but without, `end`, in order. They may share one buffer.
+    /// Returns up to `limit` entries with keys in `start..end`, in key order. The entries may share one buffer.
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<(Bytes, Versioned)>, ReadError>;
 }

@@ -1,5 +1,7 @@
-//! Two masters, and an adversary that holds proposals back, loses them, or loses their answers, and has each believe what
-//! it likes of who leads Raft: never two elected at a time, and never one in an epoch that was over.
+//! Model test of the lease with two masters. Proposals are delayed or lost, responses are lost, and each master's view
+//! of Raft leadership changes arbitrarily.
+//!
+//! Invariants: at most one master is elected, and an epoch that has ended is never served again.
 
 use std::collections::BTreeSet;
 
@@ -13,29 +15,29 @@ use super::{Epoch, Lease, LeaseProposal, Life, ProposalResult, Purpose, SeenLeas
 #[derive(Debug, Clone, Copy)]
 enum Event {
     Wait(u64),
-    /// A master does what is due, unless a proposal of its own is under way.
+    /// A master runs one step, unless it has a proposal in flight.
     Step {
         master: usize,
     },
-    /// A proposal comes to its place in the log, which may be long after its master gave it up.
+    /// A proposal is committed, possibly long after its proposer timed out.
     Log {
         proposal: usize,
     },
     Lose {
         proposal: usize,
     },
-    /// A master applies the log.
+    /// A master applies the committed log.
     Apply {
         master: usize,
     },
-    /// A master hears what became of its proposal, or does not wait any longer.
+    /// A master receives the outcome of its proposal, or times out.
     Answer {
         master: usize,
     },
     Restart {
         master: usize,
     },
-    /// A master gets or loses the lead of Raft, as far as it knows.
+    /// A master's view of its own Raft leadership flips.
     Lead {
         master: usize,
     },
@@ -66,7 +68,7 @@ struct Master {
 struct World {
     now: Instant,
     masters: [Master; 2],
-    /// Proposals that are neither in the log nor lost.
+    /// Proposals that are neither committed nor lost.
     on_their_way: Vec<(usize, Life, LeaseProposal)>,
     committed: Option<SeenLease>,
     index: u64,
@@ -124,8 +126,8 @@ impl World {
                 self.over.extend(master.serves.map(|epoch| epoch.0));
                 master.serves = serves;
             }
-            assert!(serves.is_none_or(|epoch| !self.over.contains(&epoch.0)), "{serves:?} was over");
-            assert!(serves.is_none() || master.leads, "elected without the lead");
+            assert!(serves.is_none_or(|epoch| !self.over.contains(&epoch.0)), "epoch {serves:?} is served after it ended");
+            assert!(serves.is_none() || master.leads, "elected without being the Raft leader");
         }
         assert!(self.masters.iter().any(|master| master.serves.is_none()), "two elected masters");
     }

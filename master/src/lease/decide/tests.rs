@@ -36,14 +36,14 @@ pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// One that leads Raft.
+/// Returns the lease state of a Raft leader.
 fn leading(me: Life, options: LeaseOptions, seen: Option<SeenLease>, now: Instant) -> Lease {
     let mut lease = Lease::new(me, options, seen, now);
     lease.lead(true, now);
     lease
 }
 
-/// One that leads Raft and has been elected at `now`, in epoch 1 by the write at index 7.
+/// Returns the lease state of a Raft leader that acquired epoch 1 at `now`, at log index 7.
 fn elected(me: Life, now: Instant) -> Lease {
     let mut lease = leading(me, OPTIONS, None, now);
     let proposal = acquire(&mut lease, now);
@@ -127,7 +127,7 @@ fn a_contender_waits_as_long_as_the_holder_serves_whatever_its_own_period_is() {
     assert_eq!(acquire(&mut lease, start + ms(9300)).epoch, Epoch(5));
     found.record.period = Duration::ZERO;
     lease.saw(Some(found));
-    assert_eq!(lease.step(start + ms(2299)).proposal, None, "an older program does not say its period");
+    assert_eq!(lease.step(start + ms(2299)).proposal, None, "a record without a period uses the local one");
     assert_eq!(acquire(&mut lease, start + ms(2300)).epoch, Epoch(5));
 }
 

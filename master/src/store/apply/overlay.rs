@@ -6,36 +6,36 @@ use bytes::Bytes;
 use super::super::{Epoch, LEASE_KEY, ReadError, Versioned};
 use super::{AppliedState, Write, decode_lease};
 
-/// Writes not yet made, over the state they will be made to.
+/// Pending writes layered over a base state.
 pub struct Overlay<'a> {
     below: &'a dyn AppliedState,
     writes: BTreeMap<Bytes, Option<Versioned>>,
-    /// The epoch in the state below, once it was asked for.
+    /// Cached lease epoch of the base state.
     epoch_below: OnceCell<Option<Epoch>>,
 }
 
 impl<'a> Overlay<'a> {
-    /// No writes over `below`.
+    /// Creates an empty overlay over `base`.
     pub fn new(below: &'a dyn AppliedState) -> Self {
         Self { below, writes: BTreeMap::new(), epoch_below: OnceCell::new() }
     }
 
-    /// Writes a key at a log index.
+    /// Writes a key, with the log index as its version.
     pub fn put(&mut self, key: Bytes, value: Bytes, index: u64) {
         self.writes.insert(key, Some(Versioned { version: index, value }));
     }
 
-    /// Removes a key.
+    /// Deletes a key.
     pub fn delete(&mut self, key: Bytes) {
         self.writes.insert(key, None);
     }
 
-    /// Takes over writes that were made on top of this.
+    /// Merges the writes of a nested overlay into this one.
     pub fn absorb(&mut self, writes: Vec<Write>) {
         self.writes.extend(writes);
     }
 
-    /// The writes, each key once, in key order.
+    /// Returns the writes in key order, one per key.
     pub fn into_writes(self) -> Vec<Write> {
         self.writes.into_iter().collect()
     }
@@ -49,7 +49,7 @@ impl AppliedState for Overlay<'_> {
         }
     }
 
-    /// The lease is seldom written, and looked at by each command.
+    /// Caches the base epoch, because every command reads it and it rarely changes.
     fn epoch(&self) -> Result<Option<Epoch>, ReadError> {
         if let Some(written) = self.writes.get(LEASE_KEY) {
             let Some(stored) = written else { return Ok(None) };

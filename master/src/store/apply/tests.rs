@@ -33,7 +33,7 @@ impl Model {
         }
     }
 
-    /// Naive: run the steps one by one on a copy, and keep the copy if all went well.
+    /// Runs the operations on a copy, and keeps the copy if all succeed. Returns the position of a failed operation.
     fn run(&mut self, operations: &[Operation], index: u64) -> Option<usize> {
         let mut copy = self.clone();
         for (position, operation) in operations.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Streams of appends from one master to another.
+//! Tests of the `AppendEntries` stream between masters.
 
 use cairn_proto::ids::MasterId;
 use cairn_proto::wire::append_entries_response::Outcome;
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::super::LogOptions;
 use super::harness::{Cluster, LONG_LEASE, PATIENCE};
 
-/// Of a leader whose term is over, so that nothing comes of it.
+/// Builds a request from a stale term, which has no effect on the receiver.
 fn outdated(header: wire::RaftHeader) -> wire::AppendEntriesRequest {
     let vote = wire::RaftVote { term: 0, master: header.sender, committed: true };
     wire::AppendEntriesRequest { header: Some(header), vote: Some(vote), ..wire::AppendEntriesRequest::default() }
@@ -26,7 +26,7 @@ async fn each_request_of_a_stream_has_its_answer_until_one_is_refused() {
     }
     let other = wire::RaftHeader { target_disk: MasterId::generate().to_wire(), ..cluster.header(1, 0) };
     requests.send(outdated(other)).await.unwrap();
-    // The refusal may have ended the stream by then: either way it has no answer.
+    // The send may fail if the refusal has already closed the stream. Either way there is no response.
     requests.send(outdated(cluster.header(1, 0))).await.ok();
     let refused = timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err();
     assert!(matches!(Refusal::from_status(&refused), Some(Refusal::WrongDisk { .. })), "{refused}");
@@ -40,7 +40,7 @@ async fn an_open_stream_ends_when_its_master_stops() {
     cluster.steady().await;
     let (requests, mut answers) = cluster.stream_appends(0).await;
     cluster.store(0).shutdown().await;
-    let end = timeout(PATIENCE, answers.message()).await.expect("it ends although the sender keeps it open");
+    let end = timeout(PATIENCE, answers.message()).await.expect("the stream must end even though the sender keeps it open");
     assert!(matches!(end, Ok(None)), "{end:?}");
     drop(requests);
 }

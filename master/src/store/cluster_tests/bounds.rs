@@ -1,4 +1,4 @@
-//! The log and its snapshots follow the live state, and whoever was away catches up by them.
+//! Tests that log compaction bounds the log and snapshot sizes, and that lagging masters catch up by snapshot.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,11 +19,10 @@ const LOG_LIMIT_ENTRIES: u64 = 2000;
 const SNAPSHOT_LIMIT_BYTES: u64 = 256 << 10;
 const KEYS: u32 = 10;
 const WRITERS: u32 = 32;
-/// Commands after which log and snapshot must still be small, and that a master misses while it is away: many times what a
-/// log keeps.
+/// Number of commands to write, many times the log retention.
 const COMMANDS: u32 = 10_000;
 const COMMANDS_AT_FULL_SIZE: u32 = 100_000;
-/// Commands written at a time while others catch up.
+/// Commands per batch while other masters catch up.
 const BATCH: u32 = 500;
 const PATIENCE: Duration = Duration::from_mins(2);
 
@@ -32,7 +31,7 @@ fn commands() -> u32 {
     if is_full { COMMANDS_AT_FULL_SIZE } else { COMMANDS }
 }
 
-/// Puts on ten keys by many writers; returns the highest index.
+/// Writes to ten keys from concurrent writers. Returns the highest log index.
 async fn write(store: &Arc<ReplicatedStore>, epoch: Epoch, commands: u32) -> u64 {
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -53,13 +52,13 @@ fn size_bytes(dir: &Path) -> u64 {
     std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
-/// The largest snapshot in a folder, and how many there are. One may be removed meanwhile.
+/// Returns the size of the largest snapshot and the number of snapshots. A snapshot may be deleted concurrently.
 fn snapshots(dir: &Path) -> (u64, usize) {
     let all: Vec<_> = std::fs::read_dir(dir.join("snapshots")).unwrap().map(|entry| entry.unwrap().path()).collect();
     (all.iter().filter(|path| path.exists()).map(|path| size_bytes(path)).max().unwrap_or(0), all.len())
 }
 
-/// Waits until the log is within its limit: the last snapshot may still be on its way.
+/// Waits until the log is within its limit, since the last snapshot may still be in progress.
 async fn log_is_short(store: &ReplicatedStore) {
     let short = tokio::time::timeout(PATIENCE, async {
         while store.group().log_entries() > LOG_LIMIT_ENTRIES {
@@ -109,13 +108,13 @@ async fn a_master_that_was_away_and_one_with_an_empty_disk_catch_up_by_snapshot_
     let new = cluster.add().await;
     cluster.without_elections();
     for number in [absent, new] {
-        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(index)).await.expect("catches up");
+        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(index)).await.expect("the master must catch up");
         assert!(cluster.states(number) > 1, "{number} caught up without a snapshot");
     }
     caught_up.send_replace(true);
     let last = going_on.await.unwrap();
     for number in [absent, new] {
-        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(last)).await.expect("keeps up");
+        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(last)).await.expect("the master must keep up");
     }
     let value = |store: &ReplicatedStore| store.view().unwrap().get(b"key/3").unwrap();
     assert_eq!(value(&cluster.store(absent)), value(&elected));
@@ -144,7 +143,7 @@ async fn a_transfer_that_breaks_off_leaves_nothing_and_the_next_one_succeeds() {
     drop(pieces);
     let broken = broken.await.unwrap().unwrap_err();
     assert!(matches!(broken.code(), tonic::Code::InvalidArgument | tonic::Code::Unavailable), "{broken}");
-    tokio::time::timeout(PATIENCE, cluster.store(absent).wait_applied(index)).await.expect("catches up");
+    tokio::time::timeout(PATIENCE, cluster.store(absent).wait_applied(index)).await.expect("the master must catch up");
     let left = || std::fs::read_dir(cluster.dir(absent).join("incoming")).unwrap().map(|entry| entry.unwrap().path());
-    assert!(left().all(|path| !path.join("half").exists()), "the broken transfer left its files");
+    assert!(left().all(|path| !path.join("the interrupted transfer left files behind").exists()), "the broken transfer left its files");
 }

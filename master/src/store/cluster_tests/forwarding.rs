@@ -1,4 +1,4 @@
-//! Commands that a master of an earlier version forwards to the one that leads Raft.
+//! Tests of numbered commands that a master of release b327958 forwards to the Raft leader.
 
 use cairn_proto::ids::CommandId;
 use cairn_proto::wire;
@@ -9,7 +9,7 @@ use super::super::{Epoch, LogOptions, ReplicatedStore, Store};
 use super::harness::{Cluster, LONG_LEASE};
 use super::{FEW_ENTRIES, put};
 
-/// A numbered command that adds to a key, as an elected master of an earlier version forwards it.
+/// Builds a numbered append command, as a master of release b327958 forwards it.
 fn append(elected: &ReplicatedStore, epoch: Epoch, sequence: u64) -> wire::Command {
     let append = wire::Append { key: "key/a".into(), suffix: "x".into() };
     wire::Command {
@@ -22,7 +22,7 @@ fn append(elected: &ReplicatedStore, epoch: Epoch, sequence: u64) -> wire::Comma
     }
 }
 
-/// What becomes of a command at a master that leads, as soon as it takes one.
+/// Proposes a command, retrying until the target accepts it, and returns the outcome.
 async fn taken(cluster: &Cluster, from: usize, to: usize, command: &wire::Command) -> Option<Outcome> {
     loop {
         match cluster.propose(to, cluster.header(from, to), command.clone()).await.unwrap().outcome {

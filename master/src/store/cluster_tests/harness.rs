@@ -22,10 +22,10 @@ use super::super::{
 use crate::clock::SystemClock;
 use crate::store::lifecycle::open::open_with;
 
-/// How long a test waits for what must happen.
+/// Maximum wait for an expected event.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A lease that does not run out while a test waits: what happens then does not happen because it ran out.
+/// A lease too long to expire during a test, which rules out expiry as the cause of a failover.
 pub(super) const LONG_LEASE: LeaseOptions = LeaseOptions {
     period: Duration::from_mins(2),
     extension: Duration::from_millis(500),
@@ -35,14 +35,14 @@ pub(super) const LONG_LEASE: LeaseOptions = LeaseOptions {
 pub(super) struct Cluster {
     root: TempDir,
     members: Vec<Member>,
-    /// The addresses of the members, which nobody else gets while one of them does not run.
+    /// Reservations that keep a stopped member's port from being reused.
     held: Vec<HeldAddress>,
-    /// How many of them have founded the group; the others join it.
+    /// Number of initial members. The other members join later.
     founders: usize,
     limits: LogLimits,
     lease: LeaseOptions,
     masters: Vec<Option<Master>>,
-    /// Whether masters stand for election that hear nothing.
+    /// Whether election timeouts are enabled.
     elections: Cell<bool>,
 }
 
@@ -84,7 +84,7 @@ impl Cluster {
         cluster
     }
 
-    /// Names one more master, with the next id, that does not run yet. Returns its number.
+    /// Defines a member with the next id, without starting it. Returns its index.
     fn enrol(&mut self) -> usize {
         let (id, held) = (self.members.len() as u64 + 1, HeldAddress::on_loopback().unwrap());
         self.members.push(Member { id, name: format!("master-{id}"), address: held.address().to_string() });
@@ -125,7 +125,7 @@ impl Cluster {
         Master { runtime, store }
     }
 
-    /// Ends all tasks and connections of a master without any farewell, and waits until its files are closed.
+    /// Simulates a crash: drops a master's tasks and connections, and waits until its files are closed.
     pub(super) async fn kill(&mut self, number: usize) {
         let master = self.masters[number].take().unwrap();
         tokio::task::spawn_blocking(|| master.end()).await.unwrap();
@@ -143,7 +143,7 @@ impl Cluster {
         self.members[number].address.clone()
     }
 
-    /// Asks a master as another one does.
+    /// Returns a Raft client connected to a master.
     pub(super) fn client(&self, number: usize) -> RaftClient {
         RaftClient::new(channel(&TcpConnector, &self.members[number].address, Liveness::MASTERS).unwrap())
     }
@@ -161,13 +161,13 @@ impl Cluster {
         self.masters.iter().position(is_it).unwrap()
     }
 
-    /// The elected master and its epoch, as soon as there is one.
+    /// Waits for an elected master, and returns it with its epoch.
     pub(super) async fn elected(&self) -> (Arc<ReplicatedStore>, Epoch) {
         self.elected_after(Epoch(0)).await
     }
 
-    /// The elected master, which goes on leading, and its epoch: no master that runs now stands for election any more for
-    /// having heard nothing, however long the machine makes it wait. One that is restarted does.
+    /// Waits for an elected master, then disables election timeouts on all running masters so that it stays elected on
+    /// a slow machine. A restart re-enables the timeout of that master.
     pub(super) async fn steady(&self) -> (Arc<ReplicatedStore>, Epoch) {
         loop {
             let (elected, epoch) = self.elected().await;
@@ -179,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps all masters that run now from standing for election for having heard nothing.
+    /// Disables election timeouts on all running masters.
     pub(super) fn without_elections(&self) {
         self.elections(false);
     }
@@ -191,22 +191,22 @@ impl Cluster {
         }
     }
 
-    /// Commits a command by whichever master is elected, as often as it takes. Returns its index.
+    /// Commits a command on the elected master, retrying until it succeeds. Returns its log index.
     pub(super) async fn commit(&self, command: Command) -> u64 {
         let committing = async {
             loop {
                 let (elected, epoch) = self.elected().await;
                 match elected.commit(epoch, command.clone()).await {
                     Ok(committed) => return committed.index,
-                    Err(CommitError::ConditionFailed { operation }) => panic!("the condition {operation} failed"),
-                    Err(error) => println!("again: {error}"),
+                    Err(CommitError::ConditionFailed { operation }) => panic!("the condition of operation {operation} failed"),
+                    Err(error) => println!("retrying: {error}"),
                 }
             }
         };
-        timeout(PATIENCE, committing).await.expect("not committed")
+        timeout(PATIENCE, committing).await.expect("the command was not committed")
     }
 
-    /// The master elected in an epoch after `before`, as soon as there is one.
+    /// Waits for a master that is elected in an epoch after `before`.
     pub(super) async fn elected_after(&self, before: Epoch) -> (Arc<ReplicatedStore>, Epoch) {
         let waits = self.stores().into_iter().map(|store| {
             Box::pin(async move {
@@ -220,51 +220,51 @@ impl Cluster {
                 (store, epoch)
             })
         });
-        let (first, _, _) = timeout(PATIENCE, futures_util::future::select_all(waits)).await.expect("nobody elected");
+        let (first, _, _) = timeout(PATIENCE, futures_util::future::select_all(waits)).await.expect("no master was elected");
         first
     }
-    /// How many states a master has had: each snapshot that it installs begins one.
+    /// Returns the number of a master's current state directory, which increases with each installed snapshot.
     pub(super) fn states(&self, number: usize) -> u64 {
         let states = std::fs::read_dir(self.dir(number).join("state")).unwrap();
         let names = states.map(|entry| entry.unwrap().file_name());
         names.filter_map(|name| name.to_str()?.parse().ok()).max().unwrap_or(0)
     }
 
-    /// Has a master lead Raft, as seen by itself.
+    /// Transfers Raft leadership to a master, and waits until that master sees itself as leader.
     pub(super) async fn lead_raft(&self, number: usize) {
         let (successor, held) = (self.members[number].id, self.elections.get());
-        // A successor that is asked in vain leaves the group without a leader, until somebody stands for election.
+        // A failed transfer leaves the group without a leader until the next election.
         self.elections(true);
         let leading = async {
             while !*self.store(number).group().leads().borrow() {
-                // The one leader: to hand over to itself would keep the successor from leading.
+                // A leader that transfers to itself would disrupt its own leadership.
                 let leader = self.stores().into_iter().find(|store| *store.group().leads().borrow());
                 let other = leader.filter(|store| store.group().me() != successor);
                 if let Some(leader) = other
                     && !leader.group().pass_on(successor).await
                 {
-                    println!("master {} could not hand over yet", leader.group().me());
+                    println!("master {} could not transfer leadership yet", leader.group().me());
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, leading).await.expect("does not lead");
+        timeout(PATIENCE, leading).await.expect("the leadership transfer timed out");
         self.elections(held);
     }
 }
 
 impl Drop for Cluster {
-    /// Ends the masters: `RocksDB` must be at rest when the process exits.
+    /// Stops all masters, because `RocksDB` must be idle when the process exits.
     fn drop(&mut self) {
         let masters: Vec<_> = self.masters.drain(..).flatten().collect();
-        // A runtime is not ended on a thread of another one, as the test's is.
+        // A runtime cannot be shut down from a thread of another runtime, such as the test's.
         let ended = thread::scope(|scope| scope.spawn(|| masters.into_iter().for_each(Master::end)).join());
-        assert!(ended.is_ok() || thread::panicking(), "a master did not end well");
+        assert!(ended.is_ok() || thread::panicking(), "a master panicked during shutdown");
     }
 }
 
 impl Master {
-    /// Ends all tasks, then waits until the databases are closed.
+    /// Cancels all tasks, then waits until the databases are closed.
     fn end(self) {
         let Self { runtime, store } = self;
         let closed = store.closed();
@@ -273,7 +273,7 @@ impl Master {
         let waiting = Builder::new_current_thread().enable_time().build().unwrap();
         waiting.block_on(async {
             for mut closed in closed {
-                timeout(PATIENCE, async { while closed.changed().await.is_ok() {} }).await.expect("still open");
+                timeout(PATIENCE, async { while closed.changed().await.is_ok() {} }).await.expect("a database is still open");
             }
         });
     }

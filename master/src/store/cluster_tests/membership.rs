@@ -1,4 +1,4 @@
-//! The group changes while commands go on.
+//! Tests of membership changes under write load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +16,10 @@ use super::harness::{Cluster, LONG_LEASE, elected_of};
 use super::put;
 
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Before that, nobody stands for election for having heard nothing.
+/// No follower starts an election before this timeout.
 const SHORTEST_ELECTION_TIMEOUT: Duration = Duration::from_millis(ELECTION_TIMEOUT_MIN_MS);
 
-/// Commits one command after the other by whichever master is elected, until it is told to stop.
+/// A background task that commits commands on the elected master until it is stopped.
 struct Writer {
     stop: Arc<AtomicBool>,
     written: watch::Receiver<u64>,
@@ -46,17 +46,17 @@ impl Writer {
         Self { stop, written, task }
     }
 
-    /// Returns once commands that are proposed from now on are acknowledged.
+    /// Waits until a command proposed after this call is acknowledged.
     async fn goes_on(&mut self) {
         let now = *self.written.borrow_and_update();
-        // The first of them may have been under way.
+        // The first command may already have been in flight.
         let further = self.written.wait_for(|written| *written >= now + 2);
-        timeout(PATIENCE, further).await.expect("writes go on").unwrap();
+        timeout(PATIENCE, further).await.expect("writes must continue").unwrap();
     }
 
     async fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
-        timeout(PATIENCE, self.task).await.expect("the writer stops").unwrap();
+        timeout(PATIENCE, self.task).await.expect("the writer must stop").unwrap();
     }
 }
 
@@ -67,8 +67,8 @@ fn refusal<T: std::fmt::Debug>(answer: Result<T, AdministrationError>) -> String
     }
 }
 
-/// Grows a group from one master to five while writes go on; returns how many elections that took. Then the two that
-/// came last make a majority with one other.
+/// Grows a group from one master to five under write load, and returns the number of elections. Also checks that the
+/// two newest masters count toward the quorum.
 async fn grow() -> u64 {
     let mut cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
     let (elected, _) = cluster.elected().await;
@@ -79,7 +79,7 @@ async fn grow() -> u64 {
         cluster.voters(0, size).await;
         writer.goes_on().await;
         let applied = elected.view().unwrap().applied_index();
-        timeout(PATIENCE, cluster.store(number).wait_applied(applied)).await.expect("the new master follows");
+        timeout(PATIENCE, cluster.store(number).wait_applied(applied)).await.expect("the new master must catch up");
     }
     let elections = elected.group().term() - term;
     writer.stop().await;
@@ -91,12 +91,12 @@ async fn grow() -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_grows_from_one_to_three_to_five_while_writes_go_on() {
-    // The machine may stand still for an election timeout; growth that disturbs a group does so every time.
+    // Retry in case the test machine stalls for an election timeout. Disruptive growth would fail every attempt.
     let mut all = Vec::new();
     while all.len() < 3 && all.iter().all(|elections| *elections > 0) {
         all.push(grow().await);
     }
-    assert!(all.contains(&0), "growing cost {all:?} elections");
+    assert!(all.contains(&0), "elections per attempt: {all:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,15 +115,15 @@ async fn a_dead_master_is_replaced_and_comes_back_refused_and_harmless() {
     let id = dead as u64 + 1;
     cluster.change(|store| async move { store.remove_master(id).await }).await.unwrap();
     cluster.voters(leader, 3).await;
-    cluster.change(|store| async move { store.remove_master(id).await }).await.expect("removed is removed");
+    cluster.change(|store| async move { store.remove_master(id).await }).await.expect("removal must be idempotent");
 
     cluster.restart(dead).await;
     let back = cluster.store(dead);
-    let fatal = timeout(PATIENCE, back.fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, back.fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
     writer.goes_on().await;
     writer.stop().await;
-    assert_eq!(back.group().term(), left_in_term, "the removed master stood for election");
+    assert_eq!(back.group().term(), left_in_term, "the removed master started an election");
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     assert!(matches!(*back.leader_status().borrow(), LeaderStatus::Following { .. }));
     assert!(back.members_status().len() == 3 && cluster.store(other).members_status().len() == 3);
@@ -138,22 +138,22 @@ async fn a_wiped_master_under_its_old_id_is_refused_and_harmless() {
     cluster.kill(wiped).await;
     cluster.wipe(wiped);
     cluster.restart(wiped).await;
-    let fatal = timeout(PATIENCE, cluster.store(wiped).fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, cluster.store(wiped).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("another disk"), "{fatal}");
     let refused = cluster.ask_for_vote(wiped, {
         let header = cluster.header(cluster.number_of(&elected), wiped);
         let known = elected.members_status().into_iter().find(|status| status.member.id == wiped as u64 + 1).unwrap();
         cairn_proto::wire::RaftHeader { target_disk: known.disk.to_wire(), ..header }
     });
-    assert_eq!(refused.await.unwrap_err().code(), tonic::Code::FailedPrecondition, "it votes for a disk that is gone");
+    assert_eq!(refused.await.unwrap_err().code(), tonic::Code::FailedPrecondition, "the wiped master voted on behalf of its old disk");
     elected.commit(epoch, put("key/a", "2")).await.unwrap();
-    assert_eq!(cluster.store(wiped).group().term(), 0, "it stood for election");
-    assert_eq!(cluster.store(wiped).view().unwrap().applied_index(), 0, "it took part");
+    assert_eq!(cluster.store(wiped).group().term(), 0, "the wiped master started an election");
+    assert_eq!(cluster.store(wiped).view().unwrap().applied_index(), 0, "the wiped master applied log entries");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_with_the_folder_of_another_cluster_is_refused_and_harmless() {
-    // The one of a lone master elects itself: it would serve what nobody here has stored.
+    // The directory of a single-master cluster would elect itself and serve another cluster's data.
     for size in [1, 3] {
         let mut cluster = Cluster::start(3, LogOptions::default()).await;
         let before = cluster.commit(put("key/a", "1")).await;
@@ -165,12 +165,12 @@ async fn a_master_with_the_folder_of_another_cluster_is_refused_and_harmless() {
         std::fs::rename(other.dir(0), cluster.dir(0)).unwrap();
         cluster.restart(0).await;
 
-        let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("it is not told").why;
+        let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
         let theirs = cluster.store(1).cluster().unwrap().to_string();
-        assert!(fatal.contains("the folder of master 1") && fatal.contains(&theirs), "{fatal}");
+        assert!(fatal.contains("the directory of master 1") && fatal.contains(&theirs), "{fatal}");
         cluster.kill(0).await;
         assert!(cluster.commit(put("key/a", "2")).await > before);
-        assert!(cluster.store(1).view().unwrap().get(b"key/b").unwrap().is_none(), "the clusters mix");
+        assert!(cluster.store(1).view().unwrap().get(b"data of the other cluster was replicated").unwrap().is_none(), "the clusters mix");
     }
 }
 
@@ -179,24 +179,24 @@ async fn a_new_group_begins_only_when_all_its_masters_answer() {
     let mut cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.steady().await;
     let committed = elected.commit(epoch, put("key/a", "1")).await.unwrap();
-    // One that has not applied so far knows neither its group nor its cluster after a restart.
+    // A master that has not applied this far knows neither its membership nor its cluster after a restart.
     for store in cluster.stores() {
-        timeout(PATIENCE, store.wait_applied(committed.index)).await.expect("a master does not follow");
+        timeout(PATIENCE, store.wait_applied(committed.index)).await.expect("a master did not catch up");
     }
     let id = elected.cluster();
     drop(elected);
     for number in 0..3 {
         cluster.kill(number).await;
     }
-    // Two blank disks are a majority of a new group, but the third knows of the old one.
+    // Two empty disks form a quorum of a new group, but the third master knows the existing group.
     cluster.wipe(0);
     cluster.wipe(1);
     cluster.restart(0).await;
     cluster.restart(1).await;
     let nobody = timeout(Duration::from_secs(2), cluster.elected());
-    assert!(nobody.await.is_err(), "a second group was founded");
+    assert!(nobody.await.is_err(), "a second group was bootstrapped");
     cluster.restart(2).await;
-    let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("another disk"), "{fatal}");
     assert_eq!(cluster.store(2).cluster(), id);
 }
@@ -215,17 +215,17 @@ async fn ids_are_never_used_again_and_unfit_masters_are_not_added() {
     let address = cluster.address(number);
     let refused = refusal(elected.add_master(&address).await);
     assert!(refused.contains("id 3"), "{refused}");
-    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("used before"), "{fatal}");
-    assert_eq!(elected.add_master(&cluster.address(0)).await.unwrap(), 1, "a member is a member");
+    assert_eq!(elected.add_master(&cluster.address(0)).await.unwrap(), 1, "adding an existing member must be idempotent");
     let nobody = elected.add_master("127.0.0.1:1").await;
     assert!(matches!(nobody, Err(AdministrationError::NoMaster { .. })), "{nobody:?}");
-    assert!(refusal(elected.remove_master(1).await).contains("only one"));
+    assert!(refusal(elected.remove_master(1).await).contains("only voter"));
     assert!(refusal(elected.remove_master(9).await).contains("no master 9"));
 }
 
-/// Has a master elected by request, after an epoch. Only a machine that stands still on
-/// the way, for so long that the others stand for election, may have them elect somebody else first.
+/// Transfers leadership to `successor` and waits until it is elected after `epoch`. Another master may win only if the
+/// machine stalled for an election timeout; the transfer is then retried.
 async fn chosen(cluster: &Cluster, successor: u64, mut epoch: Epoch) -> (Arc<ReplicatedStore>, Epoch) {
     for _ in 0..5 {
         let asked = Instant::now();
@@ -235,10 +235,10 @@ async fn chosen(cluster: &Cluster, successor: u64, mut epoch: Epoch) -> (Arc<Rep
             return (elected, later);
         }
         let took = asked.elapsed();
-        assert!(took >= SHORTEST_ELECTION_TIMEOUT, "another than master {successor} after {took:?}");
+        assert!(took >= SHORTEST_ELECTION_TIMEOUT, "a master other than {successor} was elected after {took:?}");
         epoch = later;
     }
-    panic!("master {successor} is never elected");
+    panic!("master {successor} was never elected");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -254,7 +254,7 @@ async fn the_elected_master_can_be_chosen_and_be_removed() {
     assert_ne!(cluster.number_of(&next) as u64 + 1, successor);
     cluster.commit(put("key/a", "2")).await;
     assert_eq!(next.members_status().len(), 2);
-    let fatal = timeout(PATIENCE, chosen.fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, chosen.fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
     assert!(last > Epoch(2));
 }

@@ -1,4 +1,4 @@
-//! Linearizable reads of a real group.
+//! Tests of linearizable reads.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ async fn a_confirmed_read_covers_every_command_answered_before_it() {
         let (elected, epoch) = cluster.steady().await;
         for written in 0..50 {
             let committed = elected.commit(epoch, put("key/a", &written.to_string())).await.unwrap();
-            let index = timeout(PATIENCE, elected.read_index()).await.unwrap().expect("it leads a whole group");
-            assert!(index >= committed.index, "{index} misses what was answered at {}", committed.index);
+            let index = timeout(PATIENCE, elected.read_index()).await.unwrap().expect("the leader has a quorum");
+            assert!(index >= committed.index, "read index {index} is before acknowledged index {}", committed.index);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The group is changed while one of its masters does not answer.
+//! Tests of membership changes while a master is unreachable.
 
 use tokio::time::timeout;
 
@@ -20,17 +20,17 @@ async fn the_lead_is_not_handed_to_a_master_that_does_not_answer() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, unreachable).await.expect("a dead master answers");
+    timeout(PATIENCE, unreachable).await.expect("the killed master is still reported as active");
 
     let refused = cluster.change(|store| async move { store.transfer_to(id).await }).await;
     let Err(AdministrationError::Change(ChangeError::Refused { why })) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("does not answer"), "{why}");
+    assert!(why.contains("does not respond"), "{why}");
     cluster.commit(put("key/a", "1")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_that_dies_as_it_is_added_and_is_removed_is_told_when_it_comes_back() {
-    // With three others there is a majority even if it votes before it dies.
+    // Three other masters keep a quorum even if the new one becomes a voter before it is killed.
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
     cluster.steady().await;
     let number = cluster.add().await;
@@ -40,11 +40,11 @@ async fn a_master_that_dies_as_it_is_added_and_is_removed_is_told_when_it_comes_
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, named).await.expect("it does not hear that it was added");
-    // Mostly before it votes: then its own log says for ever that it belongs to the group.
+    timeout(PATIENCE, named).await.expect("the new master did not receive the membership");
+    // Usually killed as a learner, so its own log never records the removal.
     cluster.kill(number).await;
     cluster.change(|store| async move { store.remove_master(id).await }).await.unwrap();
     cluster.restart(number).await;
-    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("it is not told").why;
+    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
 }

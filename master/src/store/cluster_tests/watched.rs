@@ -1,4 +1,4 @@
-//! Every master keeps the changes of watched records, however they reach it.
+//! Tests of the change history on leaders and followers.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ async fn watch_history_of_a_follower_starts_after_its_installed_snapshot() {
     let follower = cluster.store(absent);
     follower.wait_applied(last).await;
     let HistoryLost { lost } = follower.changes().after(first - 1, ALL).unwrap_err();
-    assert!(lost >= first, "the snapshot holds the first change, and its history ends at {lost}");
+    assert!(lost >= first, "the snapshot includes the first change, but history was lost only up to {lost}");
     let next = elected.commit(epoch, put("key/next", "1")).await.unwrap().index;
     let kept = changes(&follower, lost.max(last), next).await;
     assert_eq!(kept.iter().map(|change| change.index).collect::<Vec<_>>(), [next]);

@@ -2,14 +2,14 @@ use bytes::Bytes;
 
 use crate::store::{Expected, Operation};
 
-/// Operations that apply together or not at all.
+/// A list of operations that apply atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Command {
     operations: Vec<Operation>,
 }
 
 impl Command {
-    /// A command that does nothing yet.
+    /// Creates an empty command.
     pub fn new() -> Self {
         Self::default()
     }
@@ -19,42 +19,42 @@ impl Command {
         self.push(Operation::Put { key: key.into(), value: value.into() })
     }
 
-    /// Writes a key if it is as expected; otherwise nothing of the command applies.
+    /// Writes a key if `expected` holds; otherwise the whole command fails.
     pub fn put_if(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>, expected: Expected) -> &mut Self {
         self.push(Operation::PutIf { key: key.into(), value: value.into(), expected })
     }
 
-    /// Nothing of the command applies unless the key is as expected.
+    /// Fails the whole command unless `expected` holds for the key.
     pub fn require(&mut self, key: impl Into<Bytes>, expected: Expected) -> &mut Self {
         self.push(Operation::If { key: key.into(), expected })
     }
 
-    /// Removes a key.
+    /// Deletes a key.
     pub fn delete(&mut self, key: impl Into<Bytes>) -> &mut Self {
         self.push(Operation::Delete { key: key.into() })
     }
 
-    /// Adds to the end of a value.
+    /// Appends to a key's value.
     pub fn append(&mut self, key: impl Into<Bytes>, suffix: impl Into<Bytes>) -> &mut Self {
         self.push(Operation::Append { key: key.into(), suffix: suffix.into() })
     }
 
-    /// Writes under `prefix` followed by the log index of this command in network order.
+    /// Writes the key made of `prefix` and this command's big-endian log index.
     pub fn put_at_index(&mut self, prefix: impl Into<Bytes>, value: impl Into<Bytes>) -> &mut Self {
         self.push(Operation::PutAtIndex { prefix: prefix.into(), value: value.into() })
     }
 
-    /// The operations in order; [`CommitError::ConditionFailed`](crate::store::CommitError) counts them from 0.
+    /// Returns the operations in order. [`CommitError::ConditionFailed`](crate::store::CommitError) indexes this slice.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// True while there is nothing to do.
+    /// Returns true if the command has no operations.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// Adds the operations of another command behind these.
+    /// Appends the operations of `other`.
     pub(crate) fn extend(&mut self, other: Self) {
         self.operations.extend(other.operations);
     }

@@ -1,24 +1,24 @@
-/// Commands that a master of an earlier version has under way at a time at most. It bounds the record of recent commands.
+/// Maximum number of numbered commands in flight. Bounds the size of `RecentCommands`.
 pub(crate) const COMMANDS_UNDER_WAY_LIMIT: u64 = 1024;
 
-/// What makes a command that comes again the same command. Masters of earlier versions number theirs and send them until
-/// they have an answer; their entries are in logs.
+/// Sequence number used to deduplicate a retried command. Masters of release b327958 numbered and retried their
+/// commands, and those entries may still be in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CommandNumber {
     sequence: u64,
     lowest_unanswered: u64,
 }
 
-/// Two numbers that no proposer gives to a command.
+/// Error for a sequence number outside the in-flight window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("command {sequence} with {lowest_unanswered} as the lowest unanswered one")]
+#[error("invalid command sequence number {sequence}: the lowest unanswered number is {lowest_unanswered}")]
 pub(crate) struct InvalidNumber {
     sequence: u64,
     lowest_unanswered: u64,
 }
 
 impl CommandNumber {
-    /// A number within the limit of commands under way.
+    /// Validates that `sequence` is within the in-flight window that starts at `lowest_unanswered`.
     pub(crate) fn new(sequence: u64, lowest_unanswered: u64) -> Result<Self, InvalidNumber> {
         let within = 0 < lowest_unanswered
             && lowest_unanswered <= sequence
@@ -30,12 +30,12 @@ impl CommandNumber {
         }
     }
 
-    /// Counted up by one life of a master, from 1.
+    /// Returns the sequence number, which starts at 1 in each master process.
     pub(crate) fn sequence(self) -> u64 {
         self.sequence
     }
 
-    /// The lowest sequence that may still come again.
+    /// Returns the lowest sequence number that the proposer may still retry.
     pub(crate) fn lowest_unanswered(self) -> u64 {
         self.lowest_unanswered
     }

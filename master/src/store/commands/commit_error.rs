@@ -1,32 +1,32 @@
-/// Where a command stands in the log.
+/// The log position of a committed command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Committed {
-    /// Its log index; the version of every key that it wrote.
+    /// Log index of the command, which is also the version of every key that it wrote.
     pub index: u64,
 }
 
-/// Why a command did not, or may not, apply.
+/// Error for a command that did not apply, or whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
-    /// A condition did not hold. Nothing applied; read again and decide again.
-    #[error("condition of operation {operation} does not hold")]
+    /// A condition failed and nothing was applied. The caller should re-read the state and retry.
+    #[error("the condition of operation {operation} failed")]
     ConditionFailed {
-        /// Position of the operation in the command, from 0.
+        /// Zero-based position of the failed operation in the command.
         operation: usize,
     },
-    /// The epoch is not that of the current lease. Nothing applied, and nothing under that epoch will.
-    #[error("another master has been elected since")]
+    /// The command's lease epoch has ended. Nothing was applied, and no later command of that epoch will be.
+    #[error("another master has been elected")]
     Deposed,
-    /// The command was never put into the log, so it will not apply. Worth trying again, elsewhere or later.
-    #[error("the store takes no commands: {why}")]
+    /// The command never entered the log and will not apply. It is safe to retry, later or on another master.
+    #[error("the store is not accepting commands: {why}")]
     Unavailable {
-        /// The cause, for people.
+        /// Human-readable cause.
         why: String,
     },
-    /// The command may or may not apply, now or later.
+    /// The command may have applied, or may apply later.
     #[error("outcome unknown: {why}")]
     OutcomeUnknown {
-        /// The cause, for people.
+        /// Human-readable cause.
         why: String,
     },
 }

@@ -1,6 +1,6 @@
 use bytes::Bytes;
 
-/// What a key must be like for a command to apply.
+/// A precondition on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expected {
     /// The key does not exist.
@@ -11,51 +11,51 @@ pub enum Expected {
     Version(u64),
     /// The key exists and has this value.
     Value(Bytes),
-    /// The key does not exist, or its value has at most so many bytes.
+    /// The key does not exist, or its value is at most this many bytes long.
     AtMostBytes(u64),
 }
 
-/// One step of a command. It sees what the steps before it wrote.
+/// One operation of a command. It sees the writes of the preceding operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Writes the key.
     Put {
         /// Key to write.
         key: Bytes,
-        /// Its new value.
+        /// New value.
         value: Bytes,
     },
-    /// Writes the key if it is as expected, and otherwise refuses the whole command.
+    /// Writes the key if `expected` holds; otherwise fails the whole command.
     PutIf {
         /// Key to write.
         key: Bytes,
-        /// Its new value.
+        /// New value.
         value: Bytes,
-        /// What it must be like before.
+        /// Precondition on the key.
         expected: Expected,
     },
-    /// Refuses the whole command unless the key is as expected.
+    /// Fails the whole command unless `expected` holds.
     If {
-        /// Key to look at.
+        /// Key to check.
         key: Bytes,
-        /// What it must be like.
+        /// Precondition on the key.
         expected: Expected,
     },
-    /// Removes the key; a key that does not exist stays so.
+    /// Deletes the key if it exists.
     Delete {
-        /// Key to remove.
+        /// Key to delete.
         key: Bytes,
     },
-    /// Adds bytes to the end of the value; a key that does not exist starts empty.
+    /// Appends bytes to the value. A missing key is treated as empty.
     Append {
         /// Key to write.
         key: Bytes,
-        /// Bytes to add.
+        /// Bytes to append.
         suffix: Bytes,
     },
-    /// Writes the key `prefix` followed by the log index of the command, 8 bytes in network order.
+    /// Writes the key made of `prefix` and the command's log index (8 bytes, big-endian).
     PutAtIndex {
-        /// Key up to the index.
+        /// Key prefix that precedes the log index.
         prefix: Bytes,
         /// Value of the key.
         value: Bytes,
@@ -63,7 +63,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Bytes of its key and value.
+    /// Returns the combined size of the key and value.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value } | Self::PutIf { key, value, .. } => key.len() + value.len(),

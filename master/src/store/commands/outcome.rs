@@ -1,32 +1,32 @@
 use crate::store::{CommitError, Committed};
 
-/// What applying an entry of the log came to. A refusal is a value: every master comes to the same one.
+/// The result of applying a log entry. Rejections are outcomes, not errors, because every master computes the same one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Its writes are in the state.
+    /// The command's writes were applied.
     Applied {
-        /// Log index they were made at: an earlier one if the command came again.
+        /// Log index of the writes. For a duplicate, the index of the original.
         index: u64,
     },
-    /// A condition did not hold; nothing was written.
+    /// A condition failed; nothing was written.
     ConditionFailed {
-        /// Position of the operation, from 0.
+        /// Zero-based position of the failed operation.
         operation: u32,
     },
     /// The epoch was not the current one; nothing was written.
     Deposed,
-    /// A copy of a command whose proposer waits no longer; it did nothing.
+    /// A stale duplicate of a command whose proposer already has the response; nothing was written.
     Answered,
 }
 
 impl Outcome {
-    /// What it means to whoever proposed the command.
+    /// Converts the outcome to the result that the proposer returns.
     pub(crate) fn into_result(self) -> Result<Committed, CommitError> {
         match self {
             Self::Applied { index } => Ok(Committed { index }),
             Self::ConditionFailed { operation } => Err(CommitError::ConditionFailed { operation: operation as usize }),
             Self::Deposed => Err(CommitError::Deposed),
-            Self::Answered => Err(CommitError::OutcomeUnknown { why: "it was answered before".to_owned() }),
+            Self::Answered => Err(CommitError::OutcomeUnknown { why: "the command is a stale duplicate".to_owned() }),
         }
     }
 }

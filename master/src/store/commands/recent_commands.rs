@@ -5,12 +5,12 @@ use cairn_proto::wire::recent_command::Outcome as WireOutcome;
 
 use crate::store::{CommandNumber, Epoch, Outcome};
 
-/// The numbered commands of the latest lease of a master that numbered them, and what became of them: they may come again.
-/// Part of the state: every master has the same at the same log index.
+/// Deduplication table: the outcomes of numbered commands that may still be retried. It is part of the replicated
+/// state.
 ///
-/// One epoch is enough, because a command of another one is refused anyhow, and an epoch belongs to one life of one
-/// master, so numbers never meet twice in it. It holds at most
-/// [`COMMANDS_UNDER_WAY_LIMIT`](super::command_number::COMMANDS_UNDER_WAY_LIMIT) commands: each is less than that above the lowest.
+/// Only the latest epoch with numbered commands is kept: commands of other epochs are rejected anyway, and an epoch
+/// belongs to one master process, so its numbers are unique. The table holds at most
+/// [`MAX_COMMANDS_IN_FLIGHT`](super::command_number::MAX_COMMANDS_IN_FLIGHT) entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RecentCommands {
     epoch: u64,
@@ -24,7 +24,7 @@ enum Recorded {
     ConditionFailed { operation: u32 },
 }
 
-/// A stored record that no master writes.
+/// Error for a stored deduplication table that has an entry without an outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("recent command {sequence} has no outcome")]
 pub(crate) struct InvalidRecentCommands {
@@ -32,7 +32,7 @@ pub(crate) struct InvalidRecentCommands {
 }
 
 impl RecentCommands {
-    /// What became of a command, if it has come before.
+    /// Returns the recorded outcome if the command is a duplicate.
     pub(crate) fn outcome(&self, epoch: Epoch, number: CommandNumber) -> Option<Outcome> {
         if epoch.0 != self.epoch {
             return None;
@@ -46,12 +46,12 @@ impl RecentCommands {
         })
     }
 
-    /// Remembers what became of a command that came for the first time.
+    /// Records the outcome of a command that is not a duplicate.
     pub(crate) fn record(&mut self, epoch: Epoch, number: CommandNumber, outcome: Outcome) {
         let recorded = match outcome {
             Outcome::Applied { index } => Recorded::Applied { index },
             Outcome::ConditionFailed { operation } => Recorded::ConditionFailed { operation },
-            // Whenever it comes again, it is refused again.
+            // A retry would be rejected in the same way, so there is nothing to record.
             Outcome::Deposed | Outcome::Answered => return,
         };
         if epoch.0 != self.epoch {
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(recent.outcome(Epoch(3), number(9, 9)), None);
     }
 
-    /// Copies of commands in any order: the sequence counts up, copies lag behind by up to the window.
+    /// Generates arrivals of new commands and of duplicates that lag by up to the window size.
     fn arrivals() -> impl Strategy<Value = Vec<(u64, bool)>> {
         proptest::collection::vec((0_u64..6, any::<bool>()), 1..200)
     }

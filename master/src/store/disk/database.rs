@@ -8,59 +8,59 @@ use tokio::sync::watch;
 
 use super::directory::IF_LOST;
 
-/// Bytes of one memtable.
+/// Size of one memtable.
 const MEMTABLE_BYTES: usize = 16 << 20;
-/// Bytes of write-ahead log after which memtables are written out.
+/// Write-ahead log size that triggers a memtable flush.
 const WAL_LIMIT_BYTES: u64 = 64 << 20;
-/// Table files kept open.
+/// Maximum number of open table files.
 const OPEN_FILES_LIMIT: i32 = 512;
-/// Threads that write tables out and merge them.
+/// Number of flush and compaction threads.
 const BACKGROUND_JOBS: i32 = 2;
-/// Bytes of the list of files before it is written anew: it is part of every checkpoint.
+/// Size at which the manifest is rolled over. Kept small because every checkpoint copies it.
 const MANIFEST_BYTES: usize = 64 << 10;
-/// RocksDB's own message files that are kept.
+/// Number of RocksDB info log files to keep.
 const MESSAGE_FILES: usize = 2;
-/// Bytes of one of them.
+/// Maximum size of an info log file.
 const MESSAGE_FILE_BYTES: usize = 1 << 20;
-/// Size of a table's filter: one in a hundred absent keys passes it.
+/// Bloom filter size for tables, which gives about 1% false positives.
 const FILTER_BITS_PER_KEY: f64 = 10.0;
-/// Size of a memtable's filter, as a share of the memtable.
+/// Size of a memtable's Bloom filter, as a fraction of the memtable.
 const MEMTABLE_FILTER_SHARE: f64 = 0.02;
 
-/// Tables that are merged at once: a matter of seconds.
+/// Maximum total table size for a manual compaction, which then takes only seconds.
 const MERGED_LIMIT_BYTES: u64 = 512 << 20;
 
-/// An open RocksDB instance that says when it is closed.
+/// An open RocksDB instance with a notification for when it is closed.
 pub(crate) struct Database {
-    // Dropped in this order: the last look of the watch sees all of the instance, and the notice comes last.
+    // Drop order matters: the manifest watch must see the closed database, and `closed` must fire last.
     db: DB,
     _watch: ManifestWatch,
     closed: watch::Sender<()>,
 }
 
-/// What a crash may have done to the tail of the write-ahead log.
+/// Recovery mode for the write-ahead log after a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WalRecovery {
-    /// Every acknowledged write was synced: only a torn last record is accepted, damage before it is not.
+    /// Tolerates only a torn last record. For databases whose acknowledged writes are all synced.
     TornTailOnly,
-    /// Writes are not synced and can be made again: everything from the first damage on is dropped.
+    /// Drops everything from the first damaged record on. For unsynced writes that can be replayed.
     UpToFirstDamage,
 }
 
-/// Why an instance cannot be opened.
+/// Error opening a RocksDB instance.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseError {
-    /// `RocksDB` refuses it.
+    /// `RocksDB` reported an error.
     #[error(transparent)]
     Rocks(#[from] rocksdb::Error),
-    /// Its manifest is not what was left.
-    #[error("{0}. Put the whole file back. {if_lost}", if_lost = IF_LOST)]
+    /// The manifest is truncated or damaged.
+    #[error("{0}. Restore the complete file. {if_lost}", if_lost = IF_LOST)]
     Manifest(#[from] ManifestError),
 }
 
 impl Database {
-    /// Opens the instance in `dir`; makes it only if `create`. One whose manifest was cut is refused before `RocksDB`
-    /// removes the files that the rest of it does not name.
+    /// Opens the database in `dir`, creating it only if `create` is set. Checks the manifest first, because `RocksDB`
+    /// would delete the files that a truncated manifest no longer lists.
     pub(crate) fn open(dir: &Path, create: bool, recovery: WalRecovery) -> Result<Self, DatabaseError> {
         if create && !dir.join("CURRENT").exists() {
             forget_manifest(dir)?;
@@ -73,24 +73,23 @@ impl Database {
         Ok(Self { db, _watch: watch, closed: watch::Sender::new(()) })
     }
 
-    /// The instance.
     pub(crate) fn db(&self) -> &DB {
         &self.db
     }
 
-    /// Whether tables are merged unasked. They are not at first: that may take as much room as all tables, and whoever
-    /// watches the disk says whether it is there.
+    /// Enables or disables automatic compaction. It starts disabled because a compaction may need as much free space as
+    /// all tables; the disk monitor enables it when that space is available.
     pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), rocksdb::Error> {
         self.db.set_options(&[("disable_auto_compactions", if allowed { "false" } else { "true" })])
     }
 
-    /// Writes the memtables out.
+    /// Flushes the memtables to table files.
     pub(crate) fn flush(&self) -> Result<(), rocksdb::Error> {
         self.db.flush()
     }
 
-    /// Writes the memtables out, and merges all tables so that what was deleted gives its room back, if that takes what is
-    /// spare then at most, and not long.
+    /// Flushes, then compacts all tables to reclaim the space of deleted data. Skips the compaction if the tables
+    /// exceed `MAX_COMPACTION_BYTES` or the output would not fit in `spare_bytes`.
     pub(crate) fn merge_tables(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
         self.flush()?;
         let tables_bytes = self.tables_bytes()?;
@@ -106,12 +105,12 @@ impl Database {
         Ok(self.db.property_int_value(properties::TOTAL_SST_FILES_SIZE)?.unwrap_or(0))
     }
 
-    /// What one merge may take, whoever asks for it: all tables, or the upper levels of a large instance.
+    /// Estimates the free space that one compaction needs: all tables, or the upper levels of a large database.
     pub(crate) fn merge_bytes(&self) -> Result<u64, rocksdb::Error> {
         Ok(self.tables_bytes()?.min(MERGED_LIMIT_BYTES))
     }
 
-    /// Of all keys and values, without what was deleted.
+    /// Returns the total size of all live keys and values, by scanning them.
     fn live_bytes(&self) -> Result<u64, rocksdb::Error> {
         let mut once = ReadOptions::default();
         once.fill_cache(false);
@@ -119,13 +118,13 @@ impl Database {
         all.try_fold(0, |sum, found| found.map(|(key, value)| sum + (key.len() + value.len()) as u64))
     }
 
-    /// Its channel closes once the instance is closed.
+    /// Returns a channel that closes when the database is closed.
     pub(crate) fn closed(&self) -> watch::Receiver<()> {
         self.closed.subscribe()
     }
 }
 
-/// Opens a checkpoint without changing it. A full scan of it reads every data block of every table.
+/// Opens a checkpoint read-only, configured so that a full scan reads every data block of every table.
 pub(crate) fn open_checkpoint(dir: &Path) -> Result<DB, rocksdb::Error> {
     let mut options = options(false, WalRecovery::UpToFirstDamage);
     // Otherwise an iterator seeks past blocks that hold only overwritten values, which a compaction would still read.
@@ -133,21 +132,21 @@ pub(crate) fn open_checkpoint(dir: &Path) -> Result<DB, rocksdb::Error> {
     DB::open_for_read_only(&options, dir, false)
 }
 
-/// Whether something failed because the disk is full. `RocksDB` takes no more writes then, and takes them again some seconds
-/// after there is room.
+/// Returns true if the error is caused by a full disk. `RocksDB` then rejects writes until a few seconds after space is
+/// freed.
 pub(crate) fn lacks_room(error: &rocksdb::Error) -> bool {
-    // The binding passes the text on, and of the code the general part alone.
+    // The Rust binding exposes the message but not the error subcode.
     error.as_ref().contains("No space left on device")
 }
 
-/// For writes that are durable, with all before them, when they return.
+/// Returns options for a synced write, which also makes all earlier writes durable.
 pub(crate) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
     options
 }
 
-/// For writes that are made durable by a later sync, or can be made again.
+/// Returns options for a write that a later sync makes durable, or that can be replayed.
 pub(crate) fn unsynced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(false);
@@ -172,7 +171,7 @@ fn options(create: bool, recovery: WalRecovery) -> Options {
     options.set_keep_log_file_num(MESSAGE_FILES);
     options.set_max_log_file_size(MESSAGE_FILE_BYTES);
     options.set_log_level(LogLevel::Warn);
-    // For each new file, every master makes sure that its key, its blob and its segment are absent.
+    // Bloom filters speed up file creation, for which every master checks that the key, blob and segment are absent.
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
     options.set_block_based_table_factory(&table);

@@ -4,42 +4,45 @@ use std::path::{Path, PathBuf};
 
 use super::durable_files::{create_dir, create_dirs, empty_dir};
 
-/// What is left to do when part of the directory cannot be put back.
-pub(crate) const IF_LOST: &str = "If it is lost, take this master out of its group (`cairn master remove`) and add \
-                                  another with a new id and an empty directory";
+/// Advice appended to errors about a missing or damaged part of the data directory.
+pub(crate) const IF_LOST: &str = "If it is lost, remove this master (`cairn master remove`) and add a replacement with a new id and an empty \
+ directory";
 
-/// The directory of one master's store, locked against every other process.
+/// A master's data directory, locked against other processes.
 ///
-/// `identity.toml`; `log/`: the Raft log; `state/<number>/`: the state, the highest number counts; `snapshots/` and
-/// `incoming/`: checkpoints to send and being received, emptied at every start; `reserve`: room for a start on a nearly
-/// full disk; the files of [`Marker`](super::marker::Marker).
+/// - `identity.toml`: the master's identity.
+/// - `log/`: the Raft log.
+/// - `state/<number>/`: the state; the highest number is current.
+/// - `snapshots/`, `incoming/`: outgoing and incoming snapshots, emptied at startup.
+/// - `reserve`: space reserved for starting on a nearly full disk.
+/// - The [`Marker`](super::marker::Marker) files.
 #[derive(Debug)]
 pub(crate) struct StoreDirectory {
     root: PathBuf,
     _lock: File,
 }
 
-/// Why a directory cannot be taken.
+/// Error opening a master's data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process has it.
+    /// Another process holds the directory lock.
     #[error("{} is in use by another process: stop it first", dir.display())]
     InUse {
         /// The directory.
         dir: PathBuf,
     },
-    /// It cannot be made or read.
+    /// The directory cannot be created or read.
     #[error("cannot use {}: {source}", dir.display())]
     Unusable {
         /// The directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl StoreDirectory {
-    /// Takes the directory; makes what is missing.
+    /// Locks the directory, creating it and its subdirectories if necessary.
     pub(crate) fn take(root: &Path) -> Result<Self, DirectoryError> {
         let unusable = |source| DirectoryError::Unusable { dir: root.to_owned(), source };
         create_dirs(root).map_err(unusable)?;
@@ -54,7 +57,7 @@ impl StoreDirectory {
         Ok(directory)
     }
 
-    /// Why it cannot be used after all.
+    /// Wraps an I/O error as [`DirectoryError::Unusable`].
     pub(crate) fn unusable(&self, source: io::Error) -> DirectoryError {
         DirectoryError::Unusable { dir: self.root.clone(), source }
     }

@@ -1,4 +1,4 @@
-//! Changes of directories that are on stable storage when they return.
+//! File system helpers for the data directory: durable directory changes, removal and free space.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -8,7 +8,7 @@ use std::path::Path;
 use cairn_proto::storage::{DATA_DIR_MODE, parent_of, sync_dir};
 use nix::sys::statvfs::statvfs;
 
-/// Makes a directory for nobody else to read, and its name in its parent durable; one that exists is left as it is.
+/// Creates an owner-only directory and syncs its parent. Does nothing if the directory exists.
 pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(DATA_DIR_MODE).create(dir) {
         Ok(()) => sync_dir(parent_of(dir)),
@@ -17,24 +17,24 @@ pub(crate) fn create_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// As [`create_dir`], with the directories above it that are missing.
+/// Like [`create_dir`], but also creates missing parent directories.
 pub(crate) fn create_dirs(dir: &Path) -> io::Result<()> {
     let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
     missing.into_iter().rev().try_for_each(create_dir)
 }
 
-/// Gives a directory a new name beside the old one, durably. A crash leaves the one or the other.
+/// Renames a directory atomically within its parent, and syncs the parent.
 pub(crate) fn rename_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_dir(parent_of(to))
 }
 
-/// Bytes that may be written to the disk that a directory is on.
+/// Returns the free space of the file system that contains `dir`.
 pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
     disk_bytes(dir).map(|(free_bytes, _)| free_bytes)
 }
 
-/// The same, and all that the disk has.
+/// Returns the free and total bytes of the file system that contains `dir`.
 #[allow(clippy::useless_conversion, reason = "the fields' widths differ between platforms")]
 pub(crate) fn disk_bytes(dir: &Path) -> io::Result<(u64, u64)> {
     let disk = statvfs(dir)?;
@@ -42,7 +42,7 @@ pub(crate) fn disk_bytes(dir: &Path) -> io::Result<(u64, u64)> {
     Ok((u64::from(disk.blocks_available()) * unit_bytes, u64::from(disk.blocks()) * unit_bytes))
 }
 
-/// Removes a file that may be missing. Not durable: a crash may bring it back.
+/// Removes a file if it exists. The removal is not synced.
 pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -6,41 +6,41 @@ use cairn_proto::ids::{ClusterId, MasterId};
 use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
-/// Format of the directory while this program has it, and the newest that it reads. From 2 on the log has a journal, without
-/// which it is not whole.
+/// Directory format while a master runs, and the newest supported format. In format 2, the log is incomplete without
+/// its journal.
 const FORMAT: u32 = 2;
-/// Format of one that was closed in order: the log's database has all that the journal has, so that earlier programs can
-/// take it over again.
+/// Directory format after a clean shutdown. The log database then contains every journal record, so a version without
+/// journal support can open it.
 const CLOSED_FORMAT: u32 = 1;
 const FILE: &str = "identity.toml";
 
-/// Whose directory it is.
+/// The contents of `identity.toml`: which master and cluster own the directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// Raft id of the master.
     pub(crate) master: u64,
-    /// This disk, for ever.
+    /// Permanent UUID of this data directory.
     pub(crate) id: MasterId,
-    /// The cluster, once there is one.
+    /// The cluster id, once known.
     pub(crate) cluster: Option<ClusterId>,
 }
 
-/// Why an identity cannot be used.
+/// Error reading or writing `identity.toml`.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file cannot be read or written.
     #[error("cannot read or write {FILE}: {0}")]
     File(#[from] io::Error),
-    /// The file is not what any master writes.
+    /// The file cannot be parsed.
     #[error("{FILE} is damaged: {why}")]
     Damaged {
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
-    /// The directory was written by a newer program.
-    #[error("the directory has format {found}, this program knows formats up to {FORMAT}: use the newer program")]
+    /// A newer version of Cairn wrote the directory.
+    #[error("the directory has format {found}, but this version supports formats up to {FORMAT}: use a newer version")]
     NewerFormat {
-        /// Format found.
+        /// The directory's format.
         found: u32,
     },
 }
@@ -60,7 +60,7 @@ struct StoredFormat {
 }
 
 impl Identity {
-    /// A new one; nothing is written yet.
+    /// Generates an identity with a new UUID, without writing it.
     pub(crate) fn generate(master: u64) -> Self {
         Self { master, id: MasterId::generate(), cluster: None }
     }
@@ -86,19 +86,18 @@ impl Identity {
         super::durable_files::remove_if_present(&root.join(FILE))
     }
 
-    /// Keeps earlier programs from the directory it was read from, if they could still read it; that is on stable storage
-    /// when this returns.
+    /// Durably raises the directory format to `FORMAT`, so that versions without journal support refuse to open it.
     pub(crate) fn raise_format(&self, root: &Path) -> Result<(), IdentityError> {
         let StoredFormat { format } = parse(&fs::read_to_string(root.join(FILE))?)?;
         if format < FORMAT { self.write(root) } else { Ok(()) }
     }
 
-    /// Lets earlier programs have a directory whose databases are closed, every write in them included.
+    /// Lowers the directory format to allow a downgrade. The databases must be flushed and closed.
     pub(crate) fn lower_format(root: &Path) -> Result<(), IdentityError> {
         Self::read(root)?.map_or(Ok(()), |identity| identity.write_as(CLOSED_FORMAT, root))
     }
 
-    /// Writes the identity; it is on stable storage when this returns.
+    /// Writes the identity durably.
     pub(crate) fn write(&self, root: &Path) -> Result<(), IdentityError> {
         self.write_as(FORMAT, root)
     }

@@ -1,10 +1,10 @@
-//! A journal: records that are on the disk before what they say is done elsewhere.
+//! A write-ahead journal: each record is durable before it is applied to the log database.
 //!
-//! Files have their final size from the start and are written with zeros ahead of the records. So a sync that makes a
-//! record durable has neither a new size nor new blocks to make durable with it, which a file system with a journal of
-//! its own takes several more writes for. Every record is synced before the next one is written: a broken record
-//! with a whole one behind it was durable once, and is damage. One with nothing behind it was torn by a crash, unless
-//! none of its sectors is missing.
+//! Segment files are created at their final size and zero-filled ahead of the records. A sync therefore has no size
+//! change or block allocation to persist, which would cost a journaling file system several more writes.
+//!
+//! Each record is synced before the next is written. A corrupt record followed by an intact one was therefore once
+//! durable, and is reported as damage. A corrupt last record is a torn write, unless all its sectors are present.
 
 mod damage;
 #[cfg(any(test, fuzzing))]
@@ -29,36 +29,36 @@ use super::durable_files::remove_if_present;
 use layout::SegmentHeader;
 use segment::Segment;
 
-/// Size of a file, if no single record needs more.
+/// Size of a segment file, unless a single record needs more.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// Bytes of memory kept for the next record.
+/// Buffer capacity retained between records.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// A journal that is written.
+/// The writer of a journal.
 ///
-/// The directory holds one file for each segment, named for the number of its first record; segments follow each other
-/// without a gap, and only the newest is written.
+/// Each segment is one file, named after the number of its first record. Record numbers are contiguous across segments,
+/// and only the newest segment is written.
 #[derive(Debug)]
 pub(crate) struct Journal {
     dir: PathBuf,
     newest: Segment,
-    /// First numbers of the segments before the newest, oldest first.
+    /// First record numbers of the older segments, oldest first.
     older: VecDeque<RecordNumber>,
     next: RecordNumber,
     buffer: Vec<u8>,
 }
 
 impl Journal {
-    /// Whether anything of a journal is in a directory.
+    /// Returns true if the directory contains any journal segment.
     pub(crate) fn exists(dir: &Path) -> io::Result<bool> {
         Ok(!segments(dir)?.is_empty())
     }
 
-    /// Calls `replay` with the parts of each record behind `done`, in the order they were written. A record that a
-    /// crash tore, the last one, is left out.
+    /// Calls `replay` with the parts of each record after `done`, in order, and returns the last record number. Skips a
+    /// torn last record.
     ///
     /// # Errors
-    /// When records are missing or damaged, or `replay` fails.
+    /// Fails if records are missing or damaged, or if `replay` fails.
     pub(crate) fn replay(
         dir: &Path,
         done: RecordNumber,
@@ -66,7 +66,7 @@ impl Journal {
     ) -> Result<RecordNumber, JournalError> {
         let segments = segments(dir)?;
         let mut last = done;
-        // Whatever is in a segment before the one that the next record is in was done.
+        // Segments before the one that contains the next record are already applied.
         let needed = segments.partition_point(|first| *first <= done.next()).saturating_sub(1);
         if segments.get(needed).is_none_or(|first| *first > done.next()) {
             return Err(JournalError::Missing { number: done.next(), dir: dir.to_owned() });
@@ -94,9 +94,9 @@ impl Journal {
         Ok(last)
     }
 
-    /// Begins to write behind `done`: all before it is done elsewhere, durably, and its segments are removed.
+    /// Starts a new segment after `done` and deletes the older ones. All records up to `done` must be durably applied.
     ///
-    /// A crash leaves the earlier segments, or a new one and some of them.
+    /// A crash leaves either the old segments, or the new segment and some of the old ones.
     pub(crate) fn begin(dir: &Path, done: RecordNumber) -> io::Result<Self> {
         let next = done.next();
         let older = segments(dir)?.into_iter().filter(|first| *first != next).collect();
@@ -106,19 +106,20 @@ impl Journal {
         Ok(journal)
     }
 
-    /// The number of the record that is written next.
+    /// Returns the number of the next record to be written.
     pub(crate) fn next(&self) -> RecordNumber {
         self.next
     }
 
-    /// Writes a record of several parts; it is durable after the next [`Self::sync`]. Where the disk had no room for it, it
-    /// may be written again; after any other failure nothing more may be. Says whether that began another segment.
+    /// Appends a record, which is durable after the next [`Self::sync`]. Returns true if it started a new segment.
+    ///
+    /// The call may be retried if the disk was full. After any other error, the journal must not be written again.
     pub(crate) fn append<'p>(&mut self, parts: impl Iterator<Item = &'p [u8]>) -> io::Result<bool> {
         layout::encode_record(&mut self.buffer, self.next, parts)?;
         let begins = !self.newest.has_room(self.buffer.len());
         if begins {
             let full = std::mem::replace(&mut self.newest, create_segment(&self.dir, self.next, self.buffer.len())?);
-            // One without a record had the name that the new one has now.
+            // An empty segment has the same name as the new one, which has replaced it.
             if full.first() != self.next {
                 self.older.push_back(full.note_followed()?);
             }
@@ -135,7 +136,7 @@ impl Journal {
         self.newest.sync()
     }
 
-    /// Removes segments of which nothing is needed any more, because what their records say is done elsewhere, durably.
+    /// Deletes the older segments whose records are all at or before `done`. Those records must be durably applied.
     pub(crate) fn release(&mut self, done: RecordNumber) -> io::Result<()> {
         while let Some(first) = self.older.front().copied() {
             let behind = self.older.get(1).copied().unwrap_or(self.newest.first());
@@ -149,13 +150,13 @@ impl Journal {
     }
 }
 
-/// Makes a segment that has room for a record; its name is durable before a record is written to it.
+/// Creates a segment large enough for `record_bytes`, and syncs its directory entry.
 fn create_segment(dir: &Path, first: RecordNumber, record_bytes: usize) -> io::Result<Segment> {
     let header = SegmentHeader { first, salt: rand::random(), followed: false };
     let size_bytes = SEGMENT_BYTES.max(layout::segment_bytes_for(record_bytes));
     let draft = dir.join("new");
     let segment = Segment::create(&draft, header, size_bytes).or_else(|error| {
-        // It would keep what it took of a full disk.
+        // Free the space that the partial file occupies on a full disk.
         remove_if_present(&draft)?;
         Err(error)
     })?;
@@ -164,7 +165,7 @@ fn create_segment(dir: &Path, first: RecordNumber, record_bytes: usize) -> io::R
     Ok(segment)
 }
 
-/// First numbers of all segments in order.
+/// Returns the first record number of every segment, in ascending order.
 fn segments(dir: &Path) -> io::Result<Vec<RecordNumber>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -175,7 +176,7 @@ fn segments(dir: &Path) -> io::Result<Vec<RecordNumber>> {
     Ok(found)
 }
 
-/// Names are numbers of one length, so that a listing shows them in order.
+/// Returns a segment's path. Names are zero-padded so that they sort numerically.
 fn path_of(dir: &Path, first: RecordNumber) -> PathBuf {
     dir.join(format!("{:020}", first.0))
 }

@@ -7,7 +7,7 @@ use cairn_proto::storage::{replace_file, sync_dir};
 /// A file in a master's directory that prevents the master from starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Marker {
-    /// Another master reported that this one is out of the group. The file holds that report.
+    /// Another master reported that this master was removed. The file contains the report.
     Removed,
     /// `restore` has not finished. The directory holds only what `restore` wrote.
     Restoring,

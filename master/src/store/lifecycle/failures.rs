@@ -1,4 +1,4 @@
-//! What ends a master although nobody asked it to.
+//! Background tasks that report fatal errors, which stop the master.
 
 use std::path::PathBuf;
 
@@ -11,24 +11,24 @@ use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
 use crate::store::replicated::FatalError;
 
-/// Without its keeper a master would neither serve nor take part in elections, and nobody would know.
+/// Reports a fatal error if the lease keeper exits unexpectedly. The master would otherwise silently never serve again.
 pub(super) fn watch_keeper(keeper: JoinHandle<bool>, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let why = match keeper.await {
             Ok(true) => return,
-            Ok(false) => "the keeper of the leader lease ended by itself".to_owned(),
-            Err(error) => format!("the keeper of the leader lease died: {error}"),
+            Ok(false) => "the lease keeper task exited unexpectedly".to_owned(),
+            Err(error) => format!("the lease keeper task failed: {error}"),
         };
         tracing::error!("{why}");
         failure.send_replace(Some(FatalError { why }));
     })
 }
 
-/// The group wants nothing of this master: a member refuses it, or says that it was removed, or most are of another
-/// cluster.
+/// Reports a fatal error if a peer rejects this master as a non-member, reports its removal, or if a majority belongs
+/// to another cluster.
 ///
-/// A removal is recorded in `root` before the master ends. Otherwise the masters that `recover` excluded would elect one
-/// another whenever the survivor is down.
+/// A removal is first recorded in `root`. Otherwise the masters that `recover` excluded could elect a leader among
+/// themselves whenever the survivor is down.
 pub(super) fn watch_expulsion(
     mut expelled: watch::Receiver<Option<String>>,
     removed: impl Future<Output = String> + Send + 'static,
@@ -64,16 +64,17 @@ async fn record_removal(root: PathBuf, why: String) -> String {
     }
 }
 
-/// The Raft group can take no further part.
+/// Reports a fatal error if Raft fails on this master.
 pub(super) fn watch_group(group: Group, failure: watch::Sender<Option<FatalError>>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let why = group.failed().await;
-        tracing::error!(why, "the Raft group has failed on this master");
+        tracing::error!(why, "Raft failed on this master");
         failure.send_replace(Some(FatalError { why }));
     })
 }
 
-/// Keeps the cluster's id in the identity too, so that parts of two directories are told apart.
+/// Writes the cluster id to `identity.toml` once it is known, so that a state from another cluster is detected at
+/// startup.
 pub(super) fn remember_cluster(
     mut identity: Identity,
     mut cluster: watch::Receiver<Option<ClusterId>>,
@@ -109,6 +110,6 @@ mod tests {
         assert_eq!(*seen.borrow_and_update(), None);
         watch_keeper(tokio::spawn(async { panic!("out of order") }), failure).await.unwrap();
         let why = seen.borrow_and_update().clone().unwrap().why;
-        assert!(why.contains("died") && why.contains("out of order"), "{why}");
+        assert!(why.contains("task failed") && why.contains("out of order"), "{why}");
     }
 }

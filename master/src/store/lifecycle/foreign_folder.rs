@@ -8,33 +8,32 @@ use futures_util::future::join_all;
 use crate::store::raft::{IntroduceError, Peers};
 use crate::store::{Group, Introduction};
 
-/// How often the others are asked for their cluster, until one is of this master's or most are of another.
+/// Interval between queries for the peers' cluster ids.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What another master says of its cluster.
+/// A peer's cluster, compared with this master's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum PeerCluster {
     Same,
     Other(String),
-    /// It does not answer, or has no cluster yet.
+    /// The peer did not respond, or has no cluster id yet.
     None,
 }
 
-/// What the answers come to.
+/// The result of comparing cluster ids with all peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum FolderOrigin {
-    /// Another master is of this cluster, or there is no other.
+    /// At least one peer is in the same cluster, or there are no peers.
     AtHome,
-    /// A majority of the masters is of another cluster.
+    /// A majority of the masters belongs to the given other cluster.
     Foreign(String),
     Unclear,
 }
 
-/// Returns why this master is in the wrong place, once most of the masters that it is configured with say that they are of
-/// another cluster.
+/// Waits until a majority of the configured masters reports a different cluster id, and returns the error message.
 ///
-/// They refuse it and it refuses them, so it would ask for votes in vain for ever, or, if its own group was one of a
-/// single master, serve keys that nobody here has stored. One foreign master among others ends nobody but itself.
+/// Without this check, the master would request votes indefinitely or, with the directory of a single-master cluster,
+/// serve another cluster's data. Requiring a majority ensures that only the misplaced master stops.
 pub(super) async fn in_foreign_group(own: Introduction, group: Group, peers: Arc<Peers>) -> String {
     let own = Introduction { cluster: Some(peers.known_cluster().await), ..own };
     let mut leader = group.leader();
@@ -43,7 +42,7 @@ pub(super) async fn in_foreign_group(own: Introduction, group: Group, peers: Arc
         let answers = join_all(others.iter().map(|address| ask(&peers, address, &own))).await;
         match decide(&answers) {
             FolderOrigin::Foreign(theirs) => return explain(&own, &theirs),
-            // Nothing changes that while it hears a leader.
+            // The result cannot change while this master has a leader.
             FolderOrigin::AtHome => {
                 let lost = leader.wait_for(Option::is_none).await.is_ok();
                 if !lost {
@@ -76,7 +75,7 @@ fn decide(others: &[PeerCluster]) -> FolderOrigin {
         PeerCluster::Other(cluster) => Some(cluster),
         PeerCluster::Same | PeerCluster::None => None,
     });
-    // The one after as many as make half of all masters.
+    // More than half of all masters must report another cluster.
     match foreign.nth(masters / 2) {
         Some(cluster) => FolderOrigin::Foreign(cluster.clone()),
         None => FolderOrigin::Unclear,
@@ -86,8 +85,8 @@ fn decide(others: &[PeerCluster]) -> FolderOrigin {
 fn explain(own: &Introduction, theirs: &str) -> String {
     let (id, ours) = (own.member.id, own.cluster.as_ref().map(ClusterId::to_string).unwrap_or_default());
     format!(
-        "the folder of master {id} is of cluster {ours}, the other masters are of cluster {theirs}: give it back its own \
-         folder, or empty this one and add the master under a new id"
+        "the directory of master {id} belongs to cluster {ours}, but the other masters belong to cluster \
+         {theirs}: restore this master's own directory, or empty this one and add the master under a new id"
     )
 }
 

@@ -1,4 +1,5 @@
-//! How a group of masters comes to be, and how a master with nothing stored finds its place: never by guessing.
+//! Bootstrap of a master with an empty directory: it forms a new group with the other initial members, or waits to be
+//! added to an existing group.
 
 mod decide;
 
@@ -14,22 +15,22 @@ use crate::store::raft::Peers;
 use crate::store::{Group, StartError};
 use decide::{FoundingDecision, decide};
 
-/// Pause between two rounds of asking.
+/// Pause between rounds of peer queries.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long the resolution of a name may take.
+/// Timeout for resolving a host name.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
 
-/// A master that belongs to no group yet. It asks the others who they are until it is clear what to do.
+/// The bootstrap task of a master without a membership. It polls its peers until it can decide what to do.
 pub(super) struct Founding {
     pub(super) own: Introduction,
-    /// Where the other founders are, or masters of the group to join.
+    /// Addresses of the other initial members, or of the group to join.
     pub(super) addresses: Vec<String>,
     pub(super) group: Group,
     pub(super) peers: Arc<Peers>,
 }
 
-/// Why a master with nothing stored must not run.
+/// Error that prevents a master with an empty directory from starting.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FoundingError {
     #[error("{why}")]
@@ -39,7 +40,7 @@ pub(super) enum FoundingError {
 }
 
 impl Founding {
-    /// Returns once this master has founded a group with the others, or belongs to one.
+    /// Runs until this master has bootstrapped a group or has become a member of one.
     pub(super) async fn run(self) -> Result<(), FoundingError> {
         let mut said = String::new();
         while !self.group.is_grouped().await? {
@@ -53,7 +54,7 @@ impl Founding {
                 }
                 FoundingDecision::Refuse(why) => return Err(FoundingError::Refused { why }),
             }
-            // Another master's entries may come at any time.
+            // A leader may start replicating to this master at any time.
             let mut leader = self.group.leader();
             let grouped = timeout(ROUND_PAUSE, leader.wait_for(Option::is_some)).await;
             if matches!(grouped, Ok(Err(_))) {
@@ -63,7 +64,7 @@ impl Founding {
         Ok(())
     }
 
-    /// The answer of each master that gave one.
+    /// Sends `Introduce` to all peers and returns the successful responses.
     async fn ask(&self) -> Vec<Introduced> {
         let resolved = join_all(self.addresses.iter().map(|address| resolve(address))).await;
         let addresses: BTreeSet<String> = resolved.into_iter().flatten().collect();
@@ -72,7 +73,7 @@ impl Founding {
     }
 }
 
-/// All addresses that a name stands for now; one that does not resolve stands for itself.
+/// Resolves a host name to all its addresses. Returns the name itself if resolution fails.
 async fn resolve(name: &str) -> Vec<String> {
     match timeout(RESOLVE_LIMIT, tokio::net::lookup_host(name)).await {
         Ok(Ok(found)) => found.map(|address| address.to_string()).collect(),

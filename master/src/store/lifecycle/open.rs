@@ -22,48 +22,49 @@ use crate::store::room::{RoomKeeper, make_way, release_start_reserve};
 use crate::store::state::state_store::{StateError, StateStore};
 use crate::store::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
 
-/// Why a store cannot be opened.
+/// Error opening a store.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The options contradict themselves.
+    /// The options are invalid.
     #[error("invalid configuration: {why}")]
     Options {
-        /// What is wrong.
+        /// Description of the invalid option.
         why: String,
     },
-    /// The directory cannot be taken.
+    /// The directory cannot be created or locked.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The directory's identity cannot be used.
+    /// The identity file cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The directory is another master's.
-    #[error("the directory belongs to master {found}, this is master {expected}: give each master its own")]
+    /// The directory belongs to another master.
+    #[error("the directory belongs to master {found}, but this is master {expected}: give each master its own directory")]
     OtherMaster {
-        /// Whose it is.
+        /// Raft id in the identity file.
         found: u64,
-        /// Who asked.
+        /// Raft id in the configuration.
         expected: u64,
     },
-    /// The parts of the directory come from two clusters.
-    #[error("the directory is of cluster {identity}, its state of cluster {state}: restore it whole")]
+    /// The identity file and the state belong to different clusters.
+    #[error("identity.toml belongs to cluster {identity}, but the state to cluster {state}: restore the complete \
+     directory")]
     OtherCluster {
-        /// Cluster in the identity.
+        /// Cluster id in the identity file.
         identity: ClusterId,
-        /// Cluster in the state.
+        /// Cluster id in the state.
         state: ClusterId,
     },
-    /// Log or state without an identity.
-    #[error("the directory holds a log or a state but no identity: restore it whole")]
+    /// The directory has a log or state but no identity file.
+    #[error("the directory has a log or state but no identity.toml: restore the complete directory")]
     NoIdentity,
-    /// The master is out of its group.
+    /// This master was removed from its group.
     #[error(
-        "this master was removed from its group and never serves again ({why}). Only if all other masters are lost and \
-         no backup is newer, delete {} and run cairn master recover",
+        "this master was removed from its group and cannot start ({why}). Only if all other masters are lost \
+         and no backup is newer, delete {} and run cairn master recover",
         marker.display()
     )]
     Removed {
-        /// The report of another master.
+        /// The removal report received from another master.
         why: String,
         /// The file that records the removal.
         marker: PathBuf,
@@ -91,14 +92,14 @@ impl From<ReadError> for OpenError {
     }
 }
 
-/// Opens the store of a master, makes it if the directory is new, and starts its part in the group. The service must
-/// be served at the address in the options from then on.
+/// Opens a master's store, creating it if the directory is new, and starts Raft. The caller must serve the returned
+/// service at `options.address`.
 pub async fn open(options: StoreOptions) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
     let limits = options.log.into();
     open_with(options, limits).await
 }
 
-/// As [`open`], with other limits of the log.
+/// Like [`open`], but with explicit log compaction limits.
 pub async fn open_with(
     options: StoreOptions,
     limits: LogLimits,
@@ -107,7 +108,7 @@ pub async fn open_with(
     start(options, limits, stored).await
 }
 
-/// What is on the disk, opened and checked.
+/// A store's opened and validated files, before Raft starts.
 pub(super) struct OpenedStore {
     pub(super) directory: StoreDirectory,
     pub(super) identity: Identity,
@@ -142,10 +143,10 @@ impl OpenedStore {
         }
         let identity = known.unwrap_or_else(|| Identity::generate(options.master));
         if create {
-            // Last of all: with an identity on disk, a missing log or state is a loss and no first start.
+            // Write the identity last: once it exists, a missing log or state means data loss and not a first start.
             identity.write(directory.root())?;
         } else {
-            // Before anything is logged: the log may have got its journal just now, which earlier programs do not read.
+            // Raise the format before any write, because versions without journal support would miss records.
             identity.raise_format(directory.root())?;
         }
         let in_state = *state.cluster().borrow();
@@ -175,19 +176,20 @@ pub(super) fn check(options: &StoreOptions) -> Result<(), OpenError> {
     ids.sort_unstable();
     ids.dedup();
     if ids.len() != options.members.len() {
-        return refuse("two members have the same id".to_owned());
+        return refuse("two entries in `members` have the same id".to_owned());
     }
     if options.members.is_empty() == options.join.is_empty() {
-        return refuse("a master is given members to found a group with, or addresses to join one at".to_owned());
+        return refuse("set exactly one of `members` (to bootstrap a group) and `join` (to join a group)".to_owned());
     }
     if !options.members.is_empty() && !ids.contains(&options.master) {
-        return refuse(format!("master {} is not among the members", options.master));
+        return refuse(format!("master {} is not listed in `members`", options.master));
     }
     if options.log.snapshot_every_entries == 0 {
-        return refuse("a snapshot must be taken after 1 entry at least".to_owned());
+        return refuse("the snapshot interval must be at least 1 entry".to_owned());
     }
     if lease.extension.is_zero() || lease.buffer.is_zero() || lease.extension * 2 > lease.period {
-        return refuse("the lease must be extended at least twice in its period, and the buffer not be 0".to_owned());
+        return refuse("the lease extension interval must be above 0 and at most half the lease period, and the lease buffer \
+         must be above 0".to_owned());
     }
     Ok(())
 }
@@ -258,7 +260,7 @@ async fn start(
     Ok((store, service))
 }
 
-/// Who this master is before it belongs to a group.
+/// Builds this master's introduction from its options and identity, with `grouped` unset.
 pub(super) fn introduction(options: &StoreOptions, identity: &Identity) -> Introduction {
     let mut founders: Vec<u64> = options.members.iter().map(|member| member.id).collect();
     founders.sort_unstable();
@@ -271,8 +273,7 @@ pub(super) fn introduction(options: &StoreOptions, identity: &Identity) -> Intro
     }
 }
 
-/// A master with nothing stored founds a group with the others, or waits to be added to one. One that is to be alone
-/// asks nobody.
+/// Starts the bootstrap task. A master without peers bootstraps before this function returns.
 async fn find_group(
     options: &StoreOptions,
     own: Introduction,
@@ -294,7 +295,7 @@ async fn find_group(
     }))
 }
 
-/// The cluster's id for the headers of messages: from the state, or from the identity until the state has it.
+/// Returns the cluster id for RPC headers. It comes from the identity file until the state has one.
 pub(super) fn known_cluster(identity: &Identity, state: &StateStore) -> watch::Receiver<Option<ClusterId>> {
     state.remember(identity.cluster);
     state.cluster()

@@ -1,4 +1,4 @@
-//! Directories that must be refused, and how.
+//! Tests of opening and closing a store, mainly of directories that must be refused.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ fn options(dir: &Path, master: u64) -> StoreOptions {
         address: member.address.clone(),
         members: vec![member],
         join: Vec::new(),
-        // Does not run out during a test.
+        // Long enough not to expire during a test.
         lease: LeaseOptions { period: Duration::from_mins(2), ..LeaseOptions::default() },
         connector: Arc::new(TcpConnector),
         log: LogOptions::default(),
@@ -73,7 +73,7 @@ async fn a_directory_of_another_master_or_a_newer_format_is_refused() {
     let newer = fs::read_to_string(&identity).unwrap().replace("format = 1", "format = 3");
     fs::write(&identity, newer).unwrap();
     let error = open(options(dir.path(), 1)).await.map(drop).unwrap_err();
-    assert!(error.to_string().contains("use the newer program"), "{error}");
+    assert!(error.to_string().contains("use a newer version"), "{error}");
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn a_directory_with_parts_missing_is_refused() {
     }
 }
 
-/// Every file below a directory, with its size.
+/// Returns the size of every file under `dir`, recursively.
 fn files_below(dir: &Path) -> BTreeMap<PathBuf, u64> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
@@ -161,7 +161,7 @@ async fn a_master_that_stopped_cleanly_serves_again_at_once_in_a_new_epoch() {
     let dir = tempfile::tempdir().unwrap();
     use_once(dir.path()).await;
     let store = open(options(dir.path(), 1)).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(20), wait_elected(&store)).await.expect("not elected at once");
+    tokio::time::timeout(Duration::from_secs(20), wait_elected(&store)).await.expect("the master was not elected immediately");
     assert_eq!(store.lease().unwrap().epoch, 2);
     store.shutdown().await;
 }
@@ -175,7 +175,7 @@ async fn a_stop_waits_for_no_scan_of_the_whole_state() {
     assert_eq!(view.scan(LEASE_KEY, &[0xff], 1).unwrap().len(), 1);
     store.shutdown().await;
     assert_eq!(view.scan(LEASE_KEY, &[0xff], 1), Err(ReadError::Stopping));
-    assert!(view.get(LEASE_KEY).unwrap().is_some(), "what is begun may still be answered");
+    assert!(view.get(LEASE_KEY).unwrap().is_some(), "point reads must still work during shutdown");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Makes a master the only member of its group, after a majority is lost.
+//! Recovery from quorum loss: makes one surviving master the only member of its group.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,55 +19,55 @@ use crate::store::{
     StartError, StateError, StoreOptions, UnpackError, View,
 };
 
-/// Log indexes that are left out. Who goes on may lack changes that others were told of: a number that was given out then,
-/// such as that of a session, is never given to somebody else.
+/// Number of log indexes to skip. The survivor may lack acknowledged entries, and ids derived from their indexes, such
+/// as session ids, must not be reused.
 const SKIPPED_INDEXES: u64 = 1 << 32;
 
-/// Why a master does not go on alone.
+/// Error from `recover` or `restore`.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// Its data cannot be used.
+    /// The store cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// It belongs to no group that it could lead.
+    /// The other members cannot be removed.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// What is to follow from it cannot be put on record.
+    /// The command that records the recovery cannot be committed.
     #[error("cannot write to the state: {0}")]
     Commit(#[from] CommitError),
     /// The backup cannot be restored.
-    #[error("{0}; nothing was restored, and the directory is ready for another try or another backup")]
+    #[error("{0}; nothing was restored, so you can retry in the same directory or use another backup")]
     Backup(#[from] UnpackError),
     /// The directory has no identity.
-    #[error("{} holds no master's data: check `dir` in the configuration, or run cairn master restore", dir.display())]
+    #[error("{} contains no master data: check `dir` in the configuration, or run cairn master restore", dir.display())]
     Empty {
         /// The directory.
         dir: PathBuf,
     },
-    /// The master is no voter.
-    #[error("this master has no vote: it belongs to no group, or was still catching up; recover another")]
+    /// This master is not a voter.
+    #[error("this master is not a voter (it never joined a group, or was still a learner): recover another master")]
     NoVote,
-    /// The group needs no recovery.
+    /// A quorum is still available, so no recovery is needed.
     #[error(
-        "this master and the running masters ({running}) are a majority: start this master instead. To exclude them \
-         anyway, stop them first"
+        "this master and the running masters ({running}) form a majority: start this master instead. To \
+         exclude them anyway, stop them first"
     )]
     MajorityLeft {
         /// Names of the running masters.
         running: String,
     },
-    /// The group continues without this master.
+    /// A running master reports that this master was removed.
     #[error(
-        "this master was removed from the group, which {by} continues: empty its directory and add it under a new id"
+        "this master was removed from the group, according to {by}: empty its directory and add it under a new id"
     )]
     Superseded {
         /// Names of the masters that reported the removal.
         by: String,
     },
-    /// The master has data already.
-    #[error("{} holds a master's data already: a backup is restored into an empty folder", dir.display())]
+    /// The directory to restore into is not empty.
+    #[error("{} already contains master data: restore the backup into an empty directory", dir.display())]
     Occupied {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
     },
 }
@@ -90,7 +90,8 @@ impl From<io::Error> for RecoverError {
     }
 }
 
-/// Returns what [`recover`] would do, or the reason why it would refuse. Changes neither the log nor the state.
+/// Returns the plan that [`recover`] would follow, or the error that it would return. Does not change the log or the
+/// state.
 pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, RecoverError> {
     let mut stored = open_survivor(options).await?;
     let planned = plan_for(options, &mut stored).await;
@@ -98,10 +99,11 @@ pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, Recov
     planned
 }
 
-/// Makes the master of these options, which must not run, the only one of its group.
+/// Makes a stopped master the only member of its group.
 ///
-/// Every entry in its log takes effect, whether or not a majority ever had it. `consequences` are committed after them.
-/// All of it is on stable storage on return. After an interruption the master refuses to start until this has finished.
+/// Every entry in its log is applied, even if it never reached a quorum. The command from `build_command` is committed
+/// next. All changes are durable on return. After an interruption, the master refuses to start until `recover` has been
+/// run again.
 pub async fn recover(
     options: &StoreOptions,
     consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
@@ -120,7 +122,7 @@ pub async fn recover(
 
 async fn open_survivor(options: &StoreOptions) -> Result<OpenedStore, RecoverError> {
     check(options)?;
-    // Opening would create a new master there.
+    // Opening a directory without an identity would initialize a new master.
     if Identity::read(&options.dir)?.is_none() {
         return Err(RecoverError::Empty { dir: options.dir.clone() });
     }
@@ -139,7 +141,7 @@ fn peers(options: &StoreOptions, stored: &OpenedStore) -> Peers {
     Peers::new(options.master, stored.identity.id, &[], cluster, Arc::clone(&options.connector))
 }
 
-/// Closes the databases as a clean stop does, so that earlier versions can still open the directory.
+/// Closes the databases like a clean shutdown, which lowers the directory format and keeps a downgrade possible.
 async fn close_unchanged(stored: OpenedStore) -> Result<(), RecoverError> {
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
     let closed = [log.closed(), state.current().closed()];
@@ -154,7 +156,8 @@ pub(super) async fn wait_closed(databases: impl IntoIterator<Item = watch::Recei
     }
 }
 
-/// Removes all other members, commits `consequences` and closes the databases. Returns the directory, still locked.
+/// Removes all other members, commits the command from `build_command` and closes the databases. Returns the directory,
+/// still locked.
 pub(super) async fn continue_alone(
     options: &StoreOptions,
     stored: OpenedStore,
@@ -187,14 +190,14 @@ async fn go_on_alone(
         let view = state.view()?;
         (epoch(view.as_ref())?, consequences(view.as_ref())?)
     };
-    // A cluster that never had an elected master has nothing that could be lacking.
+    // Without a lease, no master was ever elected, so no change can have been lost.
     if let Some(epoch) = epoch {
         group.propose(epoch, command).await?;
     }
     Ok(())
 }
 
-/// The epoch that commands have to be of.
+/// Returns the epoch of the stored lease, if any.
 fn epoch(view: &dyn View) -> Result<Option<Epoch>, ReadError> {
     let Some(lease) = view.get(LEASE_KEY)? else { return Ok(None) };
     Ok(Some(Epoch(crate::store::apply::decode_lease(&lease.value)?.epoch)))

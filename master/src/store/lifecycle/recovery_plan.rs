@@ -18,8 +18,8 @@ pub struct RecoveryPlan {
     pub running: BTreeSet<u64>,
 }
 
-/// Contacts the other members, at their logged and configured addresses. Returns for each one that responds how it
-/// regards this master.
+/// Contacts the other members at their logged and configured addresses. Returns this master's membership status as
+/// reported by each member that responds.
 pub(super) async fn probe(
     own: &Introduction,
     group: &StoredGroup,
@@ -30,7 +30,7 @@ pub(super) async fn probe(
     let all = logged.chain(configured.iter().map(|member| (member.id, &member.address)));
     let addresses: BTreeSet<_> = all.filter(|(id, _)| *id != own.member.id).map(|(_, address)| address).collect();
     let responses = join_all(addresses.into_iter().map(|address| peers.introduce(address, own))).await;
-    // A failed call is the expected case: that master is lost. A wiped one responds with another disk.
+    // Failures are expected, since those masters are lost. Ignore a wiped master, which reports another disk id.
     let responses = responses.into_iter().flatten().filter(|response| {
         let theirs = &response.introduction;
         group.members.get(&theirs.member.id).is_some_and(|member| member.disk == theirs.disk)
@@ -38,8 +38,8 @@ pub(super) async fn probe(
     responses.map(|response| (response.introduction.member.id, response.standing)).collect()
 }
 
-/// Plans the recovery of master `me`. Fails if `me` has no vote, if a running member has removed it, or if the group can
-/// still elect a leader.
+/// Plans the recovery of master `me`. Fails if `me` is not a voter, if a running member has removed it, or if a quorum
+/// is still available.
 pub(super) fn plan(
     me: u64,
     group: &StoredGroup,
@@ -90,8 +90,8 @@ mod tests {
         let majority = planned(&[&[1, 2, 3, 4, 5]], &[2, 4], member);
         assert!(matches!(majority, Err(RecoverError::MajorityLeft { running }) if running == "m2, m4"));
         assert!(planned(&[&[1, 2, 3]], &[4, 5], member).is_ok(), "learners have no vote");
-        assert!(planned(&[&[1, 2, 3], &[1, 4, 5]], &[2], member).is_ok(), "a change needs both majorities");
-        assert!(planned(&[&[1]], &[], member).is_ok(), "an interrupted recovery is repeated");
+        assert!(planned(&[&[1, 2, 3], &[1, 4, 5]], &[2], member).is_ok(), "joint consensus needs both majorities");
+        assert!(planned(&[&[1]], &[], member).is_ok(), "an interrupted recovery can be repeated");
     }
 
     #[test]

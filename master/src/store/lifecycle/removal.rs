@@ -6,13 +6,13 @@ use cairn_proto::wire::MemberStanding;
 use crate::store::raft::Peers;
 use crate::store::{Group, Introduction};
 
-/// How often a master without a vote asks the others whether it was removed.
+/// Interval at which a non-voter checks whether it was removed.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns why this master belongs to the group no more, once a member says so.
+/// Waits until a member reports that this master was removed, and returns the error message.
 ///
-/// One that was removed does not ask for votes and hears from nobody. It may have the entry that removes it, but only others
-/// know whether that was committed; or, if it was still catching up, an earlier one that names it.
+/// A non-voter must poll, because it sends no vote requests and receives nothing after its removal. Its own log cannot
+/// show whether the removal was committed, and a learner's log may not contain the removal at all.
 pub(super) async fn removed(own: Introduction, group: Group, peers: Arc<Peers>) -> String {
     loop {
         for address in group.members_if_voteless() {
@@ -21,7 +21,7 @@ pub(super) async fn removed(own: Introduction, group: Group, peers: Arc<Peers>) 
                 && answer.standing == MemberStanding::Removed
             {
                 let (id, who) = (own.member.id, answer.introduction.member.name);
-                return format!("master {id} was removed from the group, says {who}; empty its folder to use it again");
+                return format!("master {id} was removed from the group, according to {who}; empty its directory to reuse it");
             }
         }
         tokio::time::sleep(ASK_INTERVAL).await;

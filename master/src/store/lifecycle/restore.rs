@@ -1,4 +1,4 @@
-//! Creates a group of one master from a backup.
+//! Restore: creates a single-master group from a backup.
 
 use std::io;
 
@@ -17,8 +17,8 @@ use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{Command, ReadError, StoreOptions, UnpackedBackup, View, run_cancellable, unpack_backup};
 
-/// Verifies a backup and installs it in the empty directory of a master, which is then the only one of its group.
-/// Returns the number of files in the backup and the result of `inspect`.
+/// Verifies a backup and installs it in an empty directory, as a single-master group. Returns the number of files in
+/// the backup and the result of `inspect`.
 ///
 /// A backup that fails verification leaves the directory empty. After an interruption the master refuses to start, and
 /// the next call discards the partial result.
@@ -46,7 +46,7 @@ pub(crate) async fn restore<T: Send + 'static>(
     Ok(contents)
 }
 
-/// A state in its final place, with an empty log and an identity that is not written yet.
+/// A restored state that is installed, with an empty log and an identity that is not yet written.
 struct Installed {
     identity: Identity,
     log: LogStore,
@@ -75,7 +75,7 @@ fn unpack_and_install<T>(
     Ok((installed, directory, (files, inspected)))
 }
 
-/// Deletes all that an interrupted restore wrote, but keeps its marker.
+/// Deletes the files of an interrupted restore, but keeps its marker.
 fn discard_partial_restore(directory: &StoreDirectory) -> io::Result<()> {
     Identity::delete(directory.root())?;
     for dir in [directory.log(), directory.state()] {

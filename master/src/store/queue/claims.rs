@@ -4,25 +4,25 @@ use bytes::Bytes;
 
 use super::super::{Command, Expected, Operation};
 
-/// How a command uses a key.
+/// The lock mode that a command needs for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It only rests on it.
+    /// The command only checks a condition on the key.
     Condition,
-    /// It only writes it, whatever was there.
+    /// The command writes the key without reading it.
     BlindWrite,
-    /// It reads, changes and writes it.
+    /// The command both checks and writes the key.
     Exclusive,
 }
 
-/// The keys of a command, and how it uses each.
+/// The keys that a command uses, with a lock mode for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Claims {
     modes: BTreeMap<Bytes, Mode>,
 }
 
 impl Mode {
-    /// Whether commands that use a key so may run at the same time.
+    /// Returns true if commands in these two modes may run concurrently.
     pub(super) fn shares_with(self, other: Self) -> bool {
         self == other && self != Self::Exclusive
     }
@@ -33,8 +33,8 @@ impl Mode {
 }
 
 impl Claims {
-    /// What a command claims. A limit of length with an append is part of the append: appends check it where they
-    /// apply, and need not wait for each other. A key that has the index of its command is nobody else's.
+    /// Derives the claims of a command. A length limit claims nothing, because it is checked at apply time and appends
+    /// need not wait for each other. `PutAtIndex` claims nothing, because its key is unique.
     pub fn of(command: &Command) -> Self {
         let mut claims = Self::default();
         for operation in command.operations() {
@@ -50,7 +50,7 @@ impl Claims {
         claims
     }
 
-    /// Whether whoever has these may do all of `others`.
+    /// Returns true if these claims include all of `others`.
     pub(super) fn cover(&self, others: &Self) -> bool {
         others
             .modes

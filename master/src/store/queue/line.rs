@@ -2,16 +2,16 @@ use std::collections::VecDeque;
 
 use super::claims::Mode;
 
-/// Those who have one key, and those who wait for it, in the order in which they came.
+/// The lock on one key: its current holders and a FIFO queue of waiters.
 #[derive(Debug, Default)]
 pub(super) struct Line {
-    /// How those who have it use it, and how many they are.
+    /// Lock mode and number of the current holders.
     running: Option<(Mode, usize)>,
     waiting: VecDeque<(u64, Mode)>,
 }
 
 impl Line {
-    /// Takes a place; `true` if it is among those who have the key.
+    /// Requests the lock. Returns true if it is granted immediately.
     pub(super) fn enter(&mut self, ticket: u64, mode: Mode) -> bool {
         let admitted = self.waiting.is_empty() && self.admit(mode);
         if !admitted {
@@ -20,7 +20,7 @@ impl Line {
         admitted
     }
 
-    /// Gives up a place that was taken; answers who has the key now and had not before.
+    /// Releases the lock or cancels the wait. Returns the tickets that are granted the lock as a result.
     pub(super) fn leave(&mut self, ticket: u64) -> Vec<u64> {
         match self.waiting.iter().position(|(waiting, _)| *waiting == ticket) {
             Some(place) => {

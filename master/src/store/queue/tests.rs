@@ -6,7 +6,7 @@ use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 use super::super::{Command, Expected};
 use super::{Claims, CommandQueue, Turn};
 
-/// What a command does to one of the keys.
+/// The way a test command uses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Use {
     Condition,
@@ -27,7 +27,7 @@ fn claims(uses: &[(u8, Use)]) -> Claims {
     Claims::of(&command)
 }
 
-/// Whether its turn has come. Waiting goes on afterwards.
+/// Polls once and returns true if the locks are granted.
 fn runs(turn: &mut Turn) -> bool {
     turn.come().now_or_never().is_some()
 }
@@ -66,7 +66,7 @@ fn later_command_does_not_overtake_a_waiting_writer() {
     let first = queue.enter(claims(&[(1, Use::Condition)]));
     let mut writer = queue.enter(claims(&[(1, Use::Both)]));
     let mut late = queue.enter(claims(&[(1, Use::Condition)]));
-    assert!(!runs(&mut writer) && !runs(&mut late), "the late one could share with the first");
+    assert!(!runs(&mut writer) && !runs(&mut late), "the later command must not overtake the writer");
     drop(first);
     assert!(runs(&mut writer) && !runs(&mut late));
     drop(writer);
@@ -94,13 +94,13 @@ async fn a_turn_says_whether_it_was_waited_for() {
     assert!(!first.come().await);
     drop(first);
     assert!(second.come().await);
-    assert!(!second.come().await, "the key is held since");
+    assert!(!second.come().await, "the key is already held");
 }
 
 #[derive(Debug, Clone)]
 enum Step {
     Enter(Vec<(u8, Use)>),
-    /// The oldest, the second oldest, ... of those who are there.
+    /// Removes the command at this position, counted from the oldest.
     Leave(usize),
 }
 
@@ -113,7 +113,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A command that has not left.
+/// A command that is running or waiting.
 struct There {
     uses: Vec<(u8, Use)>,
     turn: Turn,
@@ -126,7 +126,6 @@ fn conflict(one: &[(u8, Use)], other: &[(u8, Use)]) -> bool {
 }
 
 proptest! {
-    /// A command runs exactly when it conflicts with nobody who came before it on any key and is still there.
     #[test]
     fn command_runs_exactly_when_no_earlier_command_conflicts(steps in proptest::collection::vec(step(), 1..60)) {
         let queue = CommandQueue::default();

@@ -1,4 +1,4 @@
-//! Who may take part: an id belongs to one disk for ever, and both sides of a call check it.
+//! Identity checks for Raft RPCs. A Raft id is permanently bound to one data directory, and both sides verify it.
 
 use cairn_proto::ids::{ClusterId, MasterId};
 use cairn_proto::wire::MemberStanding;
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::super::KnownMasters;
 use super::group::Group;
 
-/// Checks what comes in against this master's disk, its cluster, and the group as it is committed.
+/// Validator of incoming Raft RPCs against this master's disk id, its cluster id and the committed membership.
 pub(crate) struct Admission {
     pub(crate) disk: MasterId,
     pub(crate) group: Group,
@@ -17,14 +17,16 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Refuses what is meant for another master or disk, or comes from another cluster, from a removed master, or from
-    /// another disk under a member's id. Either side may not know its cluster yet: then there is nothing to compare.
+    /// Validates an RPC header and returns the sender's disk id.
+    ///
+    /// Refuses an RPC addressed to another master or disk, or sent from another cluster, a removed master, or a
+    /// different disk under a member's id. Skips the cluster check if either side has no cluster id yet.
     pub(crate) fn check(&self, header: Option<&wire::RaftHeader>) -> Result<MasterId, Refusal> {
         let invalid = |why: String| Refusal::InvalidRequest { why };
-        let header = header.ok_or_else(|| invalid("header is missing".to_owned()))?;
+        let header = header.ok_or_else(|| invalid("the Raft header is missing".to_owned()))?;
         let me = self.group.me();
         if header.target != me {
-            return Err(invalid(format!("meant for master {}, this is master {me}", header.target)));
+            return Err(invalid(format!("the request is addressed to master {}, but this is master {me}", header.target)));
         }
         self.check_cluster(ClusterId::from_wire_opt(&header.cluster)?)?;
         let meant = MasterId::from_wire(&header.target_disk)?;
@@ -33,21 +35,21 @@ impl Admission {
         }
         let sender = MasterId::from_wire(&header.sender_disk)?;
         match self.standing(header.sender, sender) {
-            MemberStanding::Removed => Err(Refusal::NotMember { why: format!("{} was removed", header.sender) }),
+            MemberStanding::Removed => Err(Refusal::NotMember { why: format!("master {} was removed", header.sender) }),
             MemberStanding::OtherDisk => {
-                Err(Refusal::NotMember { why: format!("master {} is another disk", header.sender) })
+                Err(Refusal::NotMember { why: format!("master {} is registered with another disk", header.sender) })
             }
-            // One whose addition this master has not heard of may lead already.
+            // Accept an unknown sender: it may be a new leader whose addition has not been replicated here yet.
             MemberStanding::Stranger | MemberStanding::Member | MemberStanding::NoGroup => Ok(sender),
         }
     }
 
-    /// This master's cluster, once it has one.
+    /// Returns this master's cluster id, if known.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         *self.cluster.borrow()
     }
 
-    /// Refuses another cluster.
+    /// Fails if both cluster ids are known and differ.
     pub(crate) fn check_cluster(&self, theirs: Option<ClusterId>) -> Result<(), Refusal> {
         match (*self.cluster.borrow(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
@@ -57,7 +59,8 @@ impl Admission {
         }
     }
 
-    /// What a disk is to the group under an id, by what is applied: a removal may still be undone before it is committed.
+    /// Returns the membership status of an id and disk. Uses the applied membership, because an uncommitted removal may
+    /// still be undone.
     pub(crate) fn standing(&self, id: u64, disk: MasterId) -> MemberStanding {
         self.masters.borrow().standing(id, disk)
     }

@@ -5,11 +5,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Requests that are under way at a time: each waits for its answer.
+/// Number of requests in flight. Each request waits for its response.
 const UNDER_WAY: usize = 1;
 
-/// A call that is kept open, by which one request with entries goes after the other. A call for each request would cost
-/// both sides its headers, deadline and end besides.
+/// A long-lived streaming RPC that carries successive `AppendEntries` requests. It avoids the header, deadline and
+/// trailer overhead of one RPC per request.
 pub(super) struct AppendStream {
     requests: mpsc::Sender<wire::AppendEntriesRequest>,
     answers: MessageStream<wire::AppendEntriesResponse>,
@@ -22,17 +22,17 @@ impl AppendStream {
         Ok(Self { requests, answers })
     }
 
-    /// The answer to `request`, and the stream for the next one. It is taken by value because an answer that nobody
-    /// waited for would be taken for that to the next request: whoever gives up gives up the stream.
+    /// Sends `request`, and returns the response together with the stream. Takes `self` by value so that cancellation
+    /// drops the stream; otherwise a late response would be matched to the next request.
     pub(super) async fn exchange(
         mut self,
         request: wire::AppendEntriesRequest,
     ) -> Result<(wire::AppendEntriesResponse, Self), Status> {
-        // A stream that has ended says why when it is read.
+        // If the send fails, reading the stream yields the actual error.
         let sent = self.requests.send(request).await;
         match self.answers.message().await? {
             Some(answer) if sent.is_ok() => Ok((answer, self)),
-            _ => Err(Status::unavailable("the follower has ended the stream")),
+            _ => Err(Status::unavailable("the follower closed the append stream")),
         }
     }
 }

@@ -6,14 +6,15 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Types;
 
-/// How long a request that only tells how far the log is committed may wait for entries to travel with. A follower
-/// applies so much later while nothing else is written, and nobody waits for that.
+/// Maximum time that a commit-only request waits for new entries. On an idle cluster this delays the followers' apply,
+/// which no client waits for.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
 
-/// Lets the notice of a commit travel with the entries that come next, which halves the requests under load.
+/// Piggybacks commit index updates on the next request that has entries, which halves the number of requests under
+/// load.
 ///
-/// A notice that is left out asks for no answer of its own: the answer to a later request, whose entries begin where
-/// the notice stood, acknowledges at least as much.
+/// A dropped request needs no response of its own: the later request starts at the same log position, so its response
+/// acknowledges at least as much.
 pub(super) fn with_next_entries<S>(requests: S) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
@@ -81,7 +82,7 @@ mod tests {
                 }
             }
         });
-        let sent = timeout(2 * COMMIT_NOTICE_DELAY, requests.next()).await.expect("further notices do not delay it");
+        let sent = timeout(2 * COMMIT_NOTICE_DELAY, requests.next()).await.expect("further notices must not extend the delay");
         assert!(sent.unwrap().entries.is_empty());
         drop(requests);
         more.await.unwrap();

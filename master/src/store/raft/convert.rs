@@ -1,4 +1,4 @@
-//! Between the messages on the wire and the types of the group. What comes in is checked here.
+//! Conversions between protobuf messages and openraft types, with validation of incoming messages.
 
 use cairn_proto::wire;
 use cairn_proto::wire::append_entries_response::Outcome as WireOutcome;
@@ -10,11 +10,11 @@ use openraft::vote::{RaftLeaderId, RaftVote, leader_id_adv::LeaderId};
 use super::entry_convert::{entry_from_wire, entry_to_wire, membership_from_wire, membership_to_wire};
 use super::{LogId, SnapshotMeta, StoredMembership, Types, Vote};
 
-/// A message, or a stored record, that no correct master writes.
+/// Error for a malformed Raft message or stored record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid Raft message: {what}")]
 pub(crate) struct InvalidMessage {
-    /// What is wrong with it.
+    /// Description of the problem.
     pub(crate) what: String,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn append_to_wire(
     }
 }
 
-/// Refuses entries that do not follow one another, and the first that does not follow `previous`.
+/// Converts an append request. Fails unless its entries are consecutive and directly follow `previous`.
 pub(crate) fn append_from_wire(
     request: wire::AppendEntriesRequest,
 ) -> Result<AppendEntriesRequest<Types>, InvalidMessage> {
@@ -70,7 +70,7 @@ pub(crate) fn append_from_wire(
     let mut expected = request.previous.map_or(0, |previous| previous.index.saturating_add(1));
     for entry in &entries {
         if entry.log_id.index != expected {
-            return Err(InvalidMessage::new(format!("entry {} where {expected} is due", entry.log_id.index)));
+            return Err(InvalidMessage::new(format!("got entry {}, expected entry {expected}", entry.log_id.index)));
         }
         expected = expected.saturating_add(1);
     }
@@ -86,7 +86,7 @@ pub(crate) fn append_response_to_wire(response: &AppendEntriesResponse<Types>) -
     let outcome = match response {
         AppendEntriesResponse::Success => WireOutcome::Success(true),
         AppendEntriesResponse::PartialSuccess(Some(log_id)) => WireOutcome::PartialSuccess(log_id_to_wire(log_id)),
-        // Nothing accepted and nothing known to differ: the sender must look further back.
+        // Report "nothing accepted" as a conflict, so that the leader retries from an earlier index.
         AppendEntriesResponse::PartialSuccess(None) | AppendEntriesResponse::Conflict => WireOutcome::Conflict(true),
         AppendEntriesResponse::HigherVote(vote) => WireOutcome::HigherVote(vote_to_wire(vote)),
     };
@@ -162,7 +162,7 @@ pub(crate) fn transfer_from_wire(
     Ok(TransferLeaderRequest::new(required_vote(request.from)?, request.to, last_log_id))
 }
 
-/// `snapshot_id` is for the logs of both sides alone.
+/// Converts snapshot metadata. `snapshot_id` is used only in log messages.
 pub(crate) fn snapshot_meta_to_wire(meta: &SnapshotMeta, snapshot_id: String) -> wire::SnapshotMeta {
     wire::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_wire),

@@ -1,4 +1,4 @@
-//! Log entries between their stored and wire form and the types of the group.
+//! Conversions between log entries and their protobuf form, which is used on disk and on the wire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(super) fn entry_from_wire(entry: wire::Entry) -> Result<Entry, InvalidMessag
     Ok(Entry { log_id, payload })
 }
 
-/// A command for the log, encoded once for all who keep it or get it.
+/// Encodes a proposal once, for both the local log and replication.
 pub(crate) fn logged(proposal: Proposal) -> LoggedCommand {
     let encoded = proposal_to_wire(&proposal).encode_to_vec();
     LoggedCommand::new(proposal, encoded.into())
@@ -123,7 +123,7 @@ fn expected_from_wire(expected: Option<wire::Expected>) -> Result<Expected, Inva
 }
 
 fn undecodable(error: &prost::DecodeError) -> InvalidMessage {
-    InvalidMessage::new(format!("a command does not parse: {error}"))
+    InvalidMessage::new(format!("cannot decode a command: {error}"))
 }
 
 pub(super) fn membership_to_wire(membership: &Membership) -> wire::Membership {
@@ -204,7 +204,7 @@ mod tests {
         }
     }
 
-    /// What stands in logs that were written when the command was a message within the entry.
+    /// The encoding must stay compatible with logs in which the command is an embedded message, not a `bytes` field.
     #[test]
     fn an_entry_has_its_command_as_a_message() {
         let proposal = proposal();

@@ -9,39 +9,39 @@ use tokio::time::timeout;
 use super::super::ReadError;
 use crate::store::state::state_store::StateError;
 
-/// How long a write that found no room waits before it is made again.
+/// Delay before retrying a write that failed on a full disk.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// A write that failed.
+/// A write error that may be caused by a full disk.
 pub(crate) trait WriteError: std::fmt::Display {
-    /// The disk had no room for it. Nothing of it was written then, or what was is written over by the next attempt.
+    /// Returns true if the disk was full. Such a write is safe to retry, because the retry overwrites any partial data.
     fn lacks_room(&self) -> bool;
 }
 
-/// Has writes of log and state wait for room where the disk has none: one that failed would end the process. Clones are
-/// the same.
+/// Retry control for log and state writes on a full disk, where a failed write would otherwise stop the process. Clones
+/// share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FullDisk(Arc<Told>);
 
 #[derive(Debug, Default)]
 struct Told {
     state: Mutex<DiskState>,
-    /// Wakes threads at the end.
+    /// Wakes waiting threads at shutdown.
     threads: Condvar,
-    /// Wakes tasks.
+    /// Wakes waiting tasks at shutdown.
     tasks: Notify,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct DiskState {
-    /// A write may have to wait.
+    /// Whether the disk is so full that a write may block.
     is_full: bool,
-    /// The process ends, and waits for nothing.
+    /// Whether the process is shutting down, so that writes must not wait.
     ends: bool,
 }
 
 impl FullDisk {
-    /// Whether a write may have to wait for room.
+    /// Records whether the disk is so full that a write may block.
     pub(crate) fn set(&self, is_full: bool) {
         self.0.state.lock().is_full = is_full;
     }
@@ -50,14 +50,14 @@ impl FullDisk {
         self.0.state.lock().is_full
     }
 
-    /// From now on a write that finds no room fails.
+    /// Makes pending and future writes fail on a full disk instead of waiting.
     pub(crate) fn stop_waiting(&self) {
         self.0.state.lock().ends = true;
         self.0.threads.notify_all();
         self.0.tasks.notify_waiters();
     }
 
-    /// Makes a write, and makes it again for as long as the disk has no room for it.
+    /// Runs `write`, and retries it while the disk is full. Blocks the calling thread.
     pub(super) fn retry<T, E: WriteError>(&self, mut write: impl FnMut() -> Result<T, E>) -> Result<T, E> {
         let mut waits = false;
         loop {
@@ -75,7 +75,7 @@ impl FullDisk {
         }
     }
 
-    /// The same, for a task.
+    /// Async version of [`Self::retry`].
     pub(super) async fn retry_async<T, E: WriteError>(
         &self,
         mut write: impl FnMut() -> Result<T, E> + Send,
@@ -87,7 +87,7 @@ impl FullDisk {
                 done => return done,
             };
             tell(&error, &mut waits);
-            // Made before the look, it misses no news.
+            // Create the future before checking the flag, so that no notification is missed.
             let end = self.0.tasks.notified();
             if self.0.state.lock().ends || timeout(RETRY_AFTER, end).await.is_ok() {
                 return Err(error);
@@ -96,10 +96,10 @@ impl FullDisk {
     }
 }
 
-/// Once for each write.
+/// Logs the full disk once per write.
 fn tell(error: &impl std::fmt::Display, waits: &mut bool) {
     if !std::mem::replace(waits, true) {
-        tracing::error!(%error, "the disk of this master's data is full: a write waits for room");
+        tracing::error!(%error, "the master's data disk is full; retrying the write until space is freed");
     }
 }
 

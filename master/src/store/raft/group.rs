@@ -20,13 +20,13 @@ use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
 use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, Raft, Silence, StateMachine, Types};
 
-/// How long a leader that stops waits for its successor.
+/// Maximum wait for the successor after a leadership transfer.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
 
-/// Between two looks whether the part in the group has failed.
+/// Minimum interval between checks for a fatal Raft error.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
-/// This master's part in the Raft group.
+/// A handle to this master's Raft instance.
 #[derive(Clone)]
 pub(crate) struct Group {
     pub(super) raft: Raft,
@@ -36,42 +36,42 @@ pub(crate) struct Group {
     roles: Roles,
 }
 
-/// What a master is in the group, and every change of that.
+/// Watch channels for the current Raft leader, and for whether it is this master.
 #[derive(Clone)]
 struct Roles {
     leads: watch::Receiver<bool>,
     leader: watch::Receiver<Option<u64>>,
 }
 
-/// How much of the log a master keeps.
+/// The range of entries in a master's Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogSize {
-    /// Index of the last entry; 0 before the first.
+    /// Index of the last entry, or 0 if the log is empty.
     pub last_index: u64,
-    /// Entries up to this index are gone.
+    /// Index of the last purged entry.
     pub purged_index: u64,
 }
 
 impl LogSize {
-    /// Entries in the log.
+    /// Returns the number of entries in the log.
     pub fn entries(self) -> u64 {
         self.last_index.saturating_sub(self.purged_index)
     }
 }
 
-/// Why the group could not be started.
+/// Error starting Raft.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The log and the state do not fit together, or one of them is damaged.
-    #[error("cannot start from what is stored: {why}")]
+    /// The log or the state is damaged, or they are inconsistent.
+    #[error("cannot start Raft from the stored log and state: {why}")]
     Storage {
-        /// What was found.
+        /// The underlying error.
         why: String,
     },
-    /// The members to start a new group with are not usable.
-    #[error("cannot start a new group: {why}")]
+    /// A new group cannot be bootstrapped with the given members.
+    #[error("cannot bootstrap a new group: {why}")]
     Members {
-        /// What is wrong with them.
+        /// The underlying error.
         why: String,
     },
 }
@@ -82,22 +82,22 @@ impl StartError {
     }
 }
 
-/// Why a request of another master has no answer.
+/// Error handling a Raft RPC from another master.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    /// It is not one that a correct master sends.
+    /// The request is malformed.
     #[error(transparent)]
     Invalid(#[from] InvalidMessage),
-    /// This master has stopped taking part.
+    /// Raft has stopped on this master.
     #[error("this master has stopped: {why}")]
     Stopped {
-        /// Why.
+        /// The underlying error.
         why: String,
     },
 }
 
 impl Group {
-    /// Starts this master's part.
+    /// Starts Raft. Also returns the task that tracks leader changes.
     pub(crate) async fn start(
         me: u64,
         limits: LogLimits,
@@ -112,7 +112,7 @@ impl Group {
         Ok((group, watching))
     }
 
-    /// As [`Self::start`], with another way to the other masters.
+    /// Like [`Self::start`], but with a custom network implementation.
     pub(crate) async fn start_on<N>(
         network: N,
         me: u64,
@@ -132,55 +132,55 @@ impl Group {
         Ok((Self { raft, me, peers, changing: Arc::default(), roles }, watching))
     }
 
-    /// Whether this disk has been part of a group.
+    /// Returns true if this master's log or vote shows that it has belonged to a group.
     pub(crate) async fn is_grouped(&self) -> Result<bool, StartError> {
         self.raft.is_initialized().await.map_err(|error| StartError::storage(&error))
     }
 
-    /// Starts a new group. Every member of it does this with the same members, so none waits for a first one.
+    /// Bootstraps a new group. All members call this with the same `members`, so none has to go first.
     pub(crate) async fn found(&self, members: BTreeMap<u64, Peer>) -> Result<(), StartError> {
         match self.raft.initialize(members).await {
-            // Another member's entries came first.
+            // `NotAllowed` means that another member has already initialized this master.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(StartError::Members { why: error.to_string() }),
         }
         self.raft.trigger().elect(true).await.map_err(|error| StartError::storage(&error))
     }
 
-    /// This master's Raft id.
+    /// Returns this master's Raft id.
     pub(crate) fn me(&self) -> u64 {
         self.me
     }
 
-    /// The index that a linearizable read has to reach, confirmed by a majority after the call. Never by the leader's
-    /// own lease, which does not survive a restart of its followers. `None` unless this master leads.
+    /// Returns the index for a linearizable read, or `None` unless a quorum confirms this master's leadership. Does not
+    /// use Raft's lease reads, because followers forget that lease when they restart.
     pub(crate) async fn read_index(&self) -> Option<u64> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read_log_id, _)) => Some(read_log_id.log_id().index),
             Err(error) => {
-                tracing::debug!(%error, "no majority confirms a read");
+                tracing::debug!(%error, "cannot confirm the read index with a quorum");
                 None
             }
         }
     }
 
-    /// Whether this master leads the group, and every change of that.
+    /// Subscribes to whether this master is the Raft leader.
     pub(crate) fn leads(&self) -> watch::Receiver<bool> {
         self.roles.leads.clone()
     }
 
-    /// The master that leads the group as far as this one knows, and every change of that.
+    /// Subscribes to the id of the known Raft leader.
     pub(crate) fn leader(&self) -> watch::Receiver<Option<u64>> {
         self.roles.leader.clone()
     }
 
-    /// Returns when this master takes part no longer.
+    /// Waits until Raft has stopped.
     pub(crate) async fn stopped(self) {
         let mut leads = self.roles.leads;
         while leads.changed().await.is_ok() {}
     }
 
-    /// Returns why this master can take part no longer, when that happens.
+    /// Waits for a fatal Raft error and returns its message.
     pub(crate) async fn failed(&self) -> String {
         let mut metrics = self.raft.metrics();
         loop {
@@ -190,15 +190,15 @@ impl Group {
                 return error.to_string();
             }
             if metrics.changed().await.is_err() {
-                // Stopped on purpose: nothing fails any more.
+                // Raft was shut down deliberately, so no error will follow.
                 std::future::pending::<()>().await;
             }
-            // There is news with every entry, and hardly ever this.
+            // Throttle the loop, because the metrics change with every entry.
             tokio::time::sleep(FAILURE_PAUSE).await;
         }
     }
 
-    /// The members as this master sees them. One that answered within `fresh` counts as active.
+    /// Returns the status of each member. A member is active if it responded within `active_window`.
     pub(crate) fn members(&self, fresh: Duration) -> Vec<MemberStatus> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leader = metrics.current_leader;
@@ -222,7 +222,7 @@ impl Group {
                 role: if voters.contains(id) { MemberRole::Voter } else { MemberRole::Learner },
                 disk: peer.disk,
                 applied_index: applied,
-                // What others told when this master led before is old.
+                // On a follower, any reports from peers date from an earlier leadership and are stale.
                 room: if own || metrics.heartbeat.is_some() { self.peers.room_of(*id) } else { None },
                 program: if own { VERSION.to_owned() } else { self.peers.program_of(*id) },
                 lapsed: self.peers.has_lapsed(*id),
@@ -231,12 +231,12 @@ impl Group {
         members.collect()
     }
 
-    /// Has others know how much room this master's disk has.
+    /// Records this master's disk space, to be reported in heartbeat responses.
     pub(crate) fn note_room(&self, room: wire::DiskRoom) {
         self.peers.note_room(self.me, room);
     }
 
-    /// How much of the log this master keeps.
+    /// Returns the range of entries in this master's log.
     pub(crate) fn log_size(&self) -> LogSize {
         let metrics = self.raft.metrics().borrow_watched().clone();
         LogSize {
@@ -245,8 +245,8 @@ impl Group {
         }
     }
 
-    /// Asks the voter that is furthest ahead to lead, if this master does, and waits a moment. True once another master
-    /// leads.
+    /// If this master is the leader, transfers leadership to the most up-to-date voter. Returns true if another master
+    /// became leader within `TRANSFER_TIMEOUT`.
     pub(crate) async fn hand_over(&self) -> bool {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
@@ -255,48 +255,48 @@ impl Group {
         let (ServerState::Leader, Some((successor, Some(_)))) = (metrics.state, best) else { return false };
         let handed_over = self.pass_on(successor).await;
         if handed_over {
-            tracing::info!(successor, "handed the Raft group over");
+            tracing::info!(successor, "transferred Raft leadership");
         }
         handed_over
     }
 
-    /// Asks `successor` to lead, if this master does, and waits a moment. True once another master leads.
+    /// Transfers leadership to `successor`. Returns true if another master became leader within `TRANSFER_TIMEOUT`.
     pub(crate) async fn pass_on(&self, successor: u64) -> bool {
         if let Err(error) = self.raft.trigger().transfer_leader(successor).await {
-            tracing::info!(%error, "could not hand the Raft group over");
+            tracing::info!(%error, "cannot transfer Raft leadership");
             return false;
         }
         let me = self.me;
         let taken = self.raft.wait(Some(HAND_OVER_LIMIT));
-        taken.metrics(|metrics| metrics.current_leader.is_some_and(|id| id != me), "a successor leads").await.is_ok()
+        taken.metrics(|metrics| metrics.current_leader.is_some_and(|id| id != me), "leadership transfer").await.is_ok()
     }
 
-    /// Index of the last entry that this master has purged from its log; 0 if none was.
+    /// Returns the index of the last purged entry, or 0.
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {
         self.raft.metrics().borrow_watched().purged.map_or(0, |purged| purged.index)
     }
 
-    /// Entries in this master's log.
+    /// Returns the number of entries in the log.
     #[cfg(test)]
     pub(crate) fn log_entries(&self) -> u64 {
         let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
         last.saturating_sub(self.purged_index())
     }
 
-    /// Whether this master stands for election when it hears no leader. When asked to lead, it does anyway.
+    /// Enables or disables the election timeout. Leadership transfers work either way.
     #[cfg(test)]
     pub(crate) fn stand_for_election(&self, stands: bool) {
         self.raft.runtime_config().elect(stands);
     }
 
-    /// The term this master is in.
+    /// Returns the current Raft term.
     #[cfg(test)]
     pub(crate) fn term(&self) -> u64 {
         self.raft.server_metrics().borrow_watched().vote.leader_id().term
     }
 
-    /// Stops taking part.
+    /// Shuts Raft down.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "the Raft group did not stop cleanly");
@@ -307,7 +307,7 @@ impl Group {
         &self,
         request: wire::AppendEntriesRequest,
     ) -> Result<wire::AppendEntriesResponse, RequestError> {
-        // Heartbeats are frequent enough to tell it, and entries are many.
+        // Report disk space only in heartbeat responses, to keep it off the replication path.
         let room = if request.entries.is_empty() { self.peers.room_of(self.me) } else { None };
         let answer = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { VERSION.to_owned() } else { String::new() };

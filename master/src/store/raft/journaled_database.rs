@@ -11,24 +11,22 @@ use crate::store::disk::database::{Database, WalRecovery};
 use crate::store::disk::durable_files::create_dir;
 use crate::store::disk::journal::{Journal, RecordNumber};
 
-/// The journal's directory in that of the instance.
+/// Name of the journal's subdirectory in the database directory.
 const JOURNAL_DIR: &str = "journal";
 
-/// A RocksDB instance whose writes are made durable by a [`Journal`] instead of its own write-ahead log.
+/// A RocksDB instance that uses a [`Journal`] instead of its own write-ahead log.
 ///
-/// Every record of the journal is a list of batches, the last of which also says its number. A record is durable before
-/// its batches are written to the instance, so the instance never holds what the journal lacks, and always says
-/// which records it holds. Those that its table files do not hold yet are in the journal, and are written to it again
-/// when it is opened.
+/// Each journal record is a list of write batches, and the last batch also stores the record's number. A record is
+/// durable before its batches reach RocksDB, so the database is never ahead of the journal and records its own
+/// position. Records that are not yet in table files are replayed on open.
 pub(super) struct JournaledDatabase {
     database: Arc<Database>,
     journal: Journal,
 }
 
 impl JournaledDatabase {
-    /// Opens the instance in `dir`, and brings it up to date; makes it only if `create`.
-    ///
-    /// One that never had a journal gets one.
+    /// Opens the database in `dir` and replays its journal. Creates the database only if `create` is set, and adds a
+    /// journal if it never had one.
     pub(super) fn open(dir: &Path, create: bool) -> io::Result<Self> {
         let opened = Database::open(dir, create, WalRecovery::TornTailOnly).map_err(io::Error::other)?;
         let db = opened.db();
@@ -45,8 +43,8 @@ impl JournaledDatabase {
         &self.database
     }
 
-    /// Writes batches in their order; they are durable when it returns, if `sync`. Waits for room on a full disk. After a
-    /// failure nothing more may be written.
+    /// Writes the batches in order, durably if `sync` is set. Blocks while the disk is full. After an error, the
+    /// database must not be written again.
     pub(super) fn write(&mut self, mut batches: Vec<WriteBatch>, sync: bool, full_disk: &FullDisk) -> io::Result<()> {
         let Some(last) = batches.last_mut() else { return Ok(()) };
         last.put(JOURNALED_KEY, self.journal.next().0.to_be_bytes());
@@ -57,7 +55,7 @@ impl JournaledDatabase {
         }
         let db = self.database.db();
         for batch in batches {
-            // The instance takes a batch away, also where it cannot write it.
+            // RocksDB consumes the batch even if the write fails, so keep a copy for retries.
             let (data, mut batch) = (batch.data().to_vec(), Some(batch));
             full_disk.retry(|| {
                 let batch = batch.take().unwrap_or_else(|| WriteBatch::from_data(&data));
@@ -67,18 +65,18 @@ impl JournaledDatabase {
         if begun_another { self.release_journal() } else { Ok(()) }
     }
 
-    /// Removes what the journal needs no more.
+    /// Deletes the journal segments whose records are all in table files.
     pub(super) fn release_journal(&mut self) -> io::Result<()> {
         self.journal.release(in_tables(self.database.db())?)
     }
 }
 
-/// A journal for an instance that has none. From then on one that is not there is missing.
+/// Creates the first journal of a database and stores its position, so that a later loss of the journal is detected.
 fn begin_first(db: &DB, dir: &Path) -> io::Result<Journal> {
     if Journal::exists(dir)? {
-        // Left by a first start that did not come to its end, without a record.
+        // An interrupted first start may leave a journal behind, but it must be empty.
         let none =
-            |number, _: Vec<&[u8]>| Err(damaged(&format!("it has record {number} of a journal and no mark of it")));
+            |number, _: Vec<&[u8]>| Err(damaged(&format!("the journal has record {number}, but the database has no journal position")));
         Journal::replay(dir, RecordNumber::NONE, none).map_err(io::Error::other)?;
     }
     let journal = Journal::begin(dir, RecordNumber::NONE)?;
@@ -87,7 +85,7 @@ fn begin_first(db: &DB, dir: &Path) -> io::Result<Journal> {
     Ok(journal)
 }
 
-/// Writes to the instance what the journal holds behind `held`, and begins a new segment once that is durable.
+/// Replays the journal records after `held`, flushes them, and starts a new segment.
 fn catch_up(db: &DB, dir: &Path, held: RecordNumber) -> io::Result<Journal> {
     let again = |_, batches: Vec<&[u8]>| {
         for batch in batches {
@@ -102,7 +100,7 @@ fn catch_up(db: &DB, dir: &Path, held: RecordNumber) -> io::Result<Journal> {
     Journal::begin(dir, last)
 }
 
-/// The last record of the journal whose batches the table files hold: those a crash leaves.
+/// Returns the last journal record that is in table files, and so survives a crash without the journal.
 fn in_tables(db: &DB) -> io::Result<RecordNumber> {
     let mut tables = ReadOptions::default();
     tables.set_read_tier(ReadTier::Persisted);
@@ -111,11 +109,11 @@ fn in_tables(db: &DB) -> io::Result<RecordNumber> {
 
 fn journaled(db: &DB, options: &ReadOptions) -> io::Result<Option<RecordNumber>> {
     let Some(value) = db.get_pinned_opt(JOURNALED_KEY, options).map_err(database)? else { return Ok(None) };
-    let number = <[u8; 8]>::try_from(&value[..]).map_err(|_| damaged("the number of its last record"))?;
+    let number = <[u8; 8]>::try_from(&value[..]).map_err(|_| damaged("the stored journal position is invalid"))?;
     Ok(Some(RecordNumber(u64::from_be_bytes(number))))
 }
 
-/// For writes that the journal makes durable.
+/// Returns write options that disable RocksDB's write-ahead log, which the journal replaces.
 fn journaled_elsewhere() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);

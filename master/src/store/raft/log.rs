@@ -21,14 +21,14 @@ use super::log_writer::{Done, LogWrite, LogWriter};
 use super::no_followers::NoFollowers;
 use super::{Entry, FullDisk, LogId, LogTables, Types, Vote};
 
-/// Entries removed by one write when the log is purged.
+/// Number of entries deleted per write during a purge.
 const PURGE_STEP_ENTRIES: u64 = 4096;
 
-/// The Raft log and vote: a RocksDB instance of its own, with a journal.
+/// Storage for the Raft log and vote: a dedicated RocksDB instance with a journal.
 ///
-/// Votes, entries, truncations and purges go to one writer in the order they come in. A vote or truncation returns,
-/// and an append is reported, after the sync that covers it. The last committed log id goes with whatever is written
-/// next: it only spares a restart to wait for the leader's word, and is not worth a wake-up of the writer with each commit.
+/// Votes, entries, truncations and purges go to one writer in arrival order, and complete after the sync that covers
+/// them. The committed log id is piggybacked on the next write: it only lets a restarted master apply entries before
+/// the leader contacts it, which is not worth a write per commit.
 pub(crate) struct LogStore {
     log: LogReader,
     writer: LogWriter,
@@ -40,7 +40,7 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log in `dir` and checks that it has no holes; makes it only if `create`.
+    /// Opens the log in `dir` and checks that it has no gaps. Creates it only if `create` is set.
     pub(crate) fn open(dir: &Path, create: bool, writing: LogWriting) -> io::Result<Self> {
         let mut journaled = JournaledDatabase::open(dir, create)?;
         let database = Arc::clone(journaled.database());
@@ -59,44 +59,44 @@ impl LogStore {
         Ok(Self { log, writer, no_followers, full_disk, writes: 0, committed, committed_is_written: true })
     }
 
-    /// True if nothing was ever written.
+    /// Returns true if the log has never had an entry or a vote.
     pub(crate) fn is_empty(&self) -> bool {
         self.log.tail.lock().last().is_none() && self.log.vote.lock().is_none()
     }
 
-    /// To be told whether this master sends nobody entries.
+    /// Returns the flag that tells the log writer whether this master has followers.
     pub(super) fn no_followers(&self) -> NoFollowers {
         self.no_followers.clone()
     }
 
-    /// To be told when writes may have to wait for room, and when the process ends.
+    /// Returns the handle that controls write retries on a full disk.
     pub(crate) fn full_disk(&self) -> FullDisk {
         self.full_disk.clone()
     }
 
-    /// Its tables, to make room.
+    /// Returns a handle for flushing and compacting the log's tables.
     pub(crate) fn tables(&self) -> LogTables {
         LogTables::new(Arc::downgrade(&self.log.database))
     }
 
-    /// Whether an entry was written, and is not in memory alone.
+    /// Returns true if the entry is in the database and not only in the in-memory tail.
     #[cfg(test)]
     pub(super) fn is_written(&self, index: u64) -> bool {
         self.log.database.db().get_pinned(entry_key(index)).unwrap().is_some()
     }
 
-    /// Waits until the instance writes and merges no tables any more.
+    /// Waits for background flushes and compactions to finish.
     #[cfg(test)]
     pub(super) fn wait_for_tables(&self) {
         self.log.database.db().wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     }
 
-    /// Its channel closes once the instance is closed.
+    /// Returns a channel that closes when the database is closed.
     pub(crate) fn closed(&self) -> watch::Receiver<()> {
         self.log.database.closed()
     }
 
-    /// The next write, which takes the committed log id along.
+    /// Assigns the next write number to `batch`, and adds the committed log id if it has changed.
     fn next_batch(&mut self, mut batch: WriteBatch) -> (WriteBatch, u64) {
         if !std::mem::replace(&mut self.committed_is_written, true) {
             match &self.committed {
@@ -112,10 +112,10 @@ impl LogStore {
         let (waiter, written) = oneshot::channel();
         let (batch, number) = self.next_batch(batch);
         self.writer.write(LogWrite { batch, entries: 0, number, done: Done::Waiting(waiter) }).await?;
-        written.await.map_err(|_| io::Error::other("the writer of the Raft log has stopped"))?
+        written.await.map_err(|_| io::Error::other("the Raft log writer has stopped"))?
     }
 
-    /// Entries `range` in steps, each one write; the first also carries `records`.
+    /// Deletes the entries in `range` in several writes. The first write also includes `records`.
     async fn remove(&mut self, range: Range<u64>, records: WriteBatch) -> io::Result<()> {
         let mut batch = records;
         let mut from = range.start;
@@ -173,7 +173,7 @@ impl RaftLogStorage<Types> for LogStore {
             for entry in entries {
                 let index = entry.log_id.index;
                 if let Some(due) = tail.next_index().filter(|due| *due != index) {
-                    return Err(io::Error::other(format!("entry {index} appended to the log where {due} is due")));
+                    return Err(io::Error::other(format!("cannot append entry {index} to the Raft log: expected entry {due}")));
                 }
                 let value = encode_entry(&entry);
                 batch.put(entry_key(index), &value);
@@ -192,7 +192,7 @@ impl RaftLogStorage<Types> for LogStore {
             tail.truncate_after(last);
             removed
         };
-        // One write: entries are in the log or not, but never with a hole before them.
+        // Use a single write, so that a crash cannot leave a gap.
         let mut batch = WriteBatch::default();
         removed.rev().for_each(|index| batch.delete(entry_key(index)));
         self.write_and_wait(batch).await
@@ -208,7 +208,7 @@ impl RaftLogStorage<Types> for LogStore {
             tail.purge(upto);
             removed
         };
-        // The mark goes with the first step: what a crash leaves below it is removed at the next start.
+        // The purge mark is in the first write; the next start deletes any entries that a crash leaves below it.
         let mut records = WriteBatch::default();
         records.put(PURGED_KEY, encode_log_id(&upto));
         self.remove(removed, records).await
@@ -224,16 +224,16 @@ impl Drop for LogStore {
     }
 }
 
-/// What the entries on the disk are.
+/// The result of checking the log entries on disk.
 struct Checked {
-    /// Index of the first one.
+    /// Index of the first entry.
     start: u64,
     last: Option<LogId>,
-    /// Removes what a purge left behind.
+    /// A batch that deletes the entries left by an interrupted purge.
     left_behind: WriteBatch,
 }
 
-/// Refuses a log with a hole.
+/// Scans the stored entries, and fails if there is a gap.
 fn check_entries(db: &DB, purged: Option<LogId>) -> io::Result<Checked> {
     let first = purged.map_or(0, |purged| purged.index + 1);
     let mut left_behind = WriteBatch::default();

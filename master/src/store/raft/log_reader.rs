@@ -14,12 +14,12 @@ use super::log_tail::LogTail;
 use super::{Entry, Types, Vote};
 use crate::store::disk::database::Database;
 
-/// Bytes of entries in one request to a follower, if more than one entry is sent.
+/// Maximum size of the entries in one replication request. A single entry may exceed it.
 const REPLICATION_LIMIT_BYTES: usize = 4 << 20;
-/// Entries read at a time to be applied.
+/// Number of entries read per batch for applying.
 const READ_BATCH_ENTRIES: u64 = 64;
 
-/// Reads the log, past what is durable.
+/// A reader of the Raft log, including entries that are not yet durable.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     pub(super) database: Arc<Database>,
@@ -28,7 +28,7 @@ pub(crate) struct LogReader {
 }
 
 impl LogReader {
-    /// Entries of `range`, while their sizes add up to at most `limit_bytes`; at least one if there is one.
+    /// Reads entries in `range` up to `limit_bytes` in total, but at least one if any exists.
     async fn read(&self, range: Range<u64>, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         let (range, cached_from, cached) = {
             let tail = self.tail.lock();
@@ -65,7 +65,7 @@ impl RaftLogReader<Types> for LogReader {
         self.read(start..end, REPLICATION_LIMIT_BYTES).await
     }
 
-    /// In batches, so that a long log is not read into memory at once.
+    /// Reads in batches, so that a long log is never fully in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -83,7 +83,7 @@ impl RaftLogReader<Types> for LogReader {
                         let next = rest.start + entries.len() as u64;
                         Some((entries.into_iter().map(Ok).collect(), Some(next..rest.end)))
                     }
-                    // The state machine must not go on behind a gap.
+                    // The state machine must not apply past a gap.
                     Ok(_) => Some((vec![Err(damaged(&format!("entry {} is missing", rest.start)))], None)),
                     Err(error) => Some((vec![Err(error)], None)),
                 }

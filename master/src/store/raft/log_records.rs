@@ -1,8 +1,10 @@
-//! The bytes of the log: keys and values of its RocksDB instance.
+//! Keys and values of the Raft log's RocksDB instance.
 //!
-//! Key `e` and the index in network order -> `Entry`; `v` -> `RaftVote`; `c` -> `LogId` of the last entry known to
-//! be committed; `p` -> `LogId` of the last entry purged; `j` -> number of the last record of the journal that the
-//! instance holds, 8 bytes in network order.
+//! - `e` + big-endian index: `Entry`.
+//! - `v`: `RaftVote`.
+//! - `c`: `LogId` of the last entry known to be committed.
+//! - `p`: `LogId` of the last purged entry.
+//! - `j`: number of the last journal record in the database (8 bytes, big-endian).
 
 use std::io;
 
@@ -30,19 +32,19 @@ pub(super) fn entry_key(index: u64) -> [u8; ENTRY_KEY_BYTES] {
 
 pub(super) fn index_of(key: &[u8]) -> io::Result<u64> {
     let index = key.strip_prefix(&[ENTRY_PREFIX]).and_then(|index| <[u8; 8]>::try_from(index).ok());
-    index.map(u64::from_be_bytes).ok_or_else(|| damaged(&format!("entry key {key:?}")))
+    index.map(u64::from_be_bytes).ok_or_else(|| damaged(&format!("invalid entry key {key:?}")))
 }
 
 pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
     entry_to_wire(entry).encode_to_vec()
 }
 
-/// An entry that does not decode, or stands under another's key, is an error and never an absent one.
+/// Decodes an entry. Fails if it is malformed or its index differs from `index`.
 pub(super) fn decode_entry(index: u64, value: &[u8]) -> io::Result<Entry> {
     let message = wire::Entry::decode(value).map_err(|error| damaged(&format!("entry {index}: {error}")))?;
     let entry = entry_from_wire(message).map_err(|error| damaged(&format!("entry {index}: {error}")))?;
     if entry.log_id.index != index {
-        return Err(damaged(&format!("entry {index}: it says it is {}", entry.log_id.index)));
+        return Err(damaged(&format!("the entry stored at index {index} has index {}", entry.log_id.index)));
     }
     Ok(entry)
 }
@@ -55,16 +57,16 @@ pub(super) fn encode_log_id(log_id: &LogId) -> Vec<u8> {
     log_id_to_wire(log_id).encode_to_vec()
 }
 
-/// The stored vote; one that does not decode is an error and never an absent one.
+/// Reads the stored vote. A malformed vote is an error, and is never treated as absent.
 pub(super) fn read_vote(db: &DB) -> io::Result<Option<Vote>> {
     let Some(value) = db.get_pinned(VOTE_KEY).map_err(database)? else { return Ok(None) };
-    let vote = wire::RaftVote::decode(&value[..]).map_err(|error| damaged(&format!("the vote: {error}")))?;
+    let vote = wire::RaftVote::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode the vote: {error}")))?;
     Ok(Some(vote_from_wire(&vote)))
 }
 
 pub(super) fn read_log_id(db: &DB, key: &[u8]) -> io::Result<Option<LogId>> {
     let Some(value) = db.get_pinned(key).map_err(database)? else { return Ok(None) };
-    let log_id = wire::LogId::decode(&value[..]).map_err(|error| damaged(&format!("a log id: {error}")))?;
+    let log_id = wire::LogId::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode a log id: {error}")))?;
     Ok(Some(log_id_from_wire(&log_id)))
 }
 

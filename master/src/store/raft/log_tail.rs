@@ -3,25 +3,24 @@ use std::ops::Range;
 
 use super::{Entry, LogId};
 
-/// Bytes of entries kept in memory once they are durable.
+/// Size above which durable entries are evicted from the tail.
 const TAIL_LIMIT_BYTES: usize = 4 << 20;
 
-/// The end of the log: what of it is in memory, and where it ends.
+/// The bounds of the Raft log and an in-memory cache of its latest entries.
 ///
-/// Entries that are not yet durable are always in memory, so the log can be read past what is on disk. Durable ones
-/// stay while there is room, so that replicating and applying a new entry reads no disk. What has no room any more goes
-/// when an entry is added, not when one becomes durable: it is given back by a thread like the one that took it, and not
-/// by the one that writes the log, which would hold its allocator up.
+/// Entries that are not yet durable are always cached, so they can be read before they are on disk. Durable entries
+/// stay up to a size limit, so that replicating and applying new entries needs no disk read. Eviction happens on
+/// append, not on sync, to keep cross-thread deallocation off the log writer thread.
 #[derive(Debug, Default)]
 pub(super) struct LogTail {
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// No entry is below this index.
+    /// Lower bound of the entry indexes.
     start: u64,
-    /// Contiguous, ending at `last`.
+    /// Consecutive entries that end at `last`.
     cached: VecDeque<Cached>,
     cached_bytes: usize,
-    /// Writes up to this number are durable.
+    /// Number of the last durable write.
     durable: u64,
 }
 
@@ -29,12 +28,12 @@ pub(super) struct LogTail {
 struct Cached {
     entry: Entry,
     size_bytes: usize,
-    /// Number of the write that makes it durable.
+    /// Number of the write that persists this entry.
     write: u64,
 }
 
 impl LogTail {
-    /// A log on disk whose first entry, if it has one, is at `start`.
+    /// Creates an empty cache for a log whose first entry, if any, is at `start`.
     pub(super) fn new(purged: Option<LogId>, start: u64, last: Option<LogId>) -> Self {
         Self { purged, start, last: last.max(purged), ..Self::default() }
     }
@@ -47,7 +46,7 @@ impl LogTail {
         self.last
     }
 
-    /// The index an appended entry must have; a log that never had an entry takes any.
+    /// Returns the index that the next entry must have, or `None` if the log has never had an entry.
     pub(super) fn next_index(&self) -> Option<u64> {
         self.last.map(|last| last.index + 1)
     }
@@ -64,12 +63,12 @@ impl LogTail {
         }
     }
 
-    /// Writes up to `write` are on stable storage.
+    /// Marks all writes up to `write` as durable.
     pub(super) fn set_durable(&mut self, write: u64) {
         self.durable = self.durable.max(write);
     }
 
-    /// Forgets every entry behind `last`.
+    /// Removes all entries after `last`.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
         if self.last.map(|end| end.index) <= last.map(|last| last.index) {
             return;
@@ -83,7 +82,7 @@ impl LogTail {
         self.last = last.max(self.purged);
     }
 
-    /// Forgets every entry up to `upto`, inclusive.
+    /// Removes all entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         self.purged = self.purged.max(Some(upto));
         self.start = self.start.max(upto.index + 1);
@@ -93,19 +92,19 @@ impl LogTail {
         }
     }
 
-    /// `range` cut to what the log holds.
+    /// Clamps `range` to the entries in the log.
     pub(super) fn clamp(&self, range: Range<u64>) -> Range<u64> {
         let end = self.last.map_or(0, |last| last.index + 1);
         range.start.max(self.start)..range.end.min(end)
     }
 
-    /// First index that is in memory; the end of the log if none is.
+    /// Returns the first cached index, or the end of the log if the cache is empty.
     pub(super) fn cached_from(&self) -> u64 {
         let end = self.last.map_or(0, |last| last.index + 1);
         self.cached.front().map_or(end, |cached| cached.entry.log_id.index)
     }
 
-    /// Entries of `range` that are in memory, while their sizes add up to at most `limit_bytes`; at least one.
+    /// Returns cached entries in `range` up to `limit_bytes` in total, but at least one if any exists.
     pub(super) fn cached(&self, range: Range<u64>, limit_bytes: usize) -> Vec<Entry> {
         let from = self.cached_from();
         let skip = usize::try_from(range.start.saturating_sub(from)).unwrap_or(usize::MAX);

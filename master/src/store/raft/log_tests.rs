@@ -1,4 +1,4 @@
-//! What a crash, or damage, leaves of the log.
+//! Tests of the Raft log's durability after crashes and its detection of damage.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -62,7 +62,7 @@ async fn indexes(log: &mut LogStore) -> Vec<u64> {
     entries.iter().map(|entry| entry.log_id.index).collect()
 }
 
-/// The files as a crash leaves them while nothing is written: without what closing the log would write out.
+/// Copies the log's files as a crash would leave them, without the flush that closing performs.
 fn crash_image(log: &LogStore, dir: &Path) -> TempDir {
     log.wait_for_tables();
     let image = tempfile::tempdir().unwrap();
@@ -77,13 +77,13 @@ fn copy_below(from: &Path, to: &Path) {
             fs::create_dir(&to).unwrap();
             copy_below(&file.path(), &to);
         } else if let Err(error) = fs::copy(file.path(), to) {
-            // Of no use any more, and removed only now.
+            // RocksDB may delete an obsolete file during the copy.
             assert_eq!(error.kind(), io::ErrorKind::NotFound, "{}", file.path().display());
         }
     }
 }
 
-/// What a crash leaves of a log of so many entries.
+/// Returns the crash image of a log with the given number of entries.
 async fn crashed_log(entries: u64) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
@@ -92,7 +92,7 @@ async fn crashed_log(entries: u64) -> TempDir {
 }
 
 fn refusal(dir: &Path) -> String {
-    LogStore::open(dir, false, LogWriting::Thread).map(drop).expect_err("damage or a loss was accepted").to_string()
+    LogStore::open(dir, false, LogWriting::Thread).map(drop).expect_err("a damaged or incomplete log was opened").to_string()
 }
 
 fn journal_files(dir: &Path) -> Vec<PathBuf> {
@@ -101,7 +101,7 @@ fn journal_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Changes what is used of the newest file of the journal.
+/// Modifies the used part of the newest journal segment.
 fn change_journal(dir: &Path, change: impl FnOnce(&mut [u8])) {
     let path = journal_files(dir).pop().unwrap();
     let mut bytes = fs::read(&path).unwrap();
@@ -142,7 +142,7 @@ async fn purged_entries_give_their_room_back_and_the_others_stay() {
     assert!(journal_files(dir.path()).len() > 1);
     log.purge(log_id(37)).await.unwrap();
     log.tables().drop_purged(|| u64::MAX).unwrap();
-    // The journal learns with the next purge what the tables hold.
+    // Journal segments are released at the next purge.
     log.purge(log_id(38)).await.unwrap();
     assert_eq!(journal_files(dir.path()).len(), 1);
 
@@ -155,7 +155,7 @@ async fn purged_entries_give_their_room_back_and_the_others_stay() {
     assert_eq!(indexes(&mut log).await, [39]);
 }
 
-/// Appends an entry, and says whether it was durable at once.
+/// Appends an entry, and returns true if it was durable when `append` returned.
 async fn append_at_once(log: &mut LogStore, index: u64) -> bool {
     let (sender, mut durable) = <Types as TypeConfigExt>::oneshot();
     log.append([entry(index)], IOFlushed::signal(sender)).await.unwrap();
@@ -172,7 +172,7 @@ async fn a_master_that_sends_nobody_entries_writes_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     log.no_followers().set(true);
-    assert!(append_at_once(&mut log, 0).await, "nothing is known of the disk yet that speaks against it");
+    assert!(append_at_once(&mut log, 0).await, "the first write must be made in place");
 }
 
 #[tokio::test]
@@ -181,12 +181,12 @@ async fn a_write_in_place_waits_for_those_that_are_queued() {
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     for round in 0..50 {
         log.no_followers().set(false);
-        // Two that nobody waits for, while the next one is made.
+        // Queue two writes without waiting for them.
         log.append([entry(3 * round)], IOFlushed::noop()).await.unwrap();
         log.append([entry(3 * round + 1)], IOFlushed::noop()).await.unwrap();
         log.no_followers().set(true);
         append_at_once(&mut log, 3 * round + 2).await;
-        assert!((0..3).all(|before| log.is_written(3 * round + before)), "those before it are written first");
+        assert!((0..3).all(|before| log.is_written(3 * round + before)), "earlier entries must be written first");
     }
     drop(log);
     let mut log = LogStore::open(dir.path(), false, LogWriting::Thread).unwrap();
@@ -217,7 +217,7 @@ async fn durable_log_state_survives_repeated_crashes_without_close() {
     append(&mut log, 15..17).await;
 
     let mut image = crash_image(&log, dir.path());
-    // Also after a crash of the start that brings it up to date, and again.
+    // Also crash repeatedly right after the replay.
     for _ in 0..3 {
         let mut log = LogStore::open(image.path(), false, LogWriting::Thread).unwrap();
         assert_eq!(indexes(&mut log).await, (5..17).collect::<Vec<_>>());
@@ -239,7 +239,7 @@ async fn the_journal_follows_what_the_tables_hold_and_a_crash_loses_nothing_of_i
             let image = crash_image(&log, dir.path());
             let mut log = LogStore::open(image.path(), false, LogWriting::Thread).unwrap();
             assert_eq!(indexes(&mut log).await, (0..=index).collect::<Vec<_>>());
-            assert_eq!(journal_files(image.path()).len(), 1, "all is in tables after a start");
+            assert_eq!(journal_files(image.path()).len(), 1, "opening must flush all records to tables");
         }
     }
     let oldest = journal_files(dir.path()).remove(0);
@@ -268,7 +268,7 @@ async fn damage_before_the_last_record_is_refused() {
     change_journal(image.path(), |used| used[used.len() / 2] ^= 0x40);
 
     let error = refusal(image.path());
-    assert!(error.contains("is broken, and record"), "{error}");
+    assert!(error.contains("is corrupt, but the later record"), "{error}");
 }
 
 #[tokio::test]
@@ -281,7 +281,7 @@ async fn a_log_without_a_journal_gets_one_and_one_that_lost_it_is_refused() {
     let error = refusal(dir.path());
     assert!(error.contains("of the journal in"), "{error}");
 
-    // As a program leaves it that knew of no journal.
+    // Simulate a log from a version without journal support.
     rocksdb::DB::open_default(dir.path()).unwrap().delete(b"j").unwrap();
     let mut log = LogStore::open(dir.path(), false, LogWriting::Thread).unwrap();
     append(&mut log, 20..22).await;
@@ -295,7 +295,7 @@ async fn a_journal_of_no_known_log_is_refused() {
     let image = crashed_log(2).await;
     rocksdb::DB::open_default(image.path()).unwrap().delete(b"j").unwrap();
     let error = refusal(image.path());
-    assert!(error.contains("no mark of it"), "{error}");
+    assert!(error.contains("no journal position"), "{error}");
 }
 
 #[tokio::test]

@@ -15,53 +15,54 @@ use super::log_tail::LogTail;
 use super::no_followers::NoFollowers;
 use super::{FullDisk, Types};
 
-/// Writes that wait for the disk. When it is full the Raft core waits.
+/// Maximum number of queued writes. The Raft core blocks when the queue is full.
 const QUEUE_LIMIT: usize = 1024;
-/// Bytes of the writes that are made with one sync, the last one aside.
+/// Size at which the writer stops adding writes to one sync.
 const TOGETHER_BYTES: usize = 16 << 20;
-/// Entries of a write that is made in place: where several clients write, what they send next is taken in meanwhile.
+/// Only appends of this many entries are written in place. Larger appends indicate concurrent clients, whose requests
+/// should be accepted during the sync.
 const IN_PLACE_ENTRIES: usize = 1;
-/// How long the last writes may have taken for the next one to be made in place: as long nobody else is served.
+/// Maximum latency of the previous write for the next to be made in place, since that blocks the Raft core.
 const IN_PLACE_LIMIT: Duration = Duration::from_millis(1);
 
 /// One write to the log.
 pub(super) struct LogWrite {
     pub(super) batch: WriteBatch,
-    /// That it adds to the log.
+    /// Number of entries that the write appends.
     pub(super) entries: usize,
-    /// Counted up; the tail is told when it is durable.
+    /// Sequence number, reported to the [`LogTail`] once the write is durable.
     pub(super) number: u64,
     pub(super) done: Done,
 }
 
-/// Who waits for a write.
+/// The completion notification of a write.
 pub(super) enum Done {
-    /// The Raft core, for appended entries.
+    /// The Raft core's callback for appended entries.
     Appended(IOFlushed<Types>),
-    /// A caller.
+    /// A caller that awaits the result.
     Waiting(oneshot::Sender<io::Result<()>>),
-    /// Nobody: it is the last write, and may get lost.
+    /// No notification. Used for the final write at close, which may be lost.
     Nobody,
 }
 
-/// What writes the log: in the order of the queue, one sync for all that waits.
+/// The writer of the Raft log. It writes in queue order, with one sync for all queued writes (group commit).
 ///
-/// A write is reported only after the sync that covers it and everything queued before it. After a failed write or
-/// sync nothing more is written: what the disk holds is then unknown, and the process must end.
+/// A write completes only after the sync that covers it and all earlier writes. After a failed write or sync, nothing
+/// more is written: the disk contents are unknown, and the process must exit.
 pub(super) enum LogWriter {
-    /// By a thread, and by whoever has something to write where that is certain to gain.
+    /// Writes on a dedicated thread, or in place on the caller's thread when that is faster.
     Thread(WritingThread),
-    /// By whoever has something to write.
+    /// Always writes on the caller's thread.
     Inline(Mutex<Worker>),
 }
 
-/// A thread that writes.
+/// The log writer thread and its queue.
 pub(super) struct WritingThread {
-    /// Taken when the writer is dropped.
+    /// Set to `None` on drop, which stops the thread.
     queue: Option<mpsc::Sender<LogWrite>>,
-    /// As well.
+    /// Joined on drop.
     thread: Option<JoinHandle<()>>,
-    /// Held by whoever writes.
+    /// Locked by the thread that is currently writing.
     worker: Arc<Mutex<Worker>>,
     no_followers: NoFollowers,
     full_disk: FullDisk,
@@ -89,7 +90,7 @@ impl LogWriter {
         Ok(Self::Thread(WritingThread { queue: Some(queue), thread: Some(thread), worker, no_followers, full_disk }))
     }
 
-    /// Makes a write, or queues it; waits while the queue is full. There is one caller at a time.
+    /// Performs or queues a write, and waits while the queue is full. Must not be called concurrently.
     pub(super) async fn write(&self, write: LogWrite) -> io::Result<()> {
         match self {
             Self::Thread(thread) => match thread.write_in_place(write) {
@@ -106,12 +107,12 @@ impl LogWriter {
         }
     }
 
-    /// Queues a write that nobody waits for, if there is room.
+    /// Queues the final write without waiting. Skips it if the queue is full.
     pub(super) fn write_last(&self, write: LogWrite) {
         match self {
             Self::Thread(thread) => {
                 if thread.queue.as_ref().is_none_or(|queue| queue.try_send(write).is_err()) {
-                    tracing::debug!("the last write to the Raft log is left out");
+                    tracing::debug!("skipped the final write to the Raft log");
                 }
             }
             Self::Inline(worker) => worker.lock().write_all(vec![write]),
@@ -120,14 +121,14 @@ impl LogWriter {
 }
 
 impl WritingThread {
-    /// Makes a write here if that gains; gives it back otherwise. Waking the thread and being woken by it takes a lone
-    /// writer longer than the rest of a write, and there is nothing else to be done meanwhile.
+    /// Writes on the calling thread if that is faster, and otherwise returns the write. For a single client, the two
+    /// thread wakeups cost more than the rest of the write, and there is no other work to overlap.
     fn write_in_place(&self, write: LogWrite) -> Option<LogWrite> {
         if !self.no_followers.get() || write.entries != IN_PLACE_ENTRIES || self.full_disk.get() {
             return Some(write);
         }
         match self.worker.try_lock() {
-            // Everything before it is written: the queue is empty, and the thread sleeps.
+            // All earlier writes are complete, so the queue is empty and the thread is idle.
             Some(mut worker) if worker.written + 1 == write.number && worker.took <= IN_PLACE_LIMIT => {
                 worker.write_all(vec![write]);
                 None
@@ -138,14 +139,14 @@ impl WritingThread {
 }
 
 impl Drop for WritingThread {
-    /// Waits until the queued writes are made, so that the instance is closed when its owner is gone.
+    /// Waits for the queued writes, so that the database is closed when its owner is dropped.
     fn drop(&mut self) {
         self.full_disk.stop_waiting();
         self.queue = None;
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the writer of the Raft log panicked");
+            tracing::error!("the Raft log writer panicked");
         }
     }
 }
@@ -170,9 +171,9 @@ pub(super) struct Worker {
     tail: Arc<Mutex<LogTail>>,
     synced: bool,
     full_disk: FullDisk,
-    /// Number of the last write.
+    /// Number of the last completed write.
     written: u64,
-    /// How long the last writes took that were made together.
+    /// Duration of the last group of writes.
     took: Duration,
     failure: Option<String>,
 }
@@ -192,7 +193,7 @@ impl Worker {
             waiting.push((write.number, write.done));
         }
         let begun = Instant::now();
-        // Purges are among the writes that somebody waits for, and these are rare.
+        // Release journal segments only after awaited writes, which are rare and include all purges.
         let awaited = waiting.iter().any(|(_, done)| matches!(done, Done::Waiting(_)));
         if self.failure.is_none()
             && let Err(error) = self.write(batches, sync && self.synced, awaited)
@@ -222,7 +223,7 @@ impl Done {
             Self::Appended(callback) => callback.io_completed(result),
             Self::Waiting(waiter) => {
                 if waiter.send(result).is_err() {
-                    tracing::debug!("nobody waits for a write to the Raft log any more");
+                    tracing::debug!("the caller of a Raft log write is no longer waiting");
                 }
             }
             Self::Nobody => {}
@@ -231,5 +232,5 @@ impl Done {
 }
 
 fn stopped() -> io::Error {
-    io::Error::other("the writer of the Raft log has stopped")
+    io::Error::other("the Raft log writer has stopped")
 }

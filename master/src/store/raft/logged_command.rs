@@ -5,8 +5,7 @@ use bytes::Bytes;
 
 use super::super::Proposal;
 
-/// A command as an entry of the log carries it: checked, and in the form in which it is kept and passed on. Copies share
-/// both.
+/// The payload of a log entry: a validated proposal and its encoded form. Clones share both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LoggedCommand {
     shared: Arc<EncodedProposal>,
@@ -19,17 +18,15 @@ struct EncodedProposal {
 }
 
 impl LoggedCommand {
-    /// A command and its own form on the wire.
+    /// Pairs a proposal with its protobuf encoding.
     pub(super) fn new(proposal: Proposal, encoded: Bytes) -> Self {
         Self { shared: Arc::new(EncodedProposal { proposal, encoded }) }
     }
 
-    /// The command.
     pub(crate) fn proposal(&self) -> &Proposal {
         &self.shared.proposal
     }
 
-    /// Its form on the wire.
     pub(super) fn encoded(&self) -> &Bytes {
         &self.shared.encoded
     }

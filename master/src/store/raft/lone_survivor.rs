@@ -1,4 +1,4 @@
-//! Makes a master the only one of its group, without the others.
+//! Forced reconfiguration to a single-member group, without a quorum.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -26,21 +26,20 @@ use super::network::{AppendResult, CommittedLeader};
 use super::snapshot::SnapshotFiles;
 use super::{LogStore, Peer, Types, Vote};
 
-/// From the start of the group to its leader, who is certain.
+/// Maximum wait for the survivor to be elected by the simulated peers.
 const ELECTION_LIMIT: Duration = Duration::from_secs(15);
 
-/// Stands in for every master that is lost: it has what the survivor has, and agrees to all that it says.
+/// A Raft network that simulates the lost masters. They grant every vote and acknowledge every entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StandIn;
 
-/// Has an empty log begin in the term of a state that is not its own: what follows on the state is of a later one. On stable
-/// storage on return.
+/// Durably sets the term of an empty log to that of a restored state, so that new entries get a higher term.
 pub(crate) async fn first_vote(log: &mut LogStore, term: u64, master: u64) -> io::Result<()> {
     log.save_vote(&vote_from_wire(&wire::RaftVote { term, master, committed: false })).await
 }
 
 impl Group {
-    /// Takes all others out of the group permanently. Everything in the log of this master is committed by that.
+    /// Permanently removes all other members. This commits every entry in this master's log.
     pub(crate) async fn leave_others(&self) -> Result<(), ChangeError> {
         let deadline = Instant::now() + ELECTION_LIMIT;
         self.elected_until(deadline).await?;
@@ -55,7 +54,7 @@ impl Group {
                 (false, false) => ChangeMembers::RemoveVoters(voters),
             };
             match self.change(change, false, &membership).await {
-                // A busy machine can cost it the lead; the stand-ins elect it once more.
+                // A stall can cost the leadership; the simulated peers then re-elect this master.
                 Err(ChangeError::NotLeading { .. }) => self.elected_until(deadline).await?,
                 changed => changed?,
             }
@@ -63,9 +62,9 @@ impl Group {
     }
 
     async fn elected_until(&self, deadline: Instant) -> Result<(), ChangeError> {
-        // One without a vote never stands for election.
+        // A non-voter never starts an election.
         if !matches!(timeout_at(deadline, self.leads().wait_for(|leads| *leads)).await, Ok(Ok(_))) {
-            let why = "this master has no vote: it belongs to no group, or was still catching up; recover another";
+            let why = "this master is not a voter (it never joined a group, or was still a learner): recover another master";
             return Err(ChangeError::Refused { why: why.to_owned() });
         }
         Ok(())
@@ -133,6 +132,6 @@ impl RaftNetworkV2<Types> for StandIn {
         _request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Err(NetworkError::from_string("nobody is there to lead").into())
+        Err(NetworkError::from_string("cannot transfer leadership to a simulated peer").into())
     }
 }

@@ -1,4 +1,5 @@
-//! Changes of the group while it works: one at a time, voters by joint consensus, learners first.
+//! Online membership changes. They run one at a time; new members start as learners, and voters change by joint
+//! consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,34 +16,34 @@ use super::super::introduction::Introduction;
 use super::group::Group;
 use super::{Peer, StoredMembership, Types};
 
-/// A learner that lacks at most so many entries becomes a voter.
+/// Maximum lag at which a learner is promoted to voter.
 const PROMOTION_LAG_ENTRIES: u64 = 2000;
-/// A learner that has not answered for so long does not become a voter.
+/// A learner is promoted only if it responded within this time.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
-/// How often the group is looked at for something to finish, where nothing happens in it.
+/// Interval between checks for pending membership changes while Raft is idle.
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after each look: replication moves with every command.
+/// Minimum pause between checks, because the metrics change with every command.
 const TIDY_PAUSE: Duration = Duration::from_millis(100);
-/// How long one change may take before it counts as unfinished.
+/// Timeout after which a membership change is reported as unfinished.
 const CHANGE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Why the group was not changed.
+/// Error from a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Another master leads Raft.
-    #[error("this master does not lead Raft")]
+    /// This master is not the Raft leader.
+    #[error("this master is not the Raft leader")]
     NotLeading {
-        /// Address of the one that does, where known.
+        /// Address of the Raft leader, if known.
         leader: Option<String>,
     },
-    /// It may not be.
+    /// The change is not allowed.
     #[error("{why}")]
     Refused {
-        /// Why, and what to do.
+        /// The reason and the next step.
         why: String,
     },
-    /// It may still come about; asking again tells.
-    #[error("the change is not finished: {why}")]
+    /// The change may still complete. Retry to learn the outcome.
+    #[error("the membership change has not finished: {why}")]
     Unfinished {
         /// The cause.
         why: String,
@@ -52,14 +53,14 @@ pub enum ChangeError {
 type MembershipChange = ChangeMembers<u64, Peer>;
 
 impl Group {
-    /// Address of the master that leads Raft, if that is known and not this one.
+    /// Returns the Raft leader's address, if the leader is known and is another master.
     pub(crate) fn leader_address(&self) -> Option<String> {
         let leader = (*self.leader().borrow()).filter(|leader| *leader != self.me)?;
         self.membership().get_node(&leader).map(|peer| peer.address.clone())
     }
 
-    /// Takes a master in as a learner; it becomes a voter once it has caught up. `highest` is the highest id ever used. One that
-    /// is a member already may have moved: then the group learns its address.
+    /// Adds a master as a learner, to be promoted once it has caught up. For an existing member, updates its name and
+    /// address instead. `highest` is the highest Raft id ever used.
     pub(crate) async fn add(&self, newcomer: &Introduction, highest: u64) -> Result<(), ChangeError> {
         let _one_at_a_time = self.changing.lock().await;
         self.must_lead()?;
@@ -78,7 +79,8 @@ impl Group {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, peer)])), true, &membership).await
     }
 
-    /// Takes a master out of the group for ever, unless too few of the others have answered within `fresh`.
+    /// Removes a master permanently. Refuses if the remaining voters that responded within `active_window` are not a
+    /// quorum.
     pub(crate) async fn remove(&self, id: u64, highest: u64, fresh: Duration) -> Result<(), ChangeError> {
         let _one_at_a_time = self.changing.lock().await;
         self.must_lead()?;
@@ -95,20 +97,20 @@ impl Group {
         self.change(change, false, &membership).await
     }
 
-    /// Refuses to do without master `id` if too few others answer. A leader that was elected just now has heard from nobody
-    /// yet, so they have until `fresh` is over.
+    /// Fails unless a quorum of the voters other than `id` responds. Waits up to `active_window`, because a new leader
+    /// has no responses yet.
     async fn check_answers(&self, voters: &BTreeSet<u64>, id: u64, fresh: Duration) -> Result<(), ChangeError> {
         check_removal(voters, id, voters)?;
         let enough = |answering: &BTreeSet<u64>| check_removal(voters, id, answering).is_ok();
         check_removal(voters, id, &self.hear(fresh, enough).await)
     }
 
-    /// Whether a master answers this one, which leads.
+    /// Returns true if master `id` responds to this leader, waiting up to `active_window`.
     pub(crate) async fn is_heard(&self, id: u64, fresh: Duration) -> bool {
         self.hear(fresh, |answering| answering.contains(&id)).await.contains(&id)
     }
 
-    /// The masters that answer, as soon as they are `enough` or `fresh` is over.
+    /// Returns the responding masters once they satisfy `enough`, or after `active_window`.
     async fn hear(&self, fresh: Duration, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
         let (mut metrics, deadline) = (self.raft.metrics(), tokio::time::Instant::now() + fresh);
         loop {
@@ -119,21 +121,21 @@ impl Group {
         }
     }
 
-    /// The masters that have answered within `fresh`.
+    /// Returns the masters that responded within `active_window`.
     fn answering(&self, fresh: Duration) -> BTreeSet<u64> {
         let members = self.members(fresh);
         members.iter().filter(|status| status.state == MemberState::Active).map(|status| status.member.id).collect()
     }
 
-    /// Makes voters of learners that have caught up, and ends a change that its leader could not, for as long as this
-    /// master takes part.
+    /// Spawns a task that promotes caught-up learners and completes interrupted joint consensus changes, until Raft
+    /// stops.
     pub(crate) fn tidy(&self) -> JoinHandle<()> {
         let group = self.clone();
         tokio::spawn(async move {
             let mut metrics = group.raft.metrics();
             loop {
                 if let Err(error) = group.tidy_once().await {
-                    tracing::warn!(%error, "the group is changed in the next round");
+                    tracing::warn!(%error, "cannot complete the membership change; retrying");
                 }
                 tokio::time::sleep(TIDY_PAUSE).await;
                 if matches!(timeout(TIDY_INTERVAL, metrics.changed()).await, Ok(Err(_))) {
@@ -146,15 +148,16 @@ impl Group {
     async fn tidy_once(&self) -> Result<(), ChangeError> {
         let Some(change) = self.unfinished() else { return Ok(()) };
         let _one_at_a_time = self.changing.lock().await;
-        // Looked at again: the change that held the lock may have done it.
+        // Check again, because the previous lock holder may have completed the change.
         let Some(due) = self.unfinished().filter(|due| *due == change) else { return Ok(()) };
-        tracing::info!(?due, "finishing a change of the group");
+        tracing::info!(promoted = ?due, "completing a membership change");
         let membership = self.membership();
-        // What a joint membership no longer names is not kept as a learner: it was removed.
+        // Pass `retain = false`: a voter that a joint membership drops was removed, and must not become a learner.
         self.change(ChangeMembers::AddVoterIds(due), false, &membership).await
     }
 
-    /// Learners to make voters; none while the last change is not committed. Empty: a joint membership to flatten.
+    /// Returns the learners to promote, or an empty set if a joint membership must be completed. Returns `None` if
+    /// there is nothing to do or the last change is uncommitted.
     fn unfinished(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let server = self.raft.server_metrics().borrow_watched().clone();
@@ -184,7 +187,7 @@ impl Group {
         if leads { Ok(()) } else { Err(ChangeError::NotLeading { leader: self.leader_address() }) }
     }
 
-    /// Addresses of the other members, if this master knows of a group in which it does not vote.
+    /// Returns the other members' addresses if this master is not a voter, and otherwise nothing.
     pub(crate) fn members_if_voteless(&self) -> Vec<String> {
         let membership = self.membership();
         let votes = membership.voter_ids().any(|id| id == self.me);
@@ -192,7 +195,7 @@ impl Group {
         others.map(|(_, peer)| peer.address.clone()).collect()
     }
 
-    /// Addresses of all masters but this one: those that it is configured with, and those of its group.
+    /// Returns the addresses of all other masters, from both the configuration and the membership.
     pub(crate) fn others(&self) -> Vec<String> {
         let membership = self.membership();
         let logged = membership.nodes().map(|(id, peer)| (*id, peer.address.clone()));
@@ -201,12 +204,12 @@ impl Group {
         others.into_values().collect()
     }
 
-    /// The membership that counts now, committed or not.
+    /// Returns the effective membership, which may be uncommitted.
     pub(super) fn membership(&self) -> StoredMembership {
         (*self.raft.server_metrics().borrow_watched().membership_config).clone()
     }
 
-    /// One change, on condition that the membership is still the one it was decided on.
+    /// Commits one membership change, provided that the membership is still `seen`.
     pub(super) async fn change(
         &self,
         change: MembershipChange,
@@ -222,7 +225,7 @@ impl Group {
                 Err(ChangeError::NotLeading { leader: self.leader_address() })
             }
             Ok(Err(error)) => Err(ChangeError::Unfinished { why: error.to_string() }),
-            Err(_) => Err(ChangeError::Unfinished { why: "no majority of masters answered in time".to_owned() }),
+            Err(_) => Err(ChangeError::Unfinished { why: "a majority of the masters did not respond in time".to_owned() }),
         }
     }
 }
@@ -232,24 +235,24 @@ fn check_newcomer(members: &BTreeMap<u64, &Peer>, highest: u64, newcomer: &Intro
     let (id, address) = (newcomer.member.id, &newcomer.member.address);
     let next = highest + 1;
     if members.contains_key(&id) {
-        return refuse(format!("there is a master {id}: give the new one id {next}"));
+        return refuse(format!("master {id} already exists: give the new master id {next}"));
     }
     if id <= highest {
-        return refuse(format!("id {id} was used before and is never used again: give the new master id {next}"));
+        return refuse(format!("id {id} was used before and cannot be reused: give the new master id {next}"));
     }
     if newcomer.grouped || newcomer.cluster.is_some() {
         return refuse(format!(
-            "the disk of the master at {address} has been part of a group: start it on an empty folder"
+            "the master at {address} has already belonged to a group: start it with an empty directory"
         ));
     }
     if !newcomer.founders.is_empty() {
         return refuse(format!(
-            "the master at {address} is configured to found a group: give it join instead of members"
+            "the master at {address} is configured to bootstrap a group: set `join` instead of `members`"
         ));
     }
     let taken = |peer: &&Peer| peer.address == *address || peer.disk == newcomer.disk;
     match members.iter().find(|(_, peer)| taken(peer)) {
-        Some((other, _)) => refuse(format!("master {other} is at {address}: remove it first")),
+        Some((other, _)) => refuse(format!("master {other} already has the address or disk of the master at {address}: remove master {other} first")),
         None => Ok(()),
     }
 }
@@ -258,13 +261,14 @@ fn check_removal(voters: &BTreeSet<u64>, id: u64, reachable: &BTreeSet<u64>) -> 
     let refuse = |why: String| Err(ChangeError::Refused { why });
     let left: BTreeSet<u64> = voters.iter().copied().filter(|voter| *voter != id).collect();
     if left.is_empty() {
-        return refuse(format!("master {id} is the only one that votes: add another first"));
+        return refuse(format!("master {id} is the only voter: add another master first"));
     }
     let answer = left.intersection(reachable).count();
     if answer <= left.len() / 2 {
         let (needed, left) = (left.len() / 2 + 1, left.len());
         return refuse(format!(
-            "without master {id} only {answer} of {left} masters answer and {needed} must: start or replace the others first"
+            "cannot remove master {id}: a quorum needs {needed} of the remaining voters, but only {answer} of \
+             {left} responded; start or replace the others first"
         ));
     }
     Ok(())

@@ -28,36 +28,36 @@ use super::snapshot::SnapshotFiles;
 use super::snapshot_sender::{STALL_LIMIT, measured, pieces, stalled};
 use super::{Peer, Silence, Types, Vote};
 
-/// How long a follower may take to make entries durable. Longer than a heartbeat: a slow disk must not make the
-/// leader send the same entries again and again.
+/// Base timeout for a follower to persist entries. It exceeds the heartbeat interval, so that a slow disk does not
+/// cause repeated retransmission.
 const APPEND_DEADLINE: Duration = Duration::from_secs(2);
-/// What it may take longer for each byte that is sent: 100 KB/s. Entries that are given up are sent again from the first one.
+/// Extra timeout per byte sent, equivalent to 100 KB/s. After a timeout, the whole request is resent.
 const APPEND_TIME_PER_BYTE: Duration = Duration::from_micros(10);
 
 pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 pub(super) type CommittedLeader = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
 
-/// Makes links to other masters.
+/// The openraft network factory, which creates one [`Link`] per peer.
 pub(crate) struct Network {
     me: u64,
     peers: Arc<Peers>,
     silence: Arc<Silence>,
 }
 
-/// The way to one other master.
+/// The Raft RPC client for one peer.
 pub(crate) struct Link {
     me: u64,
     target: u64,
     peer: Peer,
     peers: Arc<Peers>,
     silence: Arc<Silence>,
-    /// Open while every request by it was answered.
+    /// The open append stream. Dropped after any failed request.
     appends: Option<AppendStream>,
-    /// The last entry that the master has confirmed by this link.
+    /// Highest log index that the peer has acknowledged to this client.
     confirmed: u64,
 }
 
-/// Why a call to another master failed.
+/// Error from an RPC to another master.
 #[derive(Debug, thiserror::Error)]
 enum CallError {
     #[error(transparent)]
@@ -68,7 +68,7 @@ enum CallError {
     Answer(#[from] InvalidMessage),
     #[error("cannot read the snapshot: {0}")]
     Snapshot(#[from] io::Error),
-    #[error("no majority answers this master, so that it is silent")]
+    #[error("this leader has lost its quorum and has paused replication")]
     Silent,
 }
 
@@ -99,7 +99,8 @@ impl Link {
         self.peers.header(self.target, self.peer.disk)
     }
 
-    /// Runs a call under its deadline. Whatever went wrong, the next attempt waits: none passes in no time.
+    /// Runs an RPC with a timeout. Reports every failure as a timeout or an unreachable peer, so that openraft backs
+    /// off before retrying.
     async fn call<T>(
         &self,
         (action, lane): (RPCTypes, Lane),
@@ -127,7 +128,7 @@ impl Link {
         RPCError::Unreachable(Unreachable::new(error))
     }
 
-    /// Compares an answer with those before: who has confirmed an entry has it on stable storage for ever.
+    /// Detects a follower that has lost entries which it acknowledged earlier.
     fn check_memory(&mut self, previous: u64, entries: usize, answer: &AppendEntriesResponse<Types>) {
         match answer {
             AppendEntriesResponse::Success => self.confirmed = self.confirmed.max(previous + entries as u64),
@@ -139,7 +140,7 @@ impl Link {
         }
     }
 
-    /// Sends entries by the stream, which is opened where there is none.
+    /// Sends entries over the append stream, opening it if necessary.
     async fn append_by_stream(
         &mut self,
         message: wire::AppendEntriesRequest,
@@ -178,7 +179,7 @@ impl Link {
 }
 
 impl Link {
-    /// Sends a snapshot for as long as it moves on, however long that takes.
+    /// Sends a snapshot. There is no overall timeout; the transfer fails only if it stalls.
     async fn send_snapshot(
         &self,
         vote: &Vote,
@@ -299,11 +300,11 @@ impl RaftNetworkV2<Types> for Link {
                 Ok(answer.into_inner().accepted)
             })
             .await?;
-        if accepted { Ok(Ok(())) } else { Err(NetworkError::from_string("the hand-over was refused").into()) }
+        if accepted { Ok(Ok(())) } else { Err(NetworkError::from_string("the peer refused the leadership transfer").into()) }
     }
 }
 
-/// How long entries of so many bytes may take.
+/// Returns the timeout for an append request of the given size.
 fn append_deadline(bytes: usize) -> Duration {
     APPEND_DEADLINE + APPEND_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX)
 }

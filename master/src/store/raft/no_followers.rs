@@ -1,17 +1,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether this master sends nobody entries while it writes them: it follows, or is all of its group. Clones are the same.
+/// A shared flag that is set while this master replicates to no other master, because it is a follower or the only
+/// member.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NoFollowers(Arc<AtomicBool>);
 
 impl NoFollowers {
-    /// What follows from this master's part in a group of these members, learners included.
+    /// Updates the flag from this master's role and the membership, including learners.
     pub(super) fn update(&self, me: u64, leads: bool, members: impl IntoIterator<Item = u64>) {
         self.set(!leads || members.into_iter().eq([me]));
     }
 
-    /// From now on. Writes are as durable either way, so it may be told late.
+    /// Sets the flag. A late update is harmless, because the flag does not affect durability.
     pub(super) fn set(&self, has_none: bool) {
         self.0.store(has_none, Ordering::Relaxed);
     }
@@ -28,7 +29,7 @@ mod tests {
     #[test]
     fn only_who_leads_others_has_followers() {
         let told = NoFollowers::default();
-        assert!(!told.get(), "before anything is known entries may have to be sent");
+        assert!(!told.get(), "the flag must be unset until the role is known");
         for (leads, members, has_none) in [
             (true, vec![1, 2, 3], false),
             (false, vec![1, 2, 3], true),

@@ -1,18 +1,18 @@
 use cairn_proto::ids::MasterId;
 
-/// A master as the group's membership records it.
+/// A master's entry in the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// Its name, for people.
+    /// Display name.
     pub(crate) name: String,
-    /// `host:port` it serves at.
+    /// The `host:port` that the master serves at.
     pub(crate) address: String,
-    /// Its disk. The id belongs to it for ever.
+    /// UUID of the data directory that the Raft id is permanently bound to.
     pub(crate) disk: MasterId,
 }
 
 impl Default for Peer {
-    /// Nobody: for the storage suite of openraft, which makes members up.
+    /// Returns a placeholder, which openraft's storage test suite requires.
     fn default() -> Self {
         Self { name: String::new(), address: String::new(), disk: MasterId::from_bytes([0; 16]) }
     }

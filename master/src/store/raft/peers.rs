@@ -14,23 +14,25 @@ use tonic::transport::Channel;
 use super::super::Member;
 use super::super::introduction::{Introduced, Introduction, InvalidIntroduction};
 
-/// How long a master may take to say who it is.
+/// Timeout of the `Introduce` RPC.
 const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
-/// How long name resolution, TCP and TLS may take before an introduction.
+/// Timeout for name resolution and the TCP and TLS handshakes before an `Introduce` RPC.
 const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
-/// What a connection is for. Each has its own, so that no snapshot stands in the way of a heartbeat.
+/// The class of traffic on a connection. Each class has its own connection, so that a snapshot cannot delay a
+/// heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Lane {
-    /// Heartbeats, votes, hand-overs, releases of the lease.
+    /// Heartbeats, votes, leadership transfers and lease releases.
     Control,
-    /// Entries of the log.
+    /// Log entries.
     Replication,
-    /// Snapshots.
+    /// Snapshot transfers.
     Snapshot,
 }
 
-/// The connections to the other masters: one for each master and lane, made when first used and kept.
+/// Connections to the other masters, and their reported status. One connection per master and [`Lane`] is opened on
+/// first use and cached.
 pub(crate) struct Peers {
     me: u64,
     disk: MasterId,
@@ -39,15 +41,15 @@ pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
     channels: Mutex<HashMap<(u64, Lane), Cached>>,
     expelled: watch::Sender<Option<String>>,
-    /// Room on the disks of masters, this one among them, as each has told.
+    /// Last reported disk space of each master, including this one.
     rooms: Mutex<HashMap<u64, wire::DiskRoom>>,
-    /// Versions of the others' programs, as each has told.
+    /// Last reported software version of each peer.
     programs: Mutex<HashMap<u64, String>>,
-    /// Masters that lack entries which they had confirmed to this one.
+    /// Masters that have lost entries which they had acknowledged.
     lapsed: Mutex<HashSet<u64>>,
-    /// Where masters are that an administrator has told of since this one started: that is newer than any configuration.
+    /// Addresses changed by an administrator since startup. They take precedence over the configuration.
     moved: Mutex<HashMap<u64, String>>,
-    /// The addresses at which masters did not answer last.
+    /// The address at which each master last failed to respond.
     vain: Mutex<HashMap<u64, String>>,
 }
 
@@ -58,19 +60,19 @@ struct Cached {
     previous: Option<(String, Channel)>,
 }
 
-/// Why a master did not say who it is.
+/// Error from an `Introduce` RPC.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IntroduceError {
     #[error(transparent)]
     Address(#[from] InvalidAddress),
     #[error("{}: {}", .0.code(), .0.message())]
     Status(#[from] Status),
-    #[error("it answers nonsense: {0}")]
+    #[error("invalid response: {0}")]
     Answer(#[from] InvalidIntroduction),
 }
 
 impl Peers {
-    /// For the master `me` with the disk `disk`.
+    /// Creates the connection cache for the master with Raft id `me` and disk id `disk`.
     pub(crate) fn new(
         me: u64,
         disk: MasterId,
@@ -95,12 +97,12 @@ impl Peers {
         }
     }
 
-    /// This master's disk.
+    /// Returns this master's disk id.
     pub(super) fn disk(&self) -> MasterId {
         self.disk
     }
 
-    /// The header of a message to `target`, if it is still the disk that the group knows under this id.
+    /// Builds the RPC header for `target`. The receiver refuses the RPC unless its disk id is `target_disk`.
     pub(super) fn header(&self, target: u64, target_disk: MasterId) -> wire::RaftHeader {
         wire::RaftHeader {
             cluster: self.cluster.borrow().map(ClusterId::to_wire).unwrap_or_default(),
@@ -111,60 +113,62 @@ impl Peers {
         }
     }
 
-    /// Takes note of a refusal that ends this master's part in the group for ever.
+    /// Checks an RPC error for a `NotMember` refusal, which permanently expels this master.
     pub(super) fn note(&self, target: u64, status: &Status) {
         if let Some(Refusal::NotMember { why }) = Refusal::from_status(status) {
             let why = format!(
-                "master {target} refuses this one ({why}); its id and folder cannot be used again: empty the folder and \
-                 add it under a new id"
+                "master {target} rejects this master ({why}); its id and data cannot be reused: empty its \
+                 directory and add it under a new id"
             );
             self.expelled.send_replace(Some(why));
         }
     }
 
-    /// Takes note of how much room a master has.
+    /// Records a master's reported disk space.
     pub(super) fn note_room(&self, master: u64, room: wire::DiskRoom) {
         self.rooms.lock().insert(master, room);
     }
 
-    /// Room on the disk of a master, where it has told.
+    /// Returns a master's last reported disk space.
     pub(super) fn room_of(&self, master: u64) -> Option<wire::DiskRoom> {
         self.rooms.lock().get(&master).cloned()
     }
 
-    /// Takes note of which program a master runs.
+    /// Records a master's reported software version.
     pub(super) fn note_program(&self, master: u64, program: String) {
         self.programs.lock().insert(master, program);
     }
 
-    /// Version of a master's program; empty where it has not told.
+    /// Returns a master's software version, or an empty string if it has not reported one.
     pub(super) fn program_of(&self, master: u64) -> String {
         self.programs.lock().get(&master).cloned().unwrap_or_default()
     }
 
-    /// A master lacks entries that it had confirmed: it may forget a vote as well, and elect two leaders of one term.
+    /// Records and logs that a master has lost acknowledged entries. It may also have lost its vote, which could allow
+    /// two leaders in one term.
     pub(super) fn note_lapse(&self, master: u64, confirmed: u64) {
         if self.lapsed.lock().insert(master) {
             tracing::error!(
                 master,
                 confirmed,
-                "a master lacks entries that it had confirmed: its folder was put back to an older copy; remove it (`cairn master \
-                 remove`), and add it on an empty folder under a new id"
+                "a master has lost log entries that it had acknowledged, so its directory was rolled back to \
+                 an older copy; remove it (`cairn master remove`) and add it with an empty directory and a \
+                 new id"
             );
         }
     }
 
-    /// Whether a master is known to lack entries that it had confirmed.
+    /// Returns true if a master is known to have lost acknowledged entries.
     pub(super) fn has_lapsed(&self, master: u64) -> bool {
         self.lapsed.lock().contains(&master)
     }
 
-    /// A member of the group is at another address now.
+    /// Records a member's new address.
     pub(super) fn note_move(&self, master: u64, address: &str) {
         self.moved.lock().insert(master, address.to_owned());
     }
 
-    /// This master's cluster, as soon as it has one.
+    /// Waits until this master has a cluster id, and returns it.
     pub(crate) async fn known_cluster(&self) -> ClusterId {
         let mut cluster = self.cluster.clone();
         let known = cluster.wait_for(Option::is_some).await.ok().and_then(|cluster| *cluster);
@@ -174,45 +178,45 @@ impl Peers {
         }
     }
 
-    /// Ids and addresses of the masters that this one is configured with.
+    /// Returns the ids and addresses of the configured members.
     pub(super) fn configured(&self) -> impl Iterator<Item = (u64, String)> {
         self.configured.iter().map(|(id, address)| (*id, address.clone()))
     }
 
-    /// Why this master belongs to the group no more, once it has been told.
+    /// Subscribes to the error message that is set when a peer rejects this master as a non-member.
     pub(crate) fn expelled(&self) -> watch::Receiver<Option<String>> {
         self.expelled.subscribe()
     }
 
-    /// Asks who is at `address`.
+    /// Exchanges identities with the master at `address`.
     pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<Introduced, IntroduceError> {
         let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MASTERS)?;
         let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.connect_unless_overtaken(Vec::new));
-        let connected = connected.await.map_err(|_| Status::deadline_exceeded("no connection in time"))?;
+        let connected = connected.await.map_err(|_| Status::deadline_exceeded("timed out connecting"))?;
         connected.map_err(|error| Status::from_error(error.into()))?;
         let mut client = RaftClient::new(channel);
         let request = wire::IntroduceRequest { introduction: Some(own.to_wire()) };
         let answer = tokio::time::timeout(INTRODUCE_DEADLINE, client.introduce(request)).await;
-        let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time")).flatten()?;
+        let answer = answer.map_err(|_| Status::deadline_exceeded("timed out waiting for a response")).flatten()?;
         Ok(Introduced::from_wire(answer.into_inner())?)
     }
 
-    /// Where a master is tried next. It may have moved: then its new address is in the log or in this master's configuration,
-    /// and the other one is old.
+    /// Returns the address to try next. After a move, either the log or the configuration may be stale, so the
+    /// addresses alternate on failure.
     fn address(&self, target: u64, logged: &str) -> String {
         let (moved, vain) = (self.moved.lock().get(&target).cloned(), self.vain.lock().get(&target).cloned());
         let mut known = moved.into_iter().chain(self.configured.get(&target).cloned());
         known.find(|address| Some(address) != vain.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
 
-    /// A master did not answer on this connection.
+    /// Records that `target` did not respond at the address of this connection.
     pub(super) fn note_vain(&self, target: u64, lane: Lane) {
         if let Some(tried) = self.channels.lock().get(&(target, lane)) {
             self.vain.lock().insert(target, tried.address.clone());
         }
     }
 
-    /// A client on the connection for `lane`.
+    /// Returns a client on the cached connection to `target` for `lane`.
     pub(super) fn client(&self, target: u64, logged: &str, lane: Lane) -> Result<RaftClient, InvalidAddress> {
         let address = self.address(target, logged);
         let mut channels = self.channels.lock();

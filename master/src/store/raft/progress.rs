@@ -2,19 +2,19 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Group;
 
-/// How far a master's part in the Raft group is.
+/// A master's Raft term and log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftProgress {
-    /// The term that it is in.
+    /// The current Raft term.
     pub term: u64,
-    /// Index of the last entry of its log; 0 before the first.
+    /// Index of the last log entry, or 0 if the log is empty.
     pub last_index: u64,
-    /// Index up to which its state is made of the log.
+    /// Index of the last applied entry.
     pub applied_index: u64,
 }
 
 impl Group {
-    /// How far this master is.
+    /// Returns this master's term and log position.
     pub(crate) fn progress(&self) -> RaftProgress {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

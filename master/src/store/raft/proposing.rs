@@ -1,5 +1,7 @@
-//! Commands on their way into the log: those of this master, which leads, and two kinds that come from another one. Whoever
-//! led before has its lease released, and an elected master of an earlier version need not lead.
+//! Proposal of commands to the Raft log.
+//!
+//! The leader proposes its own commands and accepts two kinds of forwarded ones: the lease release of a former leader,
+//! and numbered commands from a master of release b327958, which could be elected without being the Raft leader.
 
 use std::time::Duration;
 
@@ -30,23 +32,23 @@ impl LeaseStore for Group {
                 _ => self.write(logged(proposal)).await.map(drop),
             }
         });
-        written.await.unwrap_or_else(|_| Err(unknown("no answer in time".to_owned())))
+        written.await.unwrap_or_else(|_| Err(unknown("the lease write timed out".to_owned())))
     }
 }
 
 impl Group {
-    /// Puts a command into the log, if this master leads; answers when this master has applied it. Commands that come at
-    /// the same time share writes to the log.
+    /// Appends a command to the log and waits until it is applied locally. Fails unless this master is the Raft leader.
+    /// Concurrent commands share log writes.
     pub(crate) async fn propose(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
         self.write(logged(self.proposal(epoch, command))).await
     }
 
-    /// A command in this master's name.
+    /// Wraps a command in a proposal from this master.
     fn proposal(&self, epoch: Epoch, command: Command) -> Proposal {
         Proposal {
             leader: self.peers.disk(),
             epoch,
-            // Only unlike all others: one that tells the time takes a call of the system.
+            // The id only has to be unique; a time-based id would cost a system call.
             id: CommandId::from_bytes(rand::random()),
             number: None,
             operations: command.into_operations(),
@@ -66,11 +68,11 @@ impl Group {
         }
     }
 
-    /// Has a write of the lease put into the log by the master that leads Raft, and applied here. A copy of it does
-    /// nothing: it rests on the version that it replaces.
+    /// Forwards a lease write to the Raft leader and waits until it is applied locally. A duplicate is harmless,
+    /// because the write is conditional on the lease version.
     async fn forward(&self, leader: u64, proposal: &Proposal) -> Result<(), CommitError> {
         let peer = self.raft.server_metrics().borrow_watched().membership_config.get_node(&leader).cloned();
-        let peer = peer.ok_or_else(|| unknown(format!("master {leader} leads Raft, but is no member")))?;
+        let peer = peer.ok_or_else(|| unknown(format!("the Raft leader, master {leader}, is not a known member")))?;
         let client = self.peers.client(leader, &peer.address, Lane::Control);
         let header = Some(self.peers.header(leader, peer.disk));
         let request = wire::ProposeRequest { header, command: Some(proposal_to_wire(proposal)) };
@@ -80,13 +82,13 @@ impl Group {
             unknown(format!("master {leader}: {status}"))
         })?;
         let Some(WireOutcome::Applied(index)) = answer.into_inner().outcome else {
-            return Err(unknown(format!("master {leader} has not applied it")));
+            return Err(unknown(format!("master {leader} did not apply the lease write")));
         };
         let applied = self.raft.wait(None).applied_index_at_least(Some(index), "the lease is released").await;
         applied.map(drop).map_err(|error| unknown(error.to_string()))
     }
 
-    /// Takes a command of another master. One that does not lead passes it on to nobody.
+    /// Handles a command forwarded by another master. A follower does not forward it further.
     pub(crate) async fn take(
         &self,
         sender: MasterId,
@@ -94,7 +96,7 @@ impl Group {
     ) -> Result<wire::ProposeResponse, RequestError> {
         let proposal = proposal_from_wire(command.ok_or_else(|| InvalidMessage::missing("command"))?)?;
         if proposal.leader != sender {
-            return Err(InvalidMessage::new("a command of another master").into());
+            return Err(InvalidMessage::new("the forwarded command was not proposed by its sender").into());
         }
         check(&proposal)?;
         let outcome = outcome_to_wire(self.write(logged(proposal)).await);
@@ -102,14 +104,14 @@ impl Group {
     }
 }
 
-/// Refuses what no master forwards.
+/// Fails unless a forwarded command is numbered or a lease write, and is within the size limit.
 fn check(proposal: &Proposal) -> Result<(), InvalidMessage> {
     if proposal.number.is_none() && !takes_lease(&proposal.operations) {
-        return Err(InvalidMessage::new("a command without a number that is no write of the lease"));
+        return Err(InvalidMessage::new("a forwarded command must be numbered or write the lease"));
     }
     let size_bytes: usize = proposal.operations.iter().map(Operation::size_bytes).sum();
     if size_bytes > COMMAND_LIMIT_BYTES {
-        return Err(InvalidMessage::new(format!("a command of {size_bytes} bytes")));
+        return Err(InvalidMessage::new(format!("the forwarded command is too large ({size_bytes} bytes)")));
     }
     Ok(())
 }

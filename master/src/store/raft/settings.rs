@@ -1,41 +1,41 @@
-//! Settings of the group: what they are and, in `DESIGN.md`, why.
+//! Raft timeouts and limits. `DESIGN.md` gives the reasons.
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use super::super::LogOptions;
 
-/// How often a leader tells its followers that it lives.
+/// Interval between the leader's heartbeats.
 const HEARTBEAT_INTERVAL_MS: u64 = 100;
-/// Shortest and longest silence after which a follower asks for an election. The new leader may hear of the last extension
-/// of the old one's lease only then, and waits for its end, so that each moment here is one more without a master.
+/// Bounds of the election timeout. They add to the failover time, because the new leader may apply the old leader's
+/// last lease extension only after the election, and must then wait for it to expire.
 pub(crate) const ELECTION_TIMEOUT_MIN_MS: u64 = 400;
 pub(super) const ELECTION_TIMEOUT_MAX_MS: u64 = 800;
-/// How long a leader that lost its quorum stays silent, so that others can elect: their lease, the longest election
-/// timeout, and as much again for the votes.
+/// Time for which a leader without a quorum stops sending, so that the others can elect a new one. Covers the
+/// followers' leader lease, the longest election timeout, and the same again for voting.
 pub(super) const QUORUM_LOSS_PROBE_INTERVAL_MS: u64 = 3 * ELECTION_TIMEOUT_MAX_MS;
-/// Entries removed from the log at a time, at most.
+/// Upper bound for the log purge batch size.
 const PURGE_BATCH_ENTRIES: u64 = 4096;
-/// Part of the entries between two snapshots that is removed at a time.
+/// Number of purge batches per snapshot interval.
 const PURGE_BATCHES_PER_SNAPSHOT: u64 = 10;
-/// Entries in one request to a follower.
+/// Maximum number of entries in one replication request.
 const REPLICATION_BATCH_ENTRIES: u64 = 300;
-/// Entries in one write to the log.
+/// Maximum number of entries in one log write.
 const APPEND_BATCH_ENTRIES: u64 = 4096;
-/// Requests that wait for the Raft core.
+/// Capacity of the Raft core's request queue.
 const REQUEST_QUEUE: u64 = 4096;
-/// Orders that wait for the state machine.
+/// Capacity of the state machine's command queue.
 const STATE_MACHINE_QUEUE: u64 = 1024;
-/// Pauses between attempts to reach a master that does not answer.
+/// Backoff between attempts to reach an unresponsive master.
 const RETRY_PAUSES: &str = "50ms 100ms 200ms ..1s";
 
-/// Limits of the log in entries. Lower limits make snapshots and purges come sooner.
+/// Log compaction limits, in entries. Lower limits cause more frequent snapshots and purges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// A snapshot is taken after so many.
+    /// Number of entries between snapshots.
     pub snapshot_every: u64,
-    /// So many are kept behind a snapshot.
+    /// Number of entries retained before the latest snapshot.
     pub kept_log: u64,
-    /// So many are removed at a time.
+    /// Number of entries purged per batch.
     pub purge_batch: u64,
 }
 
@@ -50,7 +50,7 @@ impl From<LogOptions> for LogLimits {
     }
 }
 
-/// The group's configuration, checked.
+/// Builds and validates the openraft configuration.
 pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
     Config {
         cluster_name: "cairn".to_owned(),

@@ -9,16 +9,16 @@ use openraft::type_config::alias::WatchReceiverOf;
 use super::settings::{ELECTION_TIMEOUT_MAX_MS, QUORUM_LOSS_PROBE_INTERVAL_MS};
 use super::{Raft, Types};
 
-/// How long followers believe in a leader that they have just heard.
+/// Time after a leader's last message during which followers refuse to vote for another.
 const FOLLOWERS_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
-/// How long a leader that hears no majority is silent, and then speaks again, by turns.
+/// Length of each alternating pause and probe phase after quorum loss.
 const TURN: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
 
-/// Makes a leader that hears no majority fall silent. Followers that hear it elect nobody else, so one that hears
-/// nothing would keep the whole group from working for as long as it has entries to send.
+/// A gate that pauses replication while the leader gets no responses from a quorum.
 ///
-/// The Raft engine holds back heartbeats by itself, in the same turns, but repeats entries that were not acknowledged
-/// for ever.
+/// Followers that still receive the leader's messages do not elect another, so a leader that can send but not receive
+/// would block the group. openraft pauses heartbeats on the same schedule, but retransmits unacknowledged entries
+/// indefinitely.
 #[derive(Default)]
 pub(crate) struct Silence {
     metrics: OnceLock<Metrics>,
@@ -30,13 +30,13 @@ struct Metrics {
 }
 
 impl Silence {
-    /// Goes by what this master's part in the group has heard.
+    /// Connects the gate to the metrics of a started Raft instance.
     pub(super) fn follow(&self, raft: &Raft) {
-        // Only the first call has an effect, and there is one for each group.
+        // Called once per group; later calls have no effect.
         self.metrics.get_or_init(|| Metrics { data: raft.data_metrics(), server: raft.server_metrics() });
     }
 
-    /// Whether this master may send entries and heartbeats now.
+    /// Returns true if this master may send entries and heartbeats now.
     pub(super) fn is_over(&self) -> bool {
         let Some(metrics) = self.metrics.get() else { return true };
         let heard_at = metrics.data.borrow_watched().last_quorum_acked;
@@ -45,14 +45,14 @@ impl Silence {
 }
 
 impl Metrics {
-    /// Whether this master is a majority by itself, and needs to hear nobody.
+    /// Returns true if this master is the only voter, and so forms a quorum by itself.
     fn is_majority(&self) -> bool {
         let server = self.server.borrow_watched();
         server.membership_config.voter_ids().eq([server.id])
     }
 }
 
-/// Whether a leader may speak that has last heard from a majority so long ago.
+/// Returns true if a leader may send, given the time since its last quorum acknowledgement.
 fn may_speak(since: Duration) -> bool {
     let Some(over) = since.checked_sub(FOLLOWERS_LEASE) else { return true };
     (over.as_nanos() / TURN.as_nanos()) % 2 == 1
@@ -65,7 +65,7 @@ mod tests {
     use super::{FOLLOWERS_LEASE, TURN, may_speak};
 
     const MOMENT: Duration = Duration::from_millis(1);
-    /// A moment before the turns begin.
+    /// One millisecond before the first pause.
     const LAST_MOMENT: Duration = Duration::from_millis(super::ELECTION_TIMEOUT_MAX_MS - 1);
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_turn_of_silence_is_long_enough_for_an_election() {
-        // The followers' belief has to end, then the longest election timeout, and then they have to vote.
+        // The pause must cover the followers' leader lease, the longest election timeout, and the vote.
         let votes = Duration::from_millis(200);
         assert!(TURN >= FOLLOWERS_LEASE + FOLLOWERS_LEASE + votes);
     }

@@ -11,35 +11,36 @@ use tokio_util::sync::CancellationToken;
 use crate::store::ReadError;
 use crate::store::state::verification::{VerifiedState, verify_checkpoint};
 
-/// Files of one snapshot.
+/// Maximum number of files in a snapshot.
 pub(super) const FILES_LIMIT: usize = 4096;
-/// Bytes of a file in one message.
+/// Maximum file data in one message.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
 
-/// A checkpoint of the state on disk, removed when nobody holds it any more. Its files never change.
+/// An immutable on-disk checkpoint of the state, deleted on drop.
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles {
     dir: PathBuf,
-    /// Read when it is first sent: most snapshots never are, and only let the log be purged.
+    /// File sizes and checksums, computed on the first send. Most snapshots are never sent and only allow log
+    /// compaction.
     files: OnceLock<Vec<wire::SnapshotFile>>,
     /// The result of [`Self::verify`], so that a damaged snapshot is not read again for each attempt to send it.
     verdict: OnceLock<Result<VerifiedState, ReadError>>,
-    /// Held by every transfer of it that moves on.
+    /// Reference count of the active transfers.
     transfers: Arc<()>,
 }
 
-/// Held while a snapshot is on its way.
+/// A guard that marks a snapshot as being sent.
 pub(super) struct Transfer {
     _held: Arc<()>,
 }
 
 impl SnapshotFiles {
-    /// Takes over a complete checkpoint.
+    /// Takes ownership of a complete checkpoint directory.
     pub(crate) fn taken(dir: PathBuf) -> Self {
         Self { dir, files: OnceLock::new(), verdict: OnceLock::new(), transfers: Arc::default() }
     }
 
-    /// Takes over files that were checked as they were received.
+    /// Takes ownership of received files whose checksums are already verified.
     pub(super) fn received(dir: PathBuf, files: Vec<wire::SnapshotFile>) -> Self {
         Self { dir, files: OnceLock::from(files), verdict: OnceLock::new(), transfers: Arc::default() }
     }
@@ -65,7 +66,8 @@ impl SnapshotFiles {
         self.files.get().into_iter().flatten().map(|file| file.size_bytes).sum()
     }
 
-    /// What there is to send. The first call reads every file for its size and checksum: not for a thread that serves.
+    /// Returns each file's name, size and checksum. The first call reads all files, so it must run on a blocking
+    /// thread.
     pub(crate) fn files(&self) -> io::Result<&[wire::SnapshotFile]> {
         if let Some(files) = self.files.get() {
             return Ok(files);
@@ -79,19 +81,19 @@ impl SnapshotFiles {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let unfit = |name: OsString| io::Error::other(format!("file {}", name.display()));
+        let unfit = |name: OsString| io::Error::other(format!("snapshot file name {} is not valid UTF-8", name.display()));
         let names = fs::read_dir(&self.dir)?.map(|entry| entry?.file_name().into_string().map_err(unfit));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         names.sort_unstable();
         Ok(names)
     }
 
-    /// Has it count as being sent for as long as the answer is held.
+    /// Marks the snapshot as being sent until the returned guard is dropped.
     pub(super) fn send(&self) -> Transfer {
         Transfer { _held: Arc::clone(&self.transfers) }
     }
 
-    /// Whether another master is getting it now.
+    /// Returns true if a transfer to another master is in progress.
     pub(super) fn is_being_sent(&self) -> bool {
         Arc::strong_count(&self.transfers) > 1
     }
@@ -100,13 +102,13 @@ impl SnapshotFiles {
         &self.dir
     }
 
-    /// Its name in the messages of both sides.
+    /// Returns the snapshot's id, which sender and receiver use in log messages.
     pub(super) fn id(&self) -> String {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Makes a copy that a database may be opened on; every file is on stable storage when this returns. Tables are
-    /// linked, because no database changes them; the rest is copied.
+    /// Makes a durable copy in `target` that can be opened for writing. Table files are immutable, so they are
+    /// hard-linked.
     pub(crate) fn copy_to(&self, target: &Path) -> io::Result<()> {
         for name in self.names()? {
             let (from, to) = (self.dir.join(&name), target.join(&name));
@@ -123,7 +125,7 @@ impl SnapshotFiles {
 impl Drop for SnapshotFiles {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.dir) {
-            tracing::warn!(%error, dir = %self.dir.display(), "a snapshot is left until the next start");
+            tracing::warn!(%error, dir = %self.dir.display(), "cannot delete a snapshot; it will be deleted at the next start");
         }
     }
 }

@@ -13,14 +13,14 @@ use crate::store::ReadError;
 use crate::store::disk::durable_files::{create_dir, free_bytes};
 use crate::store::state::verification::VerifiedState;
 
-/// Bytes of a file's name.
+/// Maximum length of a file name.
 const NAME_LIMIT_BYTES: usize = 255;
 
-/// Puts a snapshot together from its pieces, in a directory that is removed unless it gets complete.
+/// The assembler of an incoming snapshot. Its directory is deleted on drop unless the snapshot is complete.
 pub(crate) struct SnapshotReceiver {
     dir: Option<PathBuf>,
     files: Vec<wire::SnapshotFile>,
-    /// The file being written, and what it has so far.
+    /// The file that is currently being written.
     current: Option<Receiving>,
     next: usize,
     ended: bool,
@@ -32,32 +32,33 @@ struct Receiving {
     crc: u32,
 }
 
-/// Why a snapshot was not taken.
+/// Error receiving a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
-    /// The sender is wrong, or what it sent was damaged on the way.
+    /// The stream is malformed or was corrupted in transit.
     #[error("invalid snapshot: {0}")]
     Invalid(String),
-    /// The files arrived as they were sent, but are no readable state.
+    /// The files arrived intact, but do not form a readable state.
     #[error("invalid snapshot: {0}")]
     Contents(#[from] ReadError),
-    /// It would fill the disk.
+    /// The snapshot does not fit on the disk.
     #[error(
-        "the state takes {needed_bytes} bytes and {free_bytes} are free on the disk of this master's data: add space"
+        "the state needs {needed_bytes} bytes, but only {free_bytes} are free on this master's data disk: add \
+         space"
     )]
     NoRoom {
-        /// Bytes of all files.
+        /// Total size of the snapshot's files.
         needed_bytes: u64,
-        /// Bytes that are free.
+        /// Free space on the disk.
         free_bytes: u64,
     },
-    /// It could not be written.
+    /// The snapshot could not be written to disk.
     #[error("cannot write the snapshot: {0}")]
     Disk(#[from] io::Error),
 }
 
 impl SnapshotReceiver {
-    /// Begins with the files that the header announces.
+    /// Starts receiving the files listed in the snapshot header.
     pub(crate) fn begin(incoming: &std::path::Path, files: Vec<wire::SnapshotFile>) -> Result<Self, ReceiveError> {
         check_names(&files)?;
         let needed_bytes = files.iter().fold(0, |sum: u64, file| sum.saturating_add(file.size_bytes));
@@ -72,7 +73,7 @@ impl SnapshotReceiver {
         Ok(receiver)
     }
 
-    /// Takes the next piece.
+    /// Processes the next piece of the stream.
     pub(crate) fn take(&mut self, piece: wire::SnapshotPiece) -> Result<(), ReceiveError> {
         match piece.piece {
             Some(Piece::Data(data)) if !self.ended => self.write(&data),
@@ -80,14 +81,14 @@ impl SnapshotReceiver {
                 self.ended = true;
                 Ok(())
             }
-            Some(Piece::End(_)) => Err(ReceiveError::Invalid("it ends before its last file does".to_owned())),
+            Some(Piece::End(_)) => Err(ReceiveError::Invalid("the stream ended before the last file was complete".to_owned())),
             Some(Piece::Data(_) | Piece::Header(_)) | None => {
-                Err(ReceiveError::Invalid("a piece out of place".to_owned()))
+                Err(ReceiveError::Invalid("unexpected message in the stream".to_owned()))
             }
         }
     }
 
-    /// Returns the complete snapshot after reading all its records; it is on stable storage then.
+    /// Syncs the complete snapshot, verifies all its records, and returns it.
     pub(crate) fn finish_verified(
         self,
         cancel: &CancellationToken,
@@ -99,9 +100,9 @@ impl SnapshotReceiver {
 
     fn finish(mut self) -> Result<SnapshotFiles, ReceiveError> {
         if !self.ended {
-            return Err(ReceiveError::Invalid("it is cut short".to_owned()));
+            return Err(ReceiveError::Invalid("the stream is truncated".to_owned()));
         }
-        let dir = self.dir.take().ok_or_else(|| ReceiveError::Invalid("it was finished before".to_owned()))?;
+        let dir = self.dir.take().ok_or_else(|| ReceiveError::Invalid("the snapshot was already finished".to_owned()))?;
         let snapshot = SnapshotFiles::received(dir, std::mem::take(&mut self.files));
         sync_dir(snapshot.dir())?;
         Ok(snapshot)
@@ -109,21 +110,21 @@ impl SnapshotReceiver {
 
     fn write(&mut self, data: &[u8]) -> Result<(), ReceiveError> {
         if data.is_empty() || data.len() > PIECE_BYTES {
-            return Err(ReceiveError::Invalid(format!("a piece of {} bytes", data.len())));
+            return Err(ReceiveError::Invalid(format!("invalid piece length {}", data.len())));
         }
         let (Some(current), Some(announced)) = (&mut self.current, self.files.get(self.next)) else {
-            return Err(ReceiveError::Invalid("more bytes than it announced".to_owned()));
+            return Err(ReceiveError::Invalid("the stream has more data than its header lists".to_owned()));
         };
         current.size_bytes += data.len() as u64;
         if current.size_bytes > announced.size_bytes {
-            return Err(ReceiveError::Invalid(format!("{} is longer than announced", announced.name)));
+            return Err(ReceiveError::Invalid(format!("{} is longer than the header states", announced.name)));
         }
         current.crc = crc32c::crc32c_append(current.crc, data);
         current.file.write_all(data)?;
         if current.size_bytes == announced.size_bytes { self.finish_files() } else { Ok(()) }
     }
 
-    /// Closes the file that is complete, makes those that are empty, and opens the next that has bytes.
+    /// Verifies and syncs the completed file, creates any empty files after it, and opens the next non-empty one.
     fn finish_files(&mut self) -> Result<(), ReceiveError> {
         loop {
             if let Some(complete) = self.current.take() {
@@ -149,15 +150,15 @@ impl Drop for SnapshotReceiver {
         if let Some(dir) = self.dir.take()
             && let Err(error) = fs::remove_dir_all(&dir)
         {
-            tracing::warn!(%error, dir = %dir.display(), "a broken snapshot is left until the next start");
+            tracing::warn!(%error, dir = %dir.display(), "cannot delete an incomplete snapshot; it will be deleted at the next start");
         }
     }
 }
 
-/// Names come from another machine: nothing but plain names of one directory.
+/// Checks the number of files and their names. The names are untrusted, so they must not contain a path.
 fn check_names(files: &[wire::SnapshotFile]) -> Result<(), ReceiveError> {
     if files.len() > FILES_LIMIT {
-        return Err(ReceiveError::Invalid(format!("{} files", files.len())));
+        return Err(ReceiveError::Invalid(format!("too many files ({})", files.len())));
     }
     let plain = |name: &str| {
         !name.is_empty()
@@ -166,7 +167,7 @@ fn check_names(files: &[wire::SnapshotFile]) -> Result<(), ReceiveError> {
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
     match files.iter().find(|file| !plain(&file.name)) {
-        Some(file) => Err(ReceiveError::Invalid(format!("a file named {:?}", file.name))),
+        Some(file) => Err(ReceiveError::Invalid(format!("invalid file name {:?}", file.name))),
         None => Ok(()),
     }
 }

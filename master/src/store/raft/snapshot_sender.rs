@@ -16,17 +16,17 @@ use crate::store::run_cancellable;
 
 /// Pieces read ahead of the network.
 const READ_AHEAD_PIECES: usize = 4;
-/// How long a snapshot on its way may stand still.
+/// Time without progress after which a snapshot transfer fails.
 pub(super) const STALL_LIMIT: Duration = Duration::from_secs(10);
-/// Pieces that a connection without another side takes at most. A snapshot counts as being sent once more are gone.
+/// Maximum number of pieces that a dead connection can buffer. A snapshot counts as being sent only beyond this.
 const BUFFERED_PIECES: u64 = 16;
-/// How long the other side may take to make a snapshot that is all sent its state.
+/// Base timeout for the receiver to install a fully sent snapshot.
 const INSTALL_LIMIT: Duration = Duration::from_mins(2);
 /// The receiver gets extra time to verify the snapshot at this rate, in bytes per second.
 const SLOWEST_VERIFICATION: u64 = 5 << 20;
 
-/// The pieces of a snapshot as one stream, and how many of them the network has taken. It ends early, without the end
-/// mark, if a file cannot be read; the receiver then refuses the whole.
+/// Returns a stream of the snapshot's pieces and a counter of the pieces queued so far. If a file cannot be read, the
+/// stream ends without the end marker and the receiver rejects the snapshot.
 pub(crate) fn pieces(
     header: wire::SnapshotHeader,
     snapshot: Arc<SnapshotFiles>,
@@ -35,7 +35,7 @@ pub(crate) fn pieces(
     let (taken, progress) = watch::channel(0);
     tokio::spawn(async move {
         if let Err(error) = send_all(header, &snapshot, &sender, &taken).await {
-            tracing::warn!(%error, snapshot = snapshot.id(), "sending a snapshot ended early");
+            tracing::warn!(%error, snapshot = snapshot.id(), "the snapshot transfer was aborted");
         }
     });
     (ReceiverStream::new(receiver), progress)
@@ -60,7 +60,7 @@ pub(super) async fn measured(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wi
     .await?
 }
 
-/// Returns the limit passed once a snapshot on its way has stood still for too long.
+/// Waits until the transfer or the installation times out, and returns the timeout that was exceeded.
 pub(super) async fn stalled(mut progress: watch::Receiver<u64>, snapshot: &SnapshotFiles) -> Duration {
     let mut transfer = None;
     loop {
@@ -79,7 +79,7 @@ pub(super) async fn stalled(mut progress: watch::Receiver<u64>, snapshot: &Snaps
     }
 }
 
-/// No thread waits for the network: only each single read of a file has one.
+/// Sends all pieces. Uses a blocking thread only for each file read, never while waiting for the network.
 async fn send_all(
     header: wire::SnapshotHeader,
     snapshot: &SnapshotFiles,
@@ -103,19 +103,19 @@ async fn send_all(
 
 async fn send(sender: &mpsc::Sender<wire::SnapshotPiece>, taken: &watch::Sender<u64>, piece: Piece) -> io::Result<()> {
     let sent = sender.send(wire::SnapshotPiece { piece: Some(piece) }).await;
-    sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver is gone"))?;
+    sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver disconnected"))?;
     taken.send_modify(|pieces| *pieces += 1);
     Ok(())
 }
 
-/// What of a file is yet to be sent.
+/// The unsent remainder of a file.
 enum Rest {
     Unopened(PathBuf, u64),
     Open(io::Take<File>),
 }
 
 impl Rest {
-    /// The next bytes of the file; none at its end.
+    /// Reads the next piece, which is empty at the end of the file.
     fn next_piece(self) -> io::Result<(Self, Bytes)> {
         let mut file = match self {
             Self::Unopened(path, size_bytes) => File::open(path)?.take(size_bytes),
@@ -150,7 +150,7 @@ mod tests {
         let refused = measured(&snapshot).await.unwrap_err();
         assert!(refused.to_string().contains("checksum mismatch") && snapshot.is_known_damaged(), "{refused}");
 
-        // A master of an earlier version sends it, with checksums that match the damaged files.
+        // Simulate a sender that does not verify, so that the transfer checksums match the damaged files.
         let mut receiver = SnapshotReceiver::begin(root.path(), snapshot.files().unwrap().to_vec()).unwrap();
         let mut sent = pieces(wire::SnapshotHeader::default(), snapshot).0.skip(1);
         while let Some(piece) = sent.next().await {

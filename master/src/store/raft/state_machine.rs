@@ -19,9 +19,9 @@ use super::{Entry, FullDisk, LogId, SnapshotMeta, StoredMembership, Types};
 use crate::store::state::state_database::position_of_checkpoint;
 use crate::store::state::state_store::{StateError, StateStore};
 
-/// Entries applied by one write.
+/// Maximum number of entries applied in one write.
 const APPLY_BATCH_ENTRIES: usize = 64;
-/// A snapshot that is being sent is not followed by another one for so many entries at most.
+/// Maximum number of entries for which the next snapshot is deferred while the current one is being sent.
 const PUT_OFF_LIMIT_ENTRIES: u64 = 1_000_000;
 
 type TakenSnapshot =
@@ -29,7 +29,7 @@ type TakenSnapshot =
 type Current = Arc<Mutex<Option<TakenSnapshot>>>;
 type Item = (Entry, Option<ApplyResponder<Types>>);
 
-/// Applies entries to the state, one batch at a time, and takes and installs snapshots of it.
+/// The Raft state machine. It applies entries in batches, and builds and installs snapshots.
 pub(crate) struct StateMachine {
     store: Arc<StateStore>,
     progress: AppliedMetadata,
@@ -38,7 +38,7 @@ pub(crate) struct StateMachine {
     full_disk: FullDisk,
 }
 
-/// What the state says of the log besides the data.
+/// The Raft metadata stored with the state: log position, membership and deduplication table.
 #[derive(Debug)]
 struct AppliedMetadata {
     position: SnapshotMeta,
@@ -46,15 +46,15 @@ struct AppliedMetadata {
     recent: RecentCommands,
 }
 
-/// What a batch of entries comes to.
+/// The accumulated effects of a batch of entries.
 struct ApplyBatch<'a> {
     overlay: Overlay<'a>,
     changes: Vec<Change>,
-    /// Whether the record of recent commands has changed.
+    /// Whether the batch changed [`RecentCommands`].
     numbered: bool,
 }
 
-/// A checkpoint, taken or not.
+/// Holder of a finished checkpoint until openraft requests it as a snapshot.
 pub(crate) struct SnapshotBuilder {
     taken: Option<Result<PathBuf, ReadError>>,
     position: SnapshotMeta,
@@ -62,24 +62,24 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl StateMachine {
-    /// On the state as it is; `snapshots` is where checkpoints to send are kept.
+    /// Creates a state machine over `store`. Snapshots are kept in the `snapshots` directory.
     pub(crate) fn new(store: Arc<StateStore>, snapshots: PathBuf) -> Result<Self, ReadError> {
         let progress = AppliedMetadata::read(&store)?;
         Ok(Self { store, progress, snapshots, current: Current::default(), full_disk: FullDisk::default() })
     }
 
-    /// Writes wait for room on this disk, and no snapshot is taken unasked while there is hardly any.
+    /// Makes writes retry on a full disk, and defers periodic snapshots while the disk is full.
     pub(crate) fn heed(self, full_disk: FullDisk) -> Self {
         Self { full_disk, ..self }
     }
 
-    /// True if nothing was ever applied.
+    /// Returns true if no entry was ever applied.
     pub(crate) fn is_empty(&self) -> bool {
         self.progress.position.last_log_id.is_none()
     }
 
-    /// Whether a master is getting the latest snapshot, which will need the entries behind it. A newer one would have
-    /// them purged, and the transfer, however long it took, would begin anew.
+    /// Returns true if the next snapshot should wait for a transfer of the current one. A new snapshot would purge the
+    /// entries that the receiver needs next, and the transfer would have to restart.
     fn is_sending(&self) -> bool {
         let index = |meta: &SnapshotMeta| meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
         let limit = |meta: &SnapshotMeta| index(meta).saturating_add(PUT_OFF_LIMIT_ENTRIES);
@@ -89,8 +89,8 @@ impl StateMachine {
         })
     }
 
-    /// On the thread of the caller: a batch goes to the memtable without a sync, which takes less time than handing it
-    /// to another thread. After an error nothing more is applied.
+    /// Applies a batch on the calling task, because an unsynced memtable write is cheaper than a thread handoff. After
+    /// an error, nothing more is applied.
     async fn apply_batch(&mut self, batch: Vec<Item>) -> io::Result<()> {
         apply_batch(&self.store, &mut self.progress, &self.full_disk, batch).await.map_err(io::Error::other)
     }
@@ -106,7 +106,7 @@ impl AppliedMetadata {
         })
     }
 
-    /// Applies one entry on top of what the batch has written so far.
+    /// Applies one entry on top of the batch's earlier writes.
     fn apply(&mut self, batch: &mut ApplyBatch<'_>, entry: &Entry) -> Result<Outcome, ReadError> {
         let index = entry.log_id.index;
         self.position.last_log_id = Some(entry.log_id);
@@ -121,7 +121,7 @@ impl AppliedMetadata {
         }
     }
 
-    /// A command that came before has the outcome that it had then.
+    /// Applies a proposal, or returns the recorded outcome if it is a duplicate.
     fn apply_once(
         &mut self,
         batch: &mut ApplyBatch<'_>,
@@ -151,7 +151,7 @@ impl AppliedMetadata {
     }
 }
 
-/// Applies a batch by one write: its data, its position and membership together. Answers when it is readable.
+/// Writes a batch's data, log position and membership atomically, then responds to the proposers.
 async fn apply_batch(
     store: &StateStore,
     progress: &mut AppliedMetadata,
@@ -207,7 +207,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.apply_batch(batch).await
     }
 
-    /// Entries go on being logged while it is put off, and are purged behind the next one.
+    /// Defers a periodic snapshot during a transfer or on a full disk. The log grows until the next snapshot.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if !force && (self.is_sending() || self.full_disk.get()) {
             None
@@ -216,7 +216,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    /// Takes the checkpoint before the next entry is applied, so that its label is true.
+    /// Takes the checkpoint before the next entry is applied, so that it matches the snapshot metadata.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let dir = self.snapshots.join(Uuid::now_v7().to_string());
         let (database, full_disk) = (self.store.current(), self.full_disk.clone());
@@ -229,7 +229,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    /// The state is replaced by one rename; the log may then be purged up to the snapshot.
+    /// Replaces the state with one atomic rename. The log may then be purged up to the snapshot.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Arc<SnapshotFiles>) -> Result<(), io::Error> {
         let (store, full_disk) = (Arc::clone(&self.store), self.full_disk.clone());
         let (label, files) = (meta.clone(), Arc::clone(&snapshot));
@@ -250,7 +250,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Arc<SnapshotFiles>;
 
     async fn build_snapshot(&mut self) -> Result<TakenSnapshot, io::Error> {
-        let taken = self.taken.take().ok_or_else(|| io::Error::other("the snapshot was built before"))?;
+        let taken = self.taken.take().ok_or_else(|| io::Error::other("the snapshot was already built"))?;
         let dir = taken.map_err(io::Error::other)?;
         let snapshot = Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::taken(dir)) };
         let mut current = self.current.lock();
@@ -261,7 +261,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     }
 }
 
-/// Checks that the contents are what the label says, and only then makes them the state.
+/// Installs a snapshot as the state, after checking that its position matches its metadata.
 fn install(store: &StateStore, label: &SnapshotMeta, files: &SnapshotFiles) -> Result<(), StateError> {
     let staging = store.directory().staging()?;
     if let Err(error) = files.copy_to(&staging) {
@@ -270,7 +270,7 @@ fn install(store: &StateStore, label: &SnapshotMeta, files: &SnapshotFiles) -> R
     }
     let contents = read_position(position_of_checkpoint(&staging)?)?;
     if contents != *label {
-        let what = format!("a snapshot labelled {label} contains {contents}");
+        let what = format!("the snapshot's metadata is {label}, but its contents are at {contents}");
         return Err(ReadError::Damaged { what }.into());
     }
     store.install(&staging)

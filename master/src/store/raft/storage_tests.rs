@@ -1,4 +1,4 @@
-//! The storage suite of openraft on the real stores.
+//! Runs openraft's storage test suite against [`LogStore`] and [`StateMachine`].
 
 use std::sync::Arc;
 

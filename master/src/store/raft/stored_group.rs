@@ -13,7 +13,7 @@ use super::{LogStore, Peer, StateMachine};
 pub(crate) struct StoredGroup {
     /// Voters and learners.
     pub(crate) members: BTreeMap<u64, Peer>,
-    /// One set, or two during a change.
+    /// The voter sets: one normally, two during joint consensus.
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 

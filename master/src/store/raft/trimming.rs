@@ -1,4 +1,4 @@
-//! A shorter log than the settings ask for, where its disk is nearly full.
+//! Early log compaction for a nearly full disk.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::super::MemberState;
 use super::group::Group;
 
-/// How long a snapshot may take; it writes memtables out and links files.
+/// Timeout for taking a snapshot, which flushes memtables and hard-links files.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(30);
-/// How long entries may be in use before the attempt ends. They are then removed later.
+/// Timeout for a purge. Entries that are still in use are purged later.
 const PURGE_LIMIT: Duration = Duration::from_secs(5);
 
 impl Group {
-    /// Has the state written out and removes the entries that it contains, as far as every master that answers has them.
-    /// One that is away for longer than that gets the whole state when it is back.
+    /// Takes a snapshot and purges the log up to the last entry that every active master has. An inactive master that
+    /// falls behind this point will need a snapshot.
     pub(crate) async fn trim_log(&self, fresh: Duration) -> Result<(), String> {
         let applied = self.raft.metrics().borrow_watched().last_applied;
         self.raft.trigger().snapshot().await.map_err(|error| error.to_string())?;
         let taken = self.raft.wait(Some(SNAPSHOT_LIMIT));
-        let taken = taken.metrics(|metrics| metrics.snapshot >= applied, "the state is written out").await;
+        let taken = taken.metrics(|metrics| metrics.snapshot >= applied, "snapshot for log compaction").await;
         let snapshot = taken.map_err(|error| error.to_string())?.snapshot.map_or(0, |log_id| log_id.index);
         let members = self.members(fresh);
         let answering = members.iter().filter(|member| member.state == MemberState::Active);
@@ -31,7 +31,7 @@ impl Group {
         let removed = self.raft.wait(Some(PURGE_LIMIT));
         let removed = removed.metrics(
             |metrics| metrics.purged.is_some_and(|purged| purged.index >= upto),
-            "what the state contains is removed from the log",
+            "log purge",
         );
         removed.await.map(drop).map_err(|error| error.to_string())
     }

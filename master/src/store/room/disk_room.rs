@@ -5,22 +5,22 @@ use cairn_proto::wire::DiskRoom;
 
 use crate::store::disk::durable_files::disk_bytes;
 
-/// Share of the disk that stays free, one part in this many; so much do storage nodes leave, too.
+/// Divisor of the disk size for the default free space floor. Storage nodes use the same fraction.
 const FLOOR_PART: u64 = 20;
-/// What goes on below the floor takes this at once: both databases write a memtable out, each with a log behind it.
+/// Lower bound of the default floor: enough for both databases to flush a memtable, each with its log.
 const FLOOR_LEAST_BYTES: u64 = 64 << 20;
-/// And this where the state is large: its upper levels are merged. That does not grow with the disk. Nodes leave twice as
-/// much of a large disk, so that on a shared one they are full first.
+/// Upper bound of the default floor: enough to compact the upper levels of a large state, whatever the disk size. Nodes
+/// reserve twice as much, so they fill up first on a shared disk.
 const FLOOR_MOST_BYTES: u64 = 512 << 20;
-/// Of a small disk, one part in this many at most.
+/// Divisor that caps the default floor at a quarter of a small disk.
 const FLOOR_LARGEST_PART: u64 = 4;
-/// Of the floor, and at most so much of it: with less free, a write may have to wait for room.
+/// Divisor of the floor for the threshold below which writes may block. `EXHAUSTED_LIMIT_BYTES` caps the threshold.
 const EXHAUSTED_PART: u64 = 16;
 const EXHAUSTED_LIMIT_BYTES: u64 = 4 << 20;
-/// People are warned from so many times the floor on.
+/// The warning threshold, as a multiple of the floor.
 const WARNING_FACTOR: u64 = 2;
 
-/// Room on the disk that `dir` is on.
+/// Measures the free space of the disk that contains `dir`, and computes its thresholds.
 pub(super) fn measure(dir: &Path, min_free_bytes: Option<u64>) -> io::Result<DiskRoom> {
     let (free_bytes, all_bytes) = disk_bytes(dir)?;
     let floor_bytes = min_free_bytes.unwrap_or_else(|| default_floor(all_bytes));
@@ -32,7 +32,7 @@ pub(super) fn measure(dir: &Path, min_free_bytes: Option<u64>) -> io::Result<Dis
     })
 }
 
-/// Whether there is hardly any room.
+/// Returns true if so little space is free that writes may block.
 pub(super) fn is_exhausted(room: &DiskRoom) -> bool {
     room.free_bytes < (room.floor_bytes / EXHAUSTED_PART).min(EXHAUSTED_LIMIT_BYTES)
 }
@@ -49,7 +49,7 @@ mod tests {
     fn the_floor_fits_the_disk() {
         let mib = |mib: u64| mib << 20;
         for (disk, floor) in [(0, 0), (160, 40), (1024, 64), (4000, 200), (1 << 20, 512)] {
-            assert_eq!(default_floor(mib(disk)), mib(floor), "of {disk} MiB");
+            assert_eq!(default_floor(mib(disk)), mib(floor), "disk of {disk} MiB");
         }
     }
 

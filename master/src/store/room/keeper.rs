@@ -16,35 +16,34 @@ use super::shortage::{Standpoint, shortage};
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_store::StateStore;
 
-/// How often the disk is looked at. What comes in between must be little beside the floor.
+/// Interval between free space measurements. The data written in one interval must be small compared with the floor.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Time between two attempts to have room again.
+/// Minimum pause between reclamation passes.
 const LEAST_PAUSE: Duration = Duration::from_millis(500);
-/// It is so many times as long as the one before took, and no longer than this.
+/// The pause after a reclamation pass, as a multiple of the pass's duration.
 const PAUSE_FACTOR: u32 = 4;
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
-/// One that brings less is not worth another, unless something has changed since.
+/// If a pass frees less than this, the next pass waits for a state change.
 const WORTHWHILE_BYTES: u64 = 1 << 20;
 
-/// Watches the disk of a master's data, and makes room there when little is left: the log gives up what the state has on
-/// disk, and deleted records leave the tables.
+/// The task that monitors the data disk and reclaims space when it runs low, by purging the log and compacting tables.
 pub(crate) struct RoomKeeper {
     pub(crate) dir: PathBuf,
     pub(crate) min_free_bytes: Option<u64>,
     pub(crate) group: Group,
     pub(crate) state: Arc<StateStore>,
     pub(crate) log: LogTables,
-    /// Told when writes may have to wait for room.
+    /// Updated when the disk is so full that writes may block.
     pub(crate) full_disk: FullDisk,
     pub(crate) leader_status: watch::Receiver<LeaderStatus>,
-    /// How long ago a master that answers has answered at most.
+    /// Time within which a member must have responded to count as active.
     pub(crate) fresh: Duration,
-    /// Why nothing is taken that makes the state grow.
+    /// Publishes the reason, if any, for refusing commands that grow the state.
     pub(crate) shortage: watch::Sender<Option<String>>,
 }
 
 impl RoomKeeper {
-    /// Runs until it is dropped.
+    /// Monitors and reclaims space until the future is dropped.
     pub(crate) async fn run(self) {
         let room = watch::Sender::new(DiskRoom::default());
         tokio::join!(self.watch(&room), self.make_room(room.subscribe()));
@@ -61,7 +60,7 @@ impl RoomKeeper {
                 Ok(room) => room,
                 Err(error) => {
                     if !std::mem::replace(&mut unreadable, true) {
-                        tracing::warn!(%error, dir = %self.dir.display(), "cannot tell how much room there is");
+                        tracing::warn!(%error, dir = %self.dir.display(), "cannot measure free space");
                     }
                     continue;
                 }
@@ -83,7 +82,7 @@ impl RoomKeeper {
             Ok(false) => Ok(room),
             Ok(true) => measure(&self.dir, self.min_free_bytes),
             Err(error) => {
-                tracing::debug!(%error, "there is no room kept for a start");
+                tracing::debug!(%error, "cannot update the startup space reserve");
                 Ok(room)
             }
         }
@@ -95,16 +94,16 @@ impl RoomKeeper {
         let found = shortage(from, &self.group.members(self.fresh));
         if found.is_some() != refusing && matches!(*self.leader_status.borrow(), LeaderStatus::Elected { .. }) {
             if let Some(why) = &found {
-                tracing::warn!("{why}: what makes the state grow is refused until there is room again");
+                tracing::warn!("{why}; refusing requests that add metadata until space is freed");
             } else {
-                tracing::info!("the masters have room again, and take what makes the state grow");
+                tracing::info!("the masters have enough free space again; accepting requests that add metadata");
             }
         }
         self.shortage.send_if_modified(|known| std::mem::replace(known, found.clone()) != found);
     }
 
     async fn make_room(&self, mut room: watch::Receiver<DiskRoom>) {
-        // Nothing is known before the first look.
+        // Wait for the first measurement.
         let mut watched = room.changed().await.is_ok();
         while watched {
             if !self.is_tight(&room.borrow()) {
@@ -117,26 +116,26 @@ impl RoomKeeper {
         }
     }
 
-    /// Once, and then waits until it may be worth another time.
+    /// Runs one reclamation pass, then waits until another may be useful.
     async fn make_some_room(&self, room: &mut watch::Receiver<DiskRoom>) {
         let (begun, free_before, change) = (Instant::now(), self.free_bytes(), self.state.last_change());
         let (log, state, spare) = (self.log.clone(), self.state.current(), self.spare(&room.borrow()));
         let merge = move || {
-            // Out of memory first: a merge may take nearly all that is left.
+            // Flush the log first, because the compaction may use nearly all remaining space.
             log.flush()?;
             state.merge_tables(|| spare.bytes()).map_err(|error| error.to_string())
         };
         told(spawn_blocking(merge).await);
-        // The next snapshot lets go of the tables that were merged.
+        // The new snapshot replaces the old one, whose hard links still pin the compacted tables.
         if let Err(why) = self.group.trim_log(self.fresh).await {
-            tracing::warn!(why, "the log is not trimmed now, although its disk is nearly full");
+            tracing::warn!(why, "cannot compact the Raft log to free disk space");
         }
         let (log, spare) = (self.log.clone(), self.spare(&room.borrow()));
         told(spawn_blocking(move || log.drop_purged(|| spare.bytes())).await);
         let took = begun.elapsed();
         sleep((took * PAUSE_FACTOR).clamp(LEAST_PAUSE, LONGEST_PAUSE)).await;
         let gained = self.free_bytes().saturating_sub(free_before);
-        tracing::debug!(gained, ?took, "made room");
+        tracing::debug!(gained, ?took, "reclaimed disk space");
         if gained < WORTHWHILE_BYTES {
             let mut applied = self.state.applied();
             let changed = async { applied.wait_for(|_| self.state.last_change() != change).await.is_ok() };
@@ -148,7 +147,8 @@ impl RoomKeeper {
         }
     }
 
-    /// Whether a merge, and as much again that is new meanwhile, could take what is to stay free. Or people are warned.
+    /// Returns true if free space is below the warning threshold, or if a compaction plus as much new data could take
+    /// it below the floor.
     fn is_tight(&self, room: &DiskRoom) -> bool {
         let merge_bytes = match (self.state.current().merge_bytes(), self.log.merge_bytes()) {
             (Ok(state), Ok(log)) => state.saturating_add(log),
@@ -170,22 +170,23 @@ impl RoomKeeper {
         Spare { dir: self.dir.clone(), floor_bytes: room.floor_bytes, grows: self.shortage.borrow().is_none() }
     }
 
-    /// Now; nothing where it cannot be told.
+    /// Returns the current free space, or 0 if it cannot be measured.
     fn free_bytes(&self) -> u64 {
         free_bytes(&self.dir).unwrap_or(0)
     }
 }
 
-/// What a merge may take for a moment.
+/// The temporary disk space that a compaction may use.
 struct Spare {
     dir: PathBuf,
     floor_bytes: u64,
-    /// More is taken meanwhile.
+    /// Whether commands that grow the state are still accepted.
     grows: bool,
 }
 
 impl Spare {
-    /// Of what is free above the floor one half: the other is for what is new. While nothing is, half of the floor as well.
+    /// Returns half of the free space above the floor, leaving the rest for new data. While growth is refused, returns
+    /// all free space above half the floor.
     fn bytes(&self) -> u64 {
         let free_bytes = free_bytes(&self.dir).unwrap_or(0);
         if self.grows {
@@ -199,17 +200,17 @@ impl Spare {
 fn told(merged: Result<Result<(), String>, tokio::task::JoinError>) {
     let merged = merged.map_err(|error| error.to_string()).flatten();
     if let Err(why) = merged {
-        tracing::warn!(why, "tables are not merged now, although their disk is nearly full");
+        tracing::warn!(why, "cannot compact tables or change the compaction setting");
     }
 }
 
-/// Says once when room gets short and once when there is enough again, and answers whether it is short.
+/// Logs when free space becomes low or recovers, with hysteresis. Returns true while it is low.
 fn warn(room: &DiskRoom, warned: bool) -> bool {
     let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes } = room;
     let is_short = *free_bytes < warning_bytes.saturating_add(if warned { floor_bytes / 4 } else { 0 });
     match (warned, is_short) {
-        (false, true) => tracing::warn!(dir, free_bytes, floor_bytes, "the disk of this master's data is nearly full"),
-        (true, false) => tracing::info!(dir, free_bytes, "the disk of this master's data has room again"),
+        (false, true) => tracing::warn!(dir, free_bytes, floor_bytes, "the master's data disk is nearly full"),
+        (true, false) => tracing::info!(dir, free_bytes, "the master's data disk has enough free space again"),
         _ => {}
     }
     is_short

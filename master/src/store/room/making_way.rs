@@ -6,11 +6,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::super::{MemberRole, MemberState, MemberStatus, ReplicatedStore};
 
-/// How often is looked whether another master is better placed.
+/// Interval between checks for a master with more free space.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Has an elected master whose disk is nearly full hand over to one that has room, before it would have to refuse
-/// anything. Ends with the store.
+/// Transfers leadership to a master with more free space when this master's disk is nearly full, before requests must
+/// be refused. Runs until the store is dropped.
 pub(crate) async fn make_way(store: Weak<ReplicatedStore>) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -19,14 +19,14 @@ pub(crate) async fn make_way(store: Weak<ReplicatedStore>) {
         let Some(store) = store.upgrade() else { return };
         let Some(successor) = successor(&store.members_status()) else { continue };
         match store.transfer_to(successor).await {
-            Ok(()) => tracing::info!(successor, "its disk is nearly full: handed over to a master with room"),
-            Err(error) => tracing::debug!(%error, successor, "could not hand over to a master with room"),
+            Ok(()) => tracing::info!(successor, "transferred leadership because this master's disk is nearly full"),
+            Err(error) => tracing::debug!(%error, successor, "cannot transfer leadership to a master with more free space"),
         }
     }
 }
 
-/// Who is to be elected instead of the master that is, if its disk is nearly full and most have room: the one with the
-/// most.
+/// Returns the voter with the most free space, if the elected master's disk is nearly full and a majority has enough
+/// space.
 fn successor(members: &[MemberStatus]) -> Option<u64> {
     let elected = members.iter().find(|member| member.elected && member.raft_leader)?;
     let room = elected.room.as_ref()?;
@@ -42,7 +42,8 @@ fn successor(members: &[MemberStatus]) -> Option<u64> {
     roomy.into_iter().max().filter(|_| most).map(|(_, id)| id)
 }
 
-/// Clearly more than a master that makes way: disks that fill alike change nothing.
+/// Returns true if free space is well above the warning threshold. The margin prevents handovers between disks that
+/// fill at the same rate.
 fn has_room(room: &DiskRoom) -> bool {
     room.free_bytes >= room.warning_bytes.saturating_add(room.floor_bytes)
 }

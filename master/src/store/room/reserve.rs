@@ -8,12 +8,11 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use crate::store::disk::durable_files::remove_if_present;
 
 const FILE: &str = "reserve";
-/// What a start takes before it gives as much back: log and state write what was in memory into tables, 16 MiB each, and
-/// the journal begins another segment.
+/// Temporary space needed at startup: log and state each flush a 16 MiB memtable, and the journal starts a new segment.
 const START_BYTES: u64 = 48 << 20;
 
-/// Room on a nearly full disk that only a start may use, so that a master that is killed there starts again. A file of the
-/// data directory takes it. Nothing of that must be durable: if the file is lost, its room is free.
+/// A placeholder file that reserves space on a nearly full disk, so that a killed master can restart. It need not be
+/// durable, because losing the file frees its space.
 #[derive(Debug)]
 pub(super) struct StartReserve {
     path: PathBuf,
@@ -26,18 +25,18 @@ enum ReserveChange {
     GiveBack,
 }
 
-/// Gives the room to a start that begins.
+/// Deletes the reserve file, so that startup can use its space.
 pub(crate) fn release_start_reserve(dir: &Path) -> io::Result<()> {
     remove_if_present(&dir.join(FILE))
 }
 
 impl StartReserve {
-    /// Of a master that has started.
+    /// Creates a reserve that holds no space yet.
     pub(super) fn new(dir: &Path) -> Self {
         Self { path: dir.join(FILE), held: false }
     }
 
-    /// Takes the room, or gives it back, as the disk asks for. Says whether that changed how much is free.
+    /// Allocates or releases the reserve according to the free space. Returns true if it did either.
     pub(super) fn follow(&mut self, room: &DiskRoom) -> io::Result<bool> {
         match change(self.held, room) {
             None => return Ok(false),
@@ -49,8 +48,8 @@ impl StartReserve {
     }
 }
 
-/// It is taken when that brings the disk to where people are warned, so that nothing has to make room for it. If the disk
-/// fills faster, half of the floor stays for what goes on meanwhile.
+/// Decides whether to allocate or release the reserve. It is allocated just before the warning threshold, while space
+/// is still available, and only if half of the floor stays free.
 fn change(held: bool, room: &DiskRoom) -> Option<ReserveChange> {
     let bytes = START_BYTES.min(room.floor_bytes);
     let comes_near = room.free_bytes < room.warning_bytes.saturating_add(bytes);

@@ -3,22 +3,22 @@ use cairn_proto::wire::DiskRoom;
 
 use super::super::{MemberRole, MemberState, MemberStatus};
 
-/// What must be free above the floor before more is taken again, as a part of it: what goes on meanwhile comes and goes.
+/// Divisor of the floor for the extra free space needed to accept growth again. The margin prevents flapping.
 const RETURN_PART: u64 = 8;
 
-/// What is known when it is decided whether the masters take more.
+/// The local inputs to the shortage decision.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Standpoint {
-    /// The master that decides.
+    /// This master's Raft id.
     pub(super) me: u64,
-    /// It has led long enough to have heard from every master that lives.
+    /// Whether this master has been leader long enough for every live member to have responded.
     pub(super) settled: bool,
-    /// Nothing is taken as it is.
+    /// Whether growth is currently refused.
     pub(super) refusing: bool,
 }
 
-/// Why nothing is to be taken that makes the state grow: this master's disk is full, or without those that are full there
-/// is no majority. Who has said nothing of its disk counts as having room.
+/// Returns the reason to refuse commands that grow the state: this master's disk is full, or no quorum remains without
+/// the full masters. A master that has not reported its disk counts as having space.
 pub(super) fn shortage(from: Standpoint, members: &[MemberStatus]) -> Option<String> {
     let full = |member: &&MemberStatus| member.room.as_ref().is_some_and(|room| is_full(room, from.refusing));
     let voters: Vec<&MemberStatus> = members.iter().filter(|member| member.role == MemberRole::Voter).collect();
@@ -37,9 +37,9 @@ fn is_full(room: &DiskRoom, refusing: bool) -> bool {
 fn describe(full: &MemberStatus) -> String {
     let room = full.room.clone().unwrap_or_default();
     let size = |bytes: u64| ByteSize::b(bytes).display().iec();
-    let where_it_is = if room.free_bytes < room.floor_bytes { "below" } else { "hardly above" };
+    let where_it_is = if room.free_bytes < room.floor_bytes { "below" } else { "just above" };
     let (free, floor) = (size(room.free_bytes), size(room.floor_bytes));
-    format!("{} has {free} free on {}, {where_it_is} its floor of {floor}", full.member.name, room.dir)
+    format!("{} has {free} free on {}, {where_it_is} the minimum of {floor}", full.member.name, room.dir)
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ pub(super) mod tests {
 
     const FROM: Standpoint = Standpoint { me: 1, settled: true, refusing: false };
 
-    /// With so many MiB free, of which 64 are to stay so.
+    /// Returns an active voter with the given free space and a floor of 64 MiB.
     pub(crate) fn master(id: u64, free_mib: u64) -> MemberStatus {
         let floor_bytes = 64 << 20;
         let room = DiskRoom {
@@ -83,7 +83,7 @@ pub(super) mod tests {
     fn the_disk_of_the_master_that_decides_is_enough() {
         assert_eq!(shortage(FROM, &[master(1, 64), master(2, 64), master(3, 64)]), None);
         let why = shortage(FROM, &[master(1, 12), master(2, 99), master(3, 99)]).unwrap();
-        assert_eq!(why, "master-1 has 12.0 MiB free on /data/1, below its floor of 64.0 MiB");
+        assert_eq!(why, "master-1 has 12.0 MiB free on /data/1, below the minimum of 64.0 MiB");
         assert!(shortage(FROM, &[master(1, 12)]).is_some());
     }
 
@@ -98,7 +98,7 @@ pub(super) mod tests {
     fn a_full_follower_counts_where_the_majority_needs_it() {
         let needed = [master(1, 99), master(2, 0), silent(master(3, 99))];
         assert!(shortage(FROM, &needed).unwrap().contains("master-2"));
-        // Just elected, it has heard from nobody yet.
+        // A new leader has no responses yet.
         assert_eq!(shortage(Standpoint { settled: false, ..FROM }, &needed), None);
         assert_eq!(shortage(FROM, &[master(1, 99), silent(master(2, 99)), silent(master(3, 99))]), None);
     }
@@ -114,7 +114,7 @@ pub(super) mod tests {
     #[test]
     fn more_is_taken_again_once_there_is_clearly_room() {
         let refusing = Standpoint { refusing: true, ..FROM };
-        assert!(shortage(refusing, &[master(1, 70)]).unwrap().contains("hardly above"));
+        assert!(shortage(refusing, &[master(1, 70)]).unwrap().contains("just above"));
         assert_eq!(shortage(refusing, &[master(1, 72)]), None);
         assert_eq!(shortage(FROM, &[master(1, 70)]), None);
     }

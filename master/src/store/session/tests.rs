@@ -107,7 +107,7 @@ async fn discarded_writes_leave_the_conditions_of_what_was_read() {
     assert_eq!(command.operations(), [Operation::If { key: key(1), expected: Expected::Version(2) }]);
 }
 
-/// A step of a session.
+/// One operation on a session.
 #[derive(Debug, Clone)]
 enum Step {
     Get(u8),
@@ -128,7 +128,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The same steps on a map.
+/// Runs the steps on both the session and the model, and compares the reads.
 fn run(steps: &[Step], session: &mut StoreSession, model: &mut BTreeMap<Bytes, Bytes>) {
     for step in steps {
         match step {

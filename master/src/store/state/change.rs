@@ -3,22 +3,22 @@ use bytes::Bytes;
 use crate::store::apply::{AppliedState, Write};
 use crate::store::{ReadError, WATCHED_PREFIX};
 
-/// What one command did to one watched record.
+/// A change to one watched record by one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// Log index of the command.
     pub index: u64,
     /// The record's key.
     pub key: Bytes,
-    /// Its value before; `None` if there was no record.
+    /// The old value, or `None` if the record did not exist.
     pub before: Option<Bytes>,
-    /// Its value afterwards; `None` if it was removed.
+    /// The new value, or `None` if the record was deleted.
     pub after: Option<Bytes>,
 }
 
 impl Change {
-    /// What `writes`, made at `index` on top of `state`, change. The bytes are copies: a write may be a small part of the
-    /// message that it came in, which would be kept as long.
+    /// Returns the changes that `writes` make to the watched records in `state`. Copies the bytes, so that a small
+    /// value does not keep a large message buffer alive.
     pub(crate) fn of(state: &dyn AppliedState, writes: &[Write], index: u64) -> Result<Vec<Self>, ReadError> {
         let mut changes = Vec::new();
         for (key, written) in writes.iter().filter(|(key, _)| key.starts_with(WATCHED_PREFIX)) {
@@ -31,7 +31,7 @@ impl Change {
         Ok(changes)
     }
 
-    /// Bytes of its key and values.
+    /// Returns the combined size of the key and both values.
     pub(super) fn size_bytes(&self) -> usize {
         let length = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
         self.key.len() + length(&self.before) + length(&self.after)

@@ -6,17 +6,17 @@ use tokio::sync::watch;
 
 use crate::store::Change;
 
-/// Changes that are kept; the oldest go first.
+/// Maximum number of retained changes. The oldest are evicted first.
 const CHANGES_LIMIT: usize = 65_536;
-/// Bytes that they take.
+/// Maximum total size of the retained changes.
 const CHANGES_LIMIT_BYTES: usize = 32 << 20;
-/// What a change takes besides its key and values.
+/// Estimated memory overhead per change.
 const CHANGE_OVERHEAD_BYTES: usize = 256;
 
-/// Changes of watched records that this master has applied, up to a number and size. It is memory of one process: what was
-/// applied before, or came with a snapshot, it does not know.
+/// A bounded in-memory history of changes to watched records. It starts empty at process start and after a snapshot
+/// installation.
 ///
-/// Whoever reads it pulls; nobody is waited for, so a slow reader loses what it did not take in time.
+/// Readers pull from it and never block the writer, so a slow reader may miss evicted changes.
 #[derive(Debug)]
 pub struct ChangeHistory {
     ring: Mutex<Ring>,
@@ -25,29 +25,29 @@ pub struct ChangeHistory {
 
 #[derive(Debug, Default)]
 struct Ring {
-    /// In order of their index.
+    /// The changes, ordered by log index.
     changes: VecDeque<Arc<Change>>,
     size_bytes: usize,
-    /// Every change behind this index is there.
+    /// The history is complete after this index.
     lost: u64,
-    /// Index up to which the history has come.
+    /// Last applied log index.
     applied: u64,
 }
 
-/// Some changes that follow one another.
+/// A page of consecutive changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangePage {
-    /// The changes, all of any command that has one here.
+    /// The changes. A page never splits the changes of one command.
     pub changes: Vec<Arc<Change>>,
-    /// They are all up to this index.
+    /// Log index up to which the page is complete.
     pub through: u64,
-    /// Whether there are more.
+    /// Whether more changes follow.
     pub is_cut: bool,
 }
 
-/// Changes are asked for that are not kept any more.
+/// Error for a request for changes that are no longer retained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("changes up to index {lost} are not kept any more")]
+#[error("changes up to index {lost} are no longer retained")]
 pub struct HistoryLost {
     /// Changes up to this index may be missing.
     pub lost: u64,
@@ -60,13 +60,13 @@ impl Default for ChangeHistory {
 }
 
 impl ChangeHistory {
-    /// Forgets all: how the state at `applied` came about is not known.
+    /// Clears the history and restarts it at log index `applied`.
     pub(crate) fn begin(&self, applied: u64) {
         *self.ring.lock() = Ring { lost: applied, applied, ..Ring::default() };
         self.noticed.send_replace(applied);
     }
 
-    /// Adds the changes of the commands up to `applied`.
+    /// Appends the changes of the commands up to `applied`.
     pub(crate) fn record(&self, changes: Vec<Change>, applied: u64) {
         let has_news = !changes.is_empty();
         let mut ring = self.ring.lock();
@@ -80,17 +80,17 @@ impl ChangeHistory {
         }
     }
 
-    /// Up to `limit` changes behind `index`, and a few more if the last command had several.
+    /// Returns up to `limit` changes after `index`, plus any remaining changes of the last command.
     pub fn after(&self, index: u64, limit: usize) -> Result<ChangePage, HistoryLost> {
         self.ring.lock().after(index, limit)
     }
 
-    /// Index up to which the history has come.
+    /// Returns the last log index that the history covers.
     pub fn applied(&self) -> u64 {
         self.ring.lock().applied
     }
 
-    /// Told of whenever there are new changes, or all are forgotten.
+    /// Returns a channel that is notified when changes are added or the history is cleared.
     pub fn noticed(&self) -> watch::Receiver<u64> {
         self.noticed.subscribe()
     }
@@ -195,7 +195,7 @@ mod tests {
         let mut noticed = history.noticed();
         noticed.mark_unchanged();
         history.begin(50);
-        assert!(noticed.has_changed().unwrap(), "watchers learn of it at once");
+        assert!(noticed.has_changed().unwrap(), "watchers must be notified");
         assert_eq!(history.after(2, 10), Err(HistoryLost { lost: 50 }));
         assert_eq!(indexes(&history, 50, 10), (vec![], 50, false));
     }

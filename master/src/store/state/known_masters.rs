@@ -4,9 +4,9 @@ use cairn_proto::ids::{InvalidId, MasterId};
 use cairn_proto::wire;
 use cairn_proto::wire::MemberStanding;
 
-/// The members of the group as the state has them, and the ids that are used up.
+/// The applied membership and the highest Raft id ever used.
 ///
-/// Both are of the same moment: an id that was given out and is no member's belonged to a master that was removed.
+/// Both are updated together, so an id up to `highest` that is not a member counts as removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KnownMasters {
     highest: u64,
@@ -14,25 +14,25 @@ pub(crate) struct KnownMasters {
 }
 
 impl KnownMasters {
-    /// The members of a stored position; `highest` is the highest id that was ever one's.
+    /// Reads the members from stored snapshot metadata. `highest` is the highest Raft id ever used.
     pub(crate) fn stored(position: &wire::SnapshotMeta, highest: u64) -> Result<Self, InvalidId> {
         let members = position.membership.iter().flat_map(|membership| &membership.members);
         let disks = members.map(|member| Ok((member.master, MasterId::from_wire(&member.disk)?)));
         Ok(Self { highest, disks: disks.collect::<Result<_, _>>()? })
     }
 
-    /// Replaces the members by those of a later entry, voters and learners.
+    /// Replaces the members with the voters and learners of a later membership entry.
     pub(crate) fn replace(&mut self, members: impl IntoIterator<Item = (u64, MasterId)>) {
         self.disks = members.into_iter().collect();
         self.highest = self.disks.keys().copied().fold(self.highest, u64::max);
     }
 
-    /// The highest Raft id that was ever a member's.
+    /// Returns the highest Raft id ever used.
     pub(crate) fn highest(&self) -> u64 {
         self.highest
     }
 
-    /// What a disk is to the group under an id.
+    /// Returns the membership status of the master with this Raft id and disk id.
     pub(crate) fn standing(&self, id: u64, disk: MasterId) -> MemberStanding {
         match self.disks.get(&id) {
             _ if self.disks.is_empty() => MemberStanding::NoGroup,

@@ -6,19 +6,20 @@ use parking_lot::Mutex;
 use crate::store::Versioned;
 use crate::store::apply::Write;
 
-/// Longest value that is kept.
+/// Maximum size of a cached value.
 const VALUE_LIMIT_BYTES: usize = 4 << 10;
-/// Bytes of the keys and values of one generation, of which there are two.
+/// Maximum size of each of the two cache generations.
 const GENERATION_LIMIT_BYTES: usize = 8 << 20;
-/// What an entry takes besides its key and value.
+/// Estimated memory overhead per entry.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// Values of the state that were written or looked up lately, in memory: what a view finds here it need not look up in
-/// the database.
+/// An in-memory cache of recently written or read values, shared by all views.
 ///
-/// An entry says since which index its key has been so. It is the latest, so it is also what an older view shows, as far
-/// back as that index; a view from before does not find it. For that a write is noted here before the database has it.
-/// What is used stays: entries move to the young generation, and when that is full, the old one goes as a whole.
+/// An entry holds a key's latest value and the log index that wrote it, so it is valid for every view at or after that
+/// index. This requires that writes reach the cache before the database.
+///
+/// Eviction approximates LRU: a hit moves the entry to the young generation, and when that is full, the old generation
+/// is dropped.
 #[derive(Debug)]
 pub(super) struct RecentValues {
     generations: Mutex<Generations>,
@@ -32,12 +33,12 @@ struct Generations {
     limit_bytes: usize,
 }
 
-/// What is under a key.
+/// The cached state of one key.
 #[derive(Debug, Clone)]
 struct Recent {
-    /// Index of the command that made it so.
+    /// Log index from which the entry is valid.
     since: u64,
-    /// `None`: the key was removed.
+    /// The value, or `None` if the key was deleted.
     value: Option<Bytes>,
 }
 
@@ -53,7 +54,7 @@ impl RecentValues {
         Self { generations: Mutex::new(Generations { young, old, young_bytes: 0, limit_bytes }) }
     }
 
-    /// What a view of the state at `index` shows under a key, from the database by `look_up` if it is not known here.
+    /// Returns a key's value as of log index `index`, calling `look_up` on a cache miss.
     pub(super) fn get_or_else<E>(
         &self,
         key: &[u8],
@@ -67,7 +68,7 @@ impl RecentValues {
         }
     }
 
-    /// Takes note of writes that are about to be made, and that make the state one of `index`.
+    /// Caches the writes that advance the state to `index`. Must be called before they are written to the database.
     pub(super) fn note(&self, writes: &[Write], index: u64) {
         let mut generations = self.generations.lock();
         for (key, written) in writes {
@@ -78,8 +79,8 @@ impl RecentValues {
         }
     }
 
-    /// Keeps what was found in the database, if nothing is known of the key. Only for whoever makes the writes: to
-    /// others it may be old by now.
+    /// Caches a value read from the database, unless the key is already cached. Only the writer may call this, because
+    /// another reader's value could be stale.
     pub(super) fn keep(&self, key: &[u8], found: &Versioned) {
         let mut generations = self.generations.lock();
         if generations.used(key).is_none() {
@@ -89,7 +90,7 @@ impl RecentValues {
 }
 
 impl Generations {
-    /// The entry of a key, young from now on.
+    /// Looks up a key and promotes its entry to the young generation.
     fn used(&mut self, key: &[u8]) -> Option<Recent> {
         if let Some(recent) = self.young.get(key) {
             return Some(recent.clone());
@@ -99,7 +100,8 @@ impl Generations {
         Some(recent)
     }
 
-    /// The bytes are copies: a write may be a small part of the message that it came in, which would be kept as long.
+    /// Caches a copy of the value, so that it does not keep a large message buffer alive. Evicts the key if the value
+    /// is too large.
     fn set(&mut self, key: &[u8], written: &Versioned) {
         if written.value.len() > VALUE_LIMIT_BYTES {
             return self.forget(key);
@@ -108,7 +110,8 @@ impl Generations {
         self.insert(key, Recent { since: written.version, value });
     }
 
-    /// An older entry may stay in the old generation: it is not looked at as long as this one is young, and goes before.
+    /// Inserts into the young generation. A stale entry in the old generation is harmless: this entry shadows it, and
+    /// it is dropped first.
     fn insert(&mut self, key: &[u8], recent: Recent) {
         let size_bytes = weight_bytes(key, &recent);
         if self.young_bytes + size_bytes > self.limit_bytes {
@@ -149,7 +152,7 @@ mod tests {
         Versioned { version, value: Bytes::from(vec![u8::try_from(version % 251).unwrap(); length]) }
     }
 
-    /// It has to be looked up.
+    /// Marker for a cache miss.
     #[derive(Debug, PartialEq, Eq)]
     struct Unknown;
 
@@ -195,13 +198,13 @@ mod tests {
         for index in 2..100_u64 {
             let key = Bytes::copy_from_slice(&[u8::try_from(index).unwrap()]);
             recent.note(&[(key, Some(versioned(index, 1)))], index);
-            assert!(get(&recent, b"a", index).is_ok(), "it was used at every index before {index}");
+            assert!(get(&recent, b"the key was evicted at index {index} despite constant use", index).is_ok(), "it was used at every index before {index}");
         }
         let kept = recent.generations.lock();
         assert!(kept.young.len() + kept.old.len() <= 16);
     }
 
-    /// Batches of writes: each key with the length of its value, or none for a removal.
+    /// Generates batches of writes, each a key with a value length, or `None` for a deletion.
     fn batches() -> impl Strategy<Value = Vec<Vec<(u8, Option<usize>)>>> {
         let length = proptest::option::of(0_usize..40);
         let batch = proptest::collection::vec((0_u8..12, length), 0..4);

@@ -14,19 +14,19 @@ use crate::store::apply::{AppliedState, Write};
 use crate::store::disk::database::{Database, DatabaseError, WalRecovery, lacks_room, synced, unsynced};
 use crate::store::{KnownMasters, ReadError, RecentCommands, Versioned};
 
-/// In front of every key of the state.
+/// Prefix of all data keys.
 pub(super) const DATA_PREFIX: u8 = b'd';
-/// The record that says which entries of the log the state contains.
+/// Key of the last applied log id and the membership.
 pub(super) const POSITION_KEY: &[u8] = b"m";
-/// The highest Raft id that was ever a member's, 8 bytes in network order.
+/// Key of the highest Raft id ever used (8 bytes, big-endian).
 const HIGHEST_MASTER_KEY: &[u8] = b"h";
-/// The record of the commands that may come again.
+/// Key of the deduplication table, [`RecentCommands`].
 const RECENT_COMMANDS_KEY: &[u8] = b"r";
 
-/// The state: a RocksDB instance of its own.
+/// The RocksDB instance that holds the applied state.
 ///
-/// Writes are not synced. After a crash the state is what some prefix of the log makes it, and the log, which is
-/// never purged past what a checkpoint has made durable, brings it up to date.
+/// Writes are not synced. After a crash, the state matches some prefix of the log, and the rest is replayed. This is
+/// safe because the log is purged only up to a durable checkpoint.
 pub(crate) struct StateDatabase {
     // Dropped before `directory`, which may remove the files.
     database: Database,
@@ -47,8 +47,8 @@ impl StateDatabase {
         Ok(Self { database, directory, recent_values: RecentValues::default() })
     }
 
-    /// Applies writes and what the state says of the log besides, together. There is one writer at a time. The highest
-    /// id of a master and the recent commands are told where they are new.
+    /// Atomically stores `writes` and the log position, and the highest Raft id and deduplication table if they
+    /// changed. Must not be called concurrently.
     pub(crate) fn write(
         &self,
         writes: &[Write],
@@ -74,35 +74,35 @@ impl StateDatabase {
         self.database.db().write_opt(batch, &unsynced()).map_err(failed)
     }
 
-    /// Which entries the state contains, and the membership they left.
+    /// Returns the last applied log id and the membership.
     pub(crate) fn position(&self) -> Result<wire::SnapshotMeta, ReadError> {
         position_of(self.db())
     }
 
-    /// The members of the group, and the highest id that was ever one's.
+    /// Returns the members and the highest Raft id ever used.
     pub(crate) fn masters(&self) -> Result<KnownMasters, ReadError> {
-        let damaged = |error| ReadError::Damaged { what: format!("the members of the group: {error}") };
+        let damaged = |error| ReadError::Damaged { what: format!("invalid membership: {error}") };
         KnownMasters::stored(&self.position()?, self.highest_master()?).map_err(damaged)
     }
 
     fn highest_master(&self) -> Result<u64, ReadError> {
         let Some(stored) = self.db().get_pinned(HIGHEST_MASTER_KEY).map_err(failed)? else { return Ok(0) };
         let bytes = <[u8; 8]>::try_from(&stored[..]);
-        let damaged = |_| ReadError::Damaged { what: "the highest id of a master".to_owned() };
+        let damaged = |_| ReadError::Damaged { what: "the stored highest Raft id is invalid".to_owned() };
         bytes.map(u64::from_be_bytes).map_err(damaged)
     }
 
-    /// The commands that may come again.
+    /// Reads the deduplication table.
     pub(crate) fn recent_commands(&self) -> Result<RecentCommands, ReadError> {
         let Some(stored) = self.db().get_pinned(RECENT_COMMANDS_KEY).map_err(failed)? else {
             return Ok(RecentCommands::default());
         };
-        let damaged = |why: String| ReadError::Damaged { what: format!("the record of recent commands: {why}") };
+        let damaged = |why: String| ReadError::Damaged { what: format!("cannot decode the recent commands: {why}") };
         let record = wire::RecentCommands::decode(&stored[..]).map_err(|error| damaged(error.to_string()))?;
         RecentCommands::from_wire(record).map_err(|error| damaged(error.to_string()))
     }
 
-    /// Makes a master the only member that the group has and ever had; on stable storage on return.
+    /// Durably replaces the membership with one master, and resets the highest Raft id to that master's.
     pub(crate) fn leave_to(&self, only: wire::Member) -> Result<(), ReadError> {
         let highest = only.master;
         let membership =
@@ -114,7 +114,7 @@ impl StateDatabase {
         self.database.db().write_opt(batch, &synced()).map_err(failed)
     }
 
-    /// Has the log go on so many indexes later; on stable storage on return, with all that was written before.
+    /// Advances the applied log index by `skipped`, and syncs this and all earlier writes.
     pub(crate) fn skip_indexes(&self, skipped: u64) -> Result<(), ReadError> {
         let mut position = self.position()?;
         if let Some(last) = &mut position.last_log_id {
@@ -125,33 +125,33 @@ impl StateDatabase {
         self.database.db().write_opt(batch, &synced()).map_err(failed)
     }
 
-    /// Takes a checkpoint into `dir`, which must not exist. What it contains is then durable here too, because the
-    /// memtables are written out for it.
+    /// Creates a checkpoint in `dir`, which must not exist. This flushes the memtables, so the checkpointed state also
+    /// becomes durable in this database.
     pub(crate) fn checkpoint(&self, dir: &Path) -> Result<(), ReadError> {
         Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(failed)
     }
 
-    /// As [`Database::merge_tables`].
+    /// Calls [`Database::merge_tables`] on the state database.
     pub(crate) fn merge_tables(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
         self.database.merge_tables(spare_bytes)
     }
 
-    /// As [`Database::merge_bytes`].
+    /// Calls [`Database::merge_bytes`] on the state database.
     pub(crate) fn merge_bytes(&self) -> Result<u64, ReadError> {
         self.database.merge_bytes().map_err(failed)
     }
 
-    /// As [`Database::merge_unasked`].
+    /// Calls [`Database::merge_unasked`] on the state database.
     pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), ReadError> {
         self.database.merge_unasked(allowed).map_err(failed)
     }
 
-    /// Removes the files once nobody reads them any more.
+    /// Marks the database's files for deletion when the last reference is dropped.
     pub(crate) fn retire(&self) {
         self.directory.retired.store(true, Ordering::Relaxed);
     }
 
-    /// What views need not look up.
+    /// Returns the value cache.
     pub(super) fn recent_values(&self) -> &RecentValues {
         &self.recent_values
     }
@@ -160,14 +160,14 @@ impl StateDatabase {
         self.database.db()
     }
 
-    /// Its channel closes once the database is closed.
+    /// Returns a channel that closes when the database is closed.
     pub(crate) fn closed(&self) -> watch::Receiver<()> {
         self.database.closed()
     }
 }
 
 impl AppliedState for StateDatabase {
-    /// For whoever applies commands: what is found is kept at hand.
+    /// Reads and caches the latest value. Only the state machine may call this.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
         self.recent_values.get_or_else(key, u64::MAX, || {
             let Some(stored) = self.db().get_pinned(data_key(key)).map_err(failed)? else { return Ok(None) };
@@ -183,12 +183,12 @@ impl Drop for Directory {
         if self.retired.load(Ordering::Relaxed)
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
-            tracing::warn!(%error, path = %self.path.display(), "a replaced state is left until the next start");
+            tracing::warn!(%error, path = %self.path.display(), "cannot delete a replaced state; it will be deleted at the next start");
         }
     }
 }
 
-/// The position of a checkpoint, read without changing it beyond RocksDB's own message file.
+/// Reads a checkpoint's log position. Changes no file except RocksDB's info log.
 pub(crate) fn position_of_checkpoint(dir: &Path) -> Result<wire::SnapshotMeta, ReadError> {
     let db = DB::open_for_read_only(&Options::default(), dir, false).map_err(failed)?;
     position_of(&db)
@@ -203,10 +203,10 @@ pub(super) fn position_of(db: &DB) -> Result<wire::SnapshotMeta, ReadError> {
 
 pub(super) fn decode_position(stored: &[u8]) -> Result<wire::SnapshotMeta, ReadError> {
     wire::SnapshotMeta::decode(stored)
-        .map_err(|error| ReadError::Damaged { what: format!("the state's position: {error}") })
+        .map_err(|error| ReadError::Damaged { what: format!("cannot decode the state's log position: {error}") })
 }
 
-/// Index of the last entry that a state contains.
+/// Returns the last applied log index of a position, or 0.
 pub(crate) fn index_of(position: &wire::SnapshotMeta) -> u64 {
     position.last_log_id.map_or(0, |log_id| log_id.index)
 }

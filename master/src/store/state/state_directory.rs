@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::store::disk::durable_files::{create_dir, rename_dir};
 
-/// The numbered generations of the state. Giving a directory its number is what makes it the state.
+/// The directory of numbered state generations. Renaming a directory to the next number makes it the current state.
 #[derive(Debug, Clone)]
 pub(crate) struct StateDirectory {
     root: PathBuf,
@@ -18,13 +18,14 @@ impl StateDirectory {
         Self { root }
     }
 
-    /// The directory of the newest generation, and whether it is yet to be made.
+    /// Returns the path of the newest generation, and true if it does not exist yet.
     pub(crate) fn newest(&self) -> io::Result<(PathBuf, bool)> {
         let newest = self.newest_number()?;
         Ok((self.generation(newest.unwrap_or(1)), newest.is_none()))
     }
 
-    /// Removes all but the newest generation, which must be open: one that is refused may yet be put right by hand.
+    /// Deletes everything but the newest generation. Call this only after that generation has opened, so that a failed
+    /// start leaves all files for manual repair.
     pub(crate) fn remove_others(&self) -> io::Result<()> {
         let newest = self.newest_number()?;
         for entry in fs::read_dir(&self.root)? {
@@ -36,7 +37,7 @@ impl StateDirectory {
         Ok(())
     }
 
-    /// An empty directory to build the next generation in.
+    /// Creates an empty staging directory for the next generation.
     pub(crate) fn staging(&self) -> io::Result<PathBuf> {
         let dir = self.root.join(format!("staging-{}", Uuid::now_v7()));
         create_dir(&dir)?;

@@ -20,10 +20,10 @@ use crate::store::{
     CLUSTER_KEY, Change, ChangeHistory, KnownMasters, LEASE_KEY, RECORD_FORMAT, ReadError, RecentCommands, View,
 };
 
-/// The applied state, and notices of what happens to it.
+/// The current state database, with watch channels for its changes.
 pub(crate) struct StateStore {
     current: ArcSwap<StateDatabase>,
-    /// The latest view, until there is a newer state.
+    /// Cached view, valid until the next write.
     latest: Mutex<Option<StateView>>,
     directory: StateDirectory,
     applied: watch::Sender<u64>,
@@ -31,14 +31,14 @@ pub(crate) struct StateStore {
     cluster: watch::Sender<Option<ClusterId>>,
     masters: watch::Sender<KnownMasters>,
     changes: Arc<ChangeHistory>,
-    /// Index of the last write of anything but the lease.
+    /// Log index of the last write to a key other than the lease.
     last_change: AtomicU64,
-    /// Also for a state that is installed later.
+    /// Whether automatic compaction is enabled. Also applies to a state installed later.
     merges_unasked: AtomicBool,
     stopping: Arc<AtomicBool>,
 }
 
-/// Why a state cannot be opened or replaced.
+/// Error opening or replacing the state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     /// The directory cannot be read or written.
@@ -47,13 +47,13 @@ pub enum StateError {
     /// The database cannot be opened or read.
     #[error(transparent)]
     Database(#[from] ReadError),
-    /// The state is gone, although the directory has been in use.
+    /// The state is missing from an initialized data directory.
     #[error("the state is missing: restore the directory, or join again with a new id")]
     Missing,
 }
 
 impl StateStore {
-    /// Opens the newest state under `root`; makes the first one only if `create`.
+    /// Opens the newest state under `root`. Creates the first one only if `create` is set.
     pub(crate) fn open(root: &Path, create: bool) -> Result<Self, StateError> {
         let directory = StateDirectory::new(root.to_owned());
         let (dir, missing) = directory.newest()?;
@@ -68,7 +68,7 @@ impl StateStore {
         Self::of(database, root)
     }
 
-    /// Wraps an open database. States that are installed later go below `root`.
+    /// Wraps an open database. Later snapshots are installed under `root`.
     pub(crate) fn of(database: StateDatabase, root: &Path) -> Result<Self, StateError> {
         let store = Self {
             current: ArcSwap::from_pointee(database),
@@ -91,7 +91,8 @@ impl StateStore {
         self.current.load_full()
     }
 
-    /// Requests between two writes share one view: taking one is a look-up and a lock of the database's own.
+    /// Returns a view of the current state. Requests between two writes share one view, because creating it costs a
+    /// lookup and a RocksDB lock.
     pub(crate) fn view(&self) -> Result<Box<dyn View>, ReadError> {
         let mut latest = self.latest.lock();
         let view = match &*latest {
@@ -101,14 +102,13 @@ impl StateStore {
         Ok(Box::new(view))
     }
 
-    /// Has work that goes through many keys fail at its next page, in views of before as well: a process ends only when all
-    /// that reads has ended.
+    /// Makes all further scans fail, including those on existing views, so that long reads do not delay shutdown.
     pub(crate) fn stop_scans(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Applies writes and their position, then tells who waits for them. `changes` are those of watched records, and are
-    /// taken away once that is done.
+    /// Stores the writes and their log position, then notifies subscribers. On success, moves `changes` into the change
+    /// history.
     pub(crate) fn write(
         &self,
         writes: &[Write],
@@ -123,7 +123,7 @@ impl StateStore {
         };
         let new_highest = (masters.highest() != highest).then_some(masters.highest());
         self.current.load().write(writes, position, new_highest, new_recent)?;
-        // Whoever is told of the new state from here on must see it.
+        // Drop the cached view first, so that notified subscribers see the new state.
         self.forget_view();
         if are_new {
             self.masters.send_replace(masters.clone());
@@ -142,7 +142,7 @@ impl StateStore {
         Ok(())
     }
 
-    /// Where the next state is put together.
+    /// Returns the directory of state generations.
     pub(crate) fn directory(&self) -> &StateDirectory {
         &self.directory
     }
@@ -159,18 +159,18 @@ impl StateStore {
         Ok(self.announce()?)
     }
 
-    /// Whether tables are merged as they come.
+    /// Enables or disables automatic compaction.
     pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), ReadError> {
         self.merges_unasked.store(allowed, Ordering::Relaxed);
         self.current().merge_unasked(allowed)
     }
 
-    /// The latest changes of watched records.
+    /// Returns the change history of watched records.
     pub(crate) fn changes(&self) -> Arc<ChangeHistory> {
         Arc::clone(&self.changes)
     }
 
-    /// Index of the last write of anything but the lease, which is extended all the time.
+    /// Returns the log index of the last write, ignoring the periodic lease writes.
     pub(crate) fn last_change(&self) -> u64 {
         self.last_change.load(Ordering::Relaxed)
     }
@@ -183,7 +183,7 @@ impl StateStore {
         self.lease.subscribe()
     }
 
-    /// Takes the cluster's id from elsewhere while the state has none.
+    /// Sets the cluster id if the state does not have one yet.
     pub(crate) fn remember(&self, cluster: Option<ClusterId>) {
         self.cluster.send_if_modified(|known| {
             let learns = known.is_none() && cluster.is_some();
@@ -196,12 +196,13 @@ impl StateStore {
         self.cluster.subscribe()
     }
 
-    /// The members of the group that the state names.
+    /// Subscribes to the applied membership.
     pub(crate) fn masters(&self) -> watch::Receiver<KnownMasters> {
         self.masters.subscribe()
     }
 
-    /// A view that is being taken meanwhile is of a state before and goes, or of the new one.
+    /// Drops the cached view. The lock ensures that a concurrently created view is either dropped too or already
+    /// current.
     fn forget_view(&self) {
         let forgotten = self.latest.lock().take();
         drop(forgotten);
@@ -212,7 +213,7 @@ impl StateStore {
         self.announce_cluster()?;
         self.masters.send_replace(self.current.load().masters()?);
         let position = self.current.load().position()?;
-        // How the state came to be so is not known.
+        // The changes that led to this state are unknown.
         self.changes.begin(index_of(&position));
         self.announce_position(&position);
         Ok(())
@@ -228,7 +229,7 @@ impl StateStore {
             None => None,
             Some(stored) => {
                 let record = LeaseRecord::from_wire(decode_lease(&stored.value)?)
-                    .map_err(|error| ReadError::Damaged { what: format!("the leader lease: {error}") })?;
+                    .map_err(|error| ReadError::Damaged { what: format!("invalid leader lease: {error}") })?;
                 Some(SeenLease { record, version: stored.version, seen_at })
             }
         };
@@ -246,7 +247,7 @@ impl StateStore {
     }
 }
 
-/// The cluster's id as it is stored: format version, then 16 bytes.
+/// Encodes a cluster id for storage: the format byte, then 16 bytes.
 pub(crate) fn encode_cluster(cluster: ClusterId) -> Vec<u8> {
     [&[RECORD_FORMAT], cluster.as_bytes().as_slice()].concat()
 }
@@ -256,5 +257,5 @@ fn decode_cluster(value: &[u8]) -> Result<ClusterId, ReadError> {
         Some((&RECORD_FORMAT, id)) => ClusterId::from_wire(id).map_err(|error| error.to_string()),
         _ => Err("unknown format".to_owned()),
     }
-    .map_err(|why| ReadError::Damaged { what: format!("the cluster's id: {why}") })
+    .map_err(|why| ReadError::Damaged { what: format!("invalid cluster id: {why}") })
 }

@@ -7,7 +7,7 @@ use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
 use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, failed, index_of};
 use crate::store::{ReadError, Versioned, View};
 
-/// A snapshot of the state; copies share it.
+/// A point-in-time view of the state. Clones share one RocksDB snapshot.
 #[derive(Clone)]
 pub(crate) struct StateView {
     taken: Arc<OwnedSnapshot>,
@@ -23,7 +23,7 @@ struct OwnedSnapshot {
 }
 
 impl StateView {
-    /// Of the state as it is now. No scan begins any more once `stopping` is set.
+    /// Creates a view of the current state. Scans fail once `stopping` is set.
     pub(crate) fn new(database: Arc<StateDatabase>, stopping: Arc<AtomicBool>) -> Result<Self, ReadError> {
         let snapshot = database.db().snapshot();
         // SAFETY: the snapshot borrows the `DB` inside `database`. The `Arc` keeps that `DB` at its place on the heap

@@ -1,4 +1,5 @@
-//! Detects damage in a checkpoint of the state. A checksum of its files cannot: it is computed from the damaged bytes.
+//! Detection of damage in a state checkpoint. The transfer checksums cannot detect it, because they are computed from
+//! the already damaged files.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use super::state_database::{DATA_PREFIX, failed, position_of};
 use crate::store::disk::database::open_checkpoint;
 use crate::store::{ReadError, WATCHED_PREFIX};
 
-/// Bytes read from a table at a time.
+/// Read-ahead size for table files.
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
 /// The result of reading a whole checkpoint.

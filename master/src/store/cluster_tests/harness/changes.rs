@@ -1,4 +1,4 @@
-//! Masters that come, change the group, and are waited for.
+//! Test helpers that change the membership and wait for the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::super::super::{AdministrationError, ChangeError, MemberRole, MemberSt
 use super::{Cluster, PATIENCE};
 
 impl Cluster {
-    /// Starts one more master, with the next id, and adds it to the group. Returns its number.
+    /// Starts a master with the next id and adds it to the group. Returns its index.
     pub(in crate::store::cluster_tests) async fn add(&mut self) -> usize {
         let number = self.enrol();
         self.masters[number] = Some(self.launch(number).await);
@@ -19,7 +19,7 @@ impl Cluster {
         number
     }
 
-    /// Has whoever leads Raft change the group, as often as it takes, like the command line.
+    /// Runs a membership change on the Raft leader, retrying as the command line does.
     pub(in crate::store::cluster_tests) async fn change<T, W>(
         &self,
         change: impl Fn(Arc<ReplicatedStore>) -> W,
@@ -42,10 +42,10 @@ impl Cluster {
                 }
             }
         };
-        timeout(PATIENCE, changing).await.expect("the group is not changed")
+        timeout(PATIENCE, changing).await.expect("the membership change timed out")
     }
 
-    /// Returns once one master leads Raft, is elected, and hears from all of so many.
+    /// Waits until the elected master is also the Raft leader and `size` members are active.
     pub(in crate::store::cluster_tests) async fn settled(&self, elected: &ReplicatedStore, size: usize) {
         let settled = async {
             loop {
@@ -60,7 +60,7 @@ impl Cluster {
         timeout(PATIENCE, settled).await.unwrap_or_else(|_| panic!("{:?}", elected.members_status()));
     }
 
-    /// Returns once `number` masters vote, by the word of the one at `seen_by`.
+    /// Waits until the master at index `seen_by` reports `number` voters.
     pub(in crate::store::cluster_tests) async fn voters(&self, seen_by: usize, number: usize) {
         let store = self.store(seen_by);
         let counted = async {

@@ -1,4 +1,4 @@
-//! Messages as one master sends them to another.
+//! Test helpers that send raw Raft RPCs.
 
 use cairn_proto::ids::ClusterId;
 use cairn_proto::transport::MessageStream;
@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::Cluster;
 
 impl Cluster {
-    /// What a master sends to another: by default this is right in every field.
+    /// Builds a valid RPC header from master `from` to master `to`.
     pub(in crate::store::cluster_tests) fn header(&self, from: usize, to: usize) -> wire::RaftHeader {
         let (sender, target) = (self.store(from), self.store(to));
         wire::RaftHeader {
@@ -21,7 +21,7 @@ impl Cluster {
         }
     }
 
-    /// Asks a master for its vote before an election.
+    /// Sends a pre-vote request to a master.
     pub(in crate::store::cluster_tests) async fn ask_for_vote(
         &self,
         number: usize,
@@ -38,7 +38,7 @@ impl Cluster {
         client.vote(request).await.map(tonic::Response::into_inner)
     }
 
-    /// Opens a stream of appends to a master: what takes requests, and what gives the answers.
+    /// Opens an append stream to a master. Returns the request sender and the response stream.
     pub(in crate::store::cluster_tests) async fn stream_appends(
         &self,
         number: usize,

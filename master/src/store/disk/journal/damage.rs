@@ -4,76 +4,76 @@ use std::path::PathBuf;
 use super::super::directory::IF_LOST;
 use super::RecordNumber;
 
-/// Why a journal cannot be used.
+/// Error replaying a journal.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JournalError {
-    /// What its records say cannot be done, or its directory not be read.
+    /// A record cannot be applied, or the directory cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// One of its files cannot be read.
+    /// A segment file cannot be read.
     #[error("cannot read the journal file {}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// The segment file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// It does not reach back to what is not yet done elsewhere.
+    /// A record that has not been applied yet is missing.
     #[error(
-        "record {number} of the journal in {} is missing. Put the whole directory back. {if_lost}",
+        "record {number} of the journal in {} is missing. Restore the complete directory. {if_lost}",
         dir.display(),
         if_lost = IF_LOST
     )]
     Missing {
-        /// The first one that is missing.
+        /// The first missing record.
         number: RecordNumber,
-        /// Where it was to be.
+        /// The journal directory.
         dir: PathBuf,
     },
-    /// One of its files is not what was written.
+    /// A segment file is corrupt.
     #[error(
-        "the journal file {} is damaged: {damage}. Put the whole directory back. {if_lost}",
+        "the journal file {} is damaged: {damage}. Restore the complete directory. {if_lost}",
         path.display(),
         if_lost = IF_LOST
     )]
     Damaged {
-        /// The file.
+        /// The segment file.
         path: PathBuf,
-        /// What is wrong.
+        /// The kind of damage.
         damage: Damage,
     },
 }
 
-/// What is wrong with a segment.
+/// The kinds of damage in a journal segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Damage {
-    /// It has no header, or another segment's.
-    #[error("its beginning is not that of this file")]
+    /// The header is invalid or belongs to another segment.
+    #[error("the header is invalid or belongs to another file")]
     Header,
-    /// It is shorter than it was made.
-    #[error("it has {size_bytes} bytes and had more")]
+    /// The file is truncated.
+    #[error("it is truncated at byte {size_bytes}")]
     Cut {
-        /// What is left.
+        /// Current size of the file.
         size_bytes: usize,
     },
-    /// A record that was durable is gone.
-    #[error("record {broken} is broken, and record {whole} behind it is whole")]
+    /// A record that was once durable is corrupt.
+    #[error("record {broken} is corrupt, but the later record {whole} is intact")]
     Record {
-        /// The first that is gone.
+        /// The first corrupt record.
         broken: RecordNumber,
-        /// One that is there.
+        /// A later, intact record.
         whole: RecordNumber,
     },
-    /// The last record is gone, and not because a crash tore it.
-    #[error("its last record, {number}, is all there and broken")]
+    /// The last record is corrupt, and not because of a torn write.
+    #[error("the last record, {number}, was written completely but is corrupt")]
     Last {
-        /// The record.
+        /// Number of the corrupt record.
         number: RecordNumber,
     },
-    /// A whole record that makes no sense.
-    #[error("record {number} has parts that are longer than itself")]
+    /// A record has a valid checksum but invalid part lengths.
+    #[error("the part lengths of record {number} exceed the record's length")]
     Parts {
-        /// The record.
+        /// Number of the invalid record.
         number: RecordNumber,
     },
 }

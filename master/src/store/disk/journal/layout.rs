@@ -1,12 +1,13 @@
-//! The bytes of a segment. All numbers are little-endian.
+//! On-disk format of a journal segment. Integers are little-endian, and sizes are in bytes.
 //!
-//! Header: magic (8), first number (8, the highest bit apart, which is set once another segment follows), salt (8), CRC-32C of
-//! these (4). Record: number (8), length of the payload (4,
-//! the highest bit apart, which is set if the record was written over zeros that were durable), CRC-32C of the payload
-//! (4), CRC-32C of salt and these (4), payload, zeros up to the next multiple of 4. Payload: for each part its length (4)
-//! and its bytes. Everything behind the last record is zero.
+//! - Segment header: magic (8), first record number (8; the top bit is set once a next segment exists), salt (8),
+//!   CRC-32C of these fields (4).
+//! - Record: number (8), payload length (4; the top bit is set if the record was written over durable zeros), CRC-32C
+//!   of the payload (4), CRC-32C of the salt and these fields (4), payload, zero padding to a multiple of 4.
+//! - Payload: for each part, its length (4) and its bytes.
 //!
-//! The salt is random and never told to anybody: bytes that a user stores cannot pass for a record.
+//! Everything after the last record is zero. The salt is random and never exposed, so user data cannot be mistaken for
+//! a record.
 
 use std::io;
 use std::ops::Range;
@@ -14,23 +15,23 @@ use std::ops::Range;
 const MAGIC: [u8; 8] = *b"CairnJ01";
 pub(super) const SEGMENT_HEADER_BYTES: usize = 28;
 pub(super) const RECORD_HEADER_BYTES: usize = 20;
-/// What a disk writes as a whole, at least.
+/// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
-/// Where records begin.
+/// Alignment of records within a segment.
 pub(super) const ALIGNMENT: usize = 4;
 const OVER_ZEROS: u32 = 1 << 31;
 const FOLLOWED: u64 = 1 << 63;
 const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// The number of a record: one more than that of the record before it.
+/// The sequence number of a journal record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordNumber(pub(crate) u64);
 
 impl RecordNumber {
-    /// Before the first record.
+    /// The position before the first record.
     pub(crate) const NONE: Self = Self(0);
 
-    /// Of the record behind this one.
+    /// Returns the following record number.
     pub(crate) fn next(self) -> Self {
         Self(self.0 + 1)
     }
@@ -42,13 +43,13 @@ impl std::fmt::Display for RecordNumber {
     }
 }
 
-/// What a segment begins with.
+/// The header of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    /// Number of its first record.
+    /// Number of the segment's first record.
     pub(super) first: RecordNumber,
     pub(super) salt: u64,
-    /// Another segment has been made behind it: if there is none, it is missing.
+    /// Whether a next segment was created. Used to detect that the next segment is missing.
     pub(super) followed: bool,
 }
 
@@ -64,7 +65,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// `None` if the bytes are no header, or a damaged one.
+    /// Decodes a header. Returns `None` if the magic or checksum is wrong.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.get(..SEGMENT_HEADER_BYTES)?;
         let sum = u32_at(bytes, 24)?;
@@ -76,18 +77,18 @@ impl SegmentHeader {
     }
 }
 
-/// What a record begins with, as its own sum says; the payload is yet to be checked.
+/// A record header with a verified checksum. The payload is verified separately.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordHeader {
     pub(super) number: RecordNumber,
     pub(super) length: usize,
-    /// Written over zeros that were durable: what a crash kept from the disk reads as zeros.
+    /// Whether the record was written over durable zeros, so that sectors lost in a crash read as zeros.
     pub(super) over_zeros: bool,
     payload_sum: u32,
 }
 
 impl RecordHeader {
-    /// `None` if no header of a segment with this salt begins there.
+    /// Decodes a record header. Returns `None` if its checksum does not match for this salt.
     pub(super) fn decode(bytes: &[u8], salt: u64) -> Option<Self> {
         let bytes = bytes.get(..RECORD_HEADER_BYTES)?;
         if u32_at(bytes, 16)? != header_sum(&bytes[..16], salt) {
@@ -99,19 +100,19 @@ impl RecordHeader {
         Some(Self { number: number_at(bytes)?, length, over_zeros, payload_sum: u32_at(bytes, 12)? })
     }
 
-    /// The payload behind the header, if it is all there as it was written.
+    /// Returns the payload from the bytes after the header, if it is complete and its checksum matches.
     pub(super) fn payload<'b>(&self, behind: &'b [u8]) -> Option<&'b [u8]> {
         let payload = behind.get(..self.length)?;
         (crc32c::crc32c(payload) == self.payload_sum).then_some(payload)
     }
 }
 
-/// The number in an unchecked header.
+/// Reads the record number from a header without verifying the checksum.
 pub(super) fn number_at(header: &[u8]) -> Option<RecordNumber> {
     u64_at(header, 0).map(RecordNumber)
 }
 
-/// Adds a record to `buffer`, which is empty. It is yet to be sealed.
+/// Encodes a record into the empty `buffer`. The caller must then call [`seal_record`].
 pub(super) fn encode_record<'p>(
     buffer: &mut Vec<u8>,
     number: RecordNumber,
@@ -131,15 +132,15 @@ pub(super) fn encode_record<'p>(
     Ok(())
 }
 
-/// Makes an encoded record one of the segment with this salt.
+/// Completes a record's header with the `over_zeros` flag and the salted checksum.
 pub(super) fn seal_record(record: &mut [u8], salt: u64, over_zeros: bool) {
-    // The highest byte of the length.
+    // Byte 11 is the most significant byte of the length.
     record[11] |= if over_zeros { (OVER_ZEROS >> 24) as u8 } else { 0 };
     let sum = header_sum(&record[..16], salt);
     record[16..RECORD_HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Whether a sector of `bytes[range]`, or what of it is in there, has nothing but zeros.
+/// Returns true if, for some sector, all of its bytes within `range` are zero.
 pub(super) fn lacks_a_sector(bytes: &[u8], range: Range<usize>) -> bool {
     let mut from = range.start;
     while from < range.end {
@@ -152,7 +153,7 @@ pub(super) fn lacks_a_sector(bytes: &[u8], range: Range<usize>) -> bool {
     false
 }
 
-/// The parts of a payload; `None` if their lengths contradict it.
+/// Splits a payload into its parts. Returns `None` if the lengths are inconsistent.
 pub(super) fn parts(mut payload: &[u8]) -> Option<Vec<&[u8]>> {
     let mut parts = Vec::new();
     while !payload.is_empty() {
@@ -164,7 +165,7 @@ pub(super) fn parts(mut payload: &[u8]) -> Option<Vec<&[u8]>> {
     Some(parts)
 }
 
-/// The least size of a segment that one record of so many bytes fits in.
+/// Returns the minimum segment size for one record of `record_bytes`.
 pub(super) fn segment_bytes_for(record_bytes: usize) -> u64 {
     (SEGMENT_HEADER_BYTES + record_bytes) as u64
 }

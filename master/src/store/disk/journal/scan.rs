@@ -5,7 +5,7 @@ use super::layout::{
     number_at,
 };
 
-/// A whole record.
+/// A record with valid checksums.
 #[derive(Debug)]
 pub(super) struct Record<'b> {
     pub(super) number: RecordNumber,
@@ -18,18 +18,18 @@ impl<'b> Record<'b> {
     }
 }
 
-/// What a segment holds.
+/// The contents of a segment.
 #[derive(Debug)]
 pub(super) struct Scanned<'b> {
     pub(super) records: Vec<Record<'b>>,
-    /// Another segment was made behind it.
+    /// Whether a next segment was created.
     pub(super) followed: bool,
 }
 
-/// The records of a segment whose first one is to have the number `first`.
+/// Reads the consecutive intact records of a segment, starting at number `first`.
 ///
-/// They end where no whole record with the next number begins. What is broken there was durable if there is a
-/// record with a later number anywhere behind, or if all sectors of it are there: a crash leaves zeros of some.
+/// A corrupt record at the end is reported as damage if a later record is intact, or if all its sectors are present.
+/// Otherwise it is a torn write and is skipped.
 pub(super) fn scan(bytes: &[u8], first: RecordNumber) -> Result<Scanned<'_>, Damage> {
     let header = SegmentHeader::decode(bytes).filter(|header| header.first == first).ok_or(Damage::Header)?;
     if (bytes.len() as u64) < SEGMENT_BYTES {
@@ -51,23 +51,24 @@ pub(super) fn scan(bytes: &[u8], first: RecordNumber) -> Result<Scanned<'_>, Dam
     Ok(Scanned { records, followed: header.followed })
 }
 
-/// Refuses a broken record at the end that no crash has torn.
+/// Fails if the corrupt record at offset `at` cannot be the result of a torn write.
 fn check_end(bytes: &[u8], at: usize, salt: u64, number: RecordNumber) -> Result<(), Damage> {
     let Some(behind) = bytes.get(at..).filter(|behind| behind.len() >= RECORD_HEADER_BYTES) else { return Ok(()) };
     let end = match RecordHeader::decode(behind, salt) {
         Some(header) if header.length > behind.len() - RECORD_HEADER_BYTES => {
             return Err(Damage::Cut { size_bytes: bytes.len() });
         }
-        // Not all of it was written over zeros, so what a crash leaves of it may be anything.
+        // The record was not written entirely over zeros, so a torn write may contain any bytes.
         Some(header) if !header.over_zeros => return Ok(()),
         Some(header) => at + RECORD_HEADER_BYTES + header.length,
-        // A header always is. There is none where all is zero.
+        // Headers are always written over zeros. An all-zero header is the normal end of the segment.
         None => at + RECORD_HEADER_BYTES,
     };
     if lacks_a_sector(bytes, at..end) { Ok(()) } else { Err(Damage::Last { number }) }
 }
 
-/// Behind it are zeros alone: most of a segment, usually. They are compared a page at a time, since every start waits for it.
+/// Returns an offset after which the segment is all zeros. Compares whole pages, because most of a segment is usually
+/// zeros and this runs at every startup.
 fn end_of_written(bytes: &[u8]) -> usize {
     const PAGE: [u8; 4096] = [0; 4096];
     let mut end = bytes.len();

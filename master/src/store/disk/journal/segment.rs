@@ -5,26 +5,26 @@ use std::path::Path;
 
 use super::layout::{RecordNumber, SEGMENT_HEADER_BYTES, SegmentHeader, seal_record};
 
-/// Zeros that are written at a time ahead of the records.
+/// Size of each zero fill ahead of the records.
 const ZEROS_BYTES: usize = 256 << 10;
 static ZEROS: [u8; ZEROS_BYTES] = [0; ZEROS_BYTES];
 
-/// A file that records are written to.
+/// A segment file that is open for appending.
 #[derive(Debug)]
 pub(super) struct Segment {
     file: File,
     header: SegmentHeader,
     size_bytes: u64,
-    /// Where the next record begins.
+    /// Offset of the next record.
     end: u64,
-    /// Up to here the file's blocks are written.
+    /// End of the region that has been written, with records or zeros.
     written: u64,
-    /// And up to here they are durable: zeros from `end` on.
+    /// End of the synced region. The bytes from `end` up to here are durable zeros.
     durable: u64,
 }
 
 impl Segment {
-    /// Makes the file, or empties it, with its final size. Header and zeros are durable when it returns, the name is not.
+    /// Creates or truncates the file at its final size. Syncs the header and first zeros, but not the directory entry.
     pub(super) fn create(path: &Path, header: SegmentHeader, size_bytes: u64) -> io::Result<Self> {
         let file = File::create(path)?;
         file.set_len(size_bytes)?;
@@ -45,7 +45,7 @@ impl Segment {
         self.end + record_bytes as u64 <= self.size_bytes
     }
 
-    /// Adds an encoded record that there is room for.
+    /// Appends an encoded record, which must fit in the segment.
     pub(super) fn append(&mut self, record: &mut [u8]) -> io::Result<()> {
         let end = self.end + record.len() as u64;
         seal_record(record, self.header.salt, end <= self.durable);
@@ -56,13 +56,13 @@ impl Segment {
             return Ok(());
         }
         match self.write_zeros_ahead() {
-            // The record itself is written. Those after it take blocks themselves, or wait until they can.
+            // The record is written. Later records allocate their own blocks, or wait for free space.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
             done => done,
         }
     }
 
-    /// The next sync makes them durable together with a record, so that those after it find written blocks.
+    /// Zero-fills the next region. The next sync persists it, so that later records overwrite allocated blocks.
     fn write_zeros_ahead(&mut self) -> io::Result<()> {
         let room = usize::try_from(self.size_bytes - self.written).unwrap_or(usize::MAX);
         let zeros = &ZEROS[..room.min(ZEROS_BYTES)];
@@ -71,7 +71,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Notes that another segment has been made behind this one, which is written no more. Durable when it returns.
+    /// Durably marks this segment as having a successor, and closes it. Returns its first record number.
     pub(super) fn note_followed(mut self) -> io::Result<RecordNumber> {
         self.header.followed = true;
         self.file.write_all_at(&self.header.encode(), 0)?;

@@ -11,7 +11,7 @@ use super::damage::Damage;
 use super::layout::{RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, encode_record, seal_record};
 use super::{Journal, JournalError, RecordNumber, SEGMENT_BYTES, path_of, segments};
 
-/// A record as its parts.
+/// The parts of one record.
 type Parts = Vec<Vec<u8>>;
 
 fn append(journal: &mut Journal, parts: &[Vec<u8>]) {
@@ -19,7 +19,7 @@ fn append(journal: &mut Journal, parts: &[Vec<u8>]) {
     journal.sync().unwrap();
 }
 
-/// A journal of these records in a new directory.
+/// Writes `records` to a journal in a new directory.
 fn written(records: &[Parts]) -> (TempDir, Journal) {
     let dir = tempfile::tempdir().unwrap();
     let mut journal = Journal::begin(dir.path(), RecordNumber::NONE).unwrap();
@@ -29,7 +29,7 @@ fn written(records: &[Parts]) -> (TempDir, Journal) {
     (dir, journal)
 }
 
-/// All records behind `done`.
+/// Returns all records after `done`.
 fn replayed(dir: &Path, done: RecordNumber) -> Result<Vec<Parts>, JournalError> {
     let mut records = Vec::new();
     let mut due = done;
@@ -51,7 +51,7 @@ fn only_file(dir: &Path) -> PathBuf {
     path_of(dir, segments(dir).unwrap()[0])
 }
 
-/// Where the record of each of these begins in a segment, and where the last one ends.
+/// Returns the start offset of each record, followed by the end offset of the last.
 fn offsets(records: &[Parts]) -> Vec<usize> {
     let mut offsets = vec![SEGMENT_HEADER_BYTES];
     for record in records {
@@ -144,14 +144,14 @@ fn a_crash_before_the_earlier_segments_are_removed_changes_nothing() {
     fs::write(path_of(dir.path(), RecordNumber(1)), &first).unwrap();
     append(&mut journal, &records[3]);
     assert_eq!(replayed(dir.path(), RecordNumber(1)).unwrap(), records[1..4]);
-    // Half made: it has no name yet that counts.
+    // A partly created segment still has its temporary name.
     fs::write(dir.path().join("new"), b"Cair").unwrap();
     assert_eq!(replayed(dir.path(), RecordNumber(3)).unwrap(), records[3..4]);
     append(&mut Journal::begin(dir.path(), RecordNumber(4)).unwrap(), &records[4]);
     assert_eq!(replayed(dir.path(), RecordNumber(4)).unwrap(), records[4..]);
 }
 
-/// Three records of several sectors. The header of the last one is in a sector of its own record, or in two.
+/// Returns three records that span several sectors. With `split_header`, the last header crosses a sector boundary.
 fn wide(split_header: bool) -> Vec<Parts> {
     let records: Vec<_> = (1..=3).map(|number| vec![vec![number; if split_header { 2004 } else { 2000 }]]).collect();
     let last = offsets(&records)[2];
@@ -184,7 +184,7 @@ fn a_last_record_that_is_all_there_and_broken_is_damage() {
         let (dir, _journal) = written(&records);
         flip_a_bit(&only_file(dir.path()), broken, 3);
         let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-        assert!(error.to_string().contains("its last record, 3, is all there and broken"), "{broken}: {error}");
+        assert!(error.to_string().contains("the last record, 3, was written completely"), "{broken}: {error}");
     }
 }
 
@@ -192,7 +192,7 @@ fn a_last_record_that_is_all_there_and_broken_is_damage() {
 fn a_last_record_longer_than_the_zeros_ahead_may_be_torn_in_any_way() {
     let records = [vec![vec![1; 100]], vec![vec![2; 1 << 20]]];
     let (dir, _journal) = written(&records);
-    // What was in the blocks before, on a file system that does not keep it from being seen.
+    // Simulates stale block contents, which some file systems expose after a crash.
     overwrite(&only_file(dir.path()), 500 << 10, &[9; 4096]);
     assert_eq!(replayed(dir.path(), RecordNumber::NONE).unwrap(), records[..1]);
 }
@@ -217,7 +217,7 @@ fn zeros_in_place_of_records_are_damage_if_one_is_behind_them() {
     let (dir, _journal) = written(&records);
     overwrite(&only_file(dir.path()), offsets[1], &vec![0; offsets[3] - offsets[1]]);
     let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-    assert!(error.to_string().contains("record 2 is broken, and record 4 behind it is whole"), "{error}");
+    assert!(error.to_string().contains("record 2 is corrupt, but the later record 4 is intact"), "{error}");
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_file_that_is_missing_cut_or_anothers_is_refused() {
 #[test]
 fn record_forged_inside_a_payload_is_not_replayed() {
     let mut forged = Vec::new();
-    // Records of every number that could be due, of a segment with another salt.
+    // Embed records with every plausible number, sealed with a different salt.
     for number in 1..20 {
         let mut record = Vec::new();
         encode_record(&mut record, RecordNumber(number), [&b"forged"[..]].into_iter()).unwrap();
@@ -293,7 +293,7 @@ proptest! {
     ) {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = Journal::begin(dir.path(), RecordNumber::NONE).unwrap();
-        // A sync would change nothing in the file, and takes most of the time.
+        // Skip the sync: it does not change the file and would dominate the run time.
         for record in &records {
             journal.append(record.iter().map(Vec::as_slice)).unwrap();
         }
@@ -302,7 +302,7 @@ proptest! {
         match replayed(dir.path(), RecordNumber::NONE) {
             Err(JournalError::Damaged { .. }) => {}
             Err(error) => prop_assert!(false, "{}", error),
-            // A bit of the zeros that fill a record up, or of the last record.
+            // The flipped bit was in padding or in the last record.
             Ok(left) => {
                 prop_assert!(left.len() + 1 >= records.len());
                 prop_assert_eq!(&left[..], &records[..left.len()]);

@@ -5,20 +5,21 @@ use cairn_proto::wire::MemberStanding;
 use crate::store::introduction::{Introduced, Introduction};
 use crate::store::raft::Peer;
 
-/// What a master that belongs to no group is to do.
+/// The next action for a master that has no membership yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum FoundingDecision {
-    /// Begin a group of these: all have answered, and none has ever been part of one.
+    /// Bootstrap a group with these members. All have responded, and none has belonged to a group.
     Found(BTreeMap<u64, Peer>),
-    /// A group has this disk as a member: its leader will come.
+    /// This master is already a member of a group; wait for its leader.
     Belongs,
-    /// Ask again.
+    /// Log the reason and query the peers again.
     Wait(String),
-    /// Never take part under this id.
+    /// Stop with this error, because the master must not run under its id.
     Refuse(String),
 }
 
-/// Decides from who answered. A group that exists anywhere speaks against a new one: its word comes first.
+/// Decides the next bootstrap action from the peers' responses. Any existing group takes precedence over forming a new
+/// one.
 pub(super) fn decide(own: &Introduction, answers: &[Introduced]) -> FoundingDecision {
     let id = own.member.id;
     for answer in answers {
@@ -28,32 +29,33 @@ pub(super) fn decide(own: &Introduction, answers: &[Introduced]) -> FoundingDeci
             MemberStanding::Member => return FoundingDecision::Belongs,
             MemberStanding::OtherDisk => {
                 return FoundingDecision::Refuse(format!(
-                    "{who} knows another disk as master {id}: this one is new or was wiped. Remove master {id} and add \
-                     this instance under an id that was never used (cairn master remove {id}; cairn master add)"
+                    "{who} has another disk registered as master {id}, so this directory is new or was wiped. \
+                     Remove master {id} and add this instance under an unused id (cairn master remove {id}; \
+                     cairn master add)"
                 ));
             }
             MemberStanding::Removed => {
                 return FoundingDecision::Refuse(format!(
-                    "{who} says that id {id} was used before: give this instance an id that was never used"
+                    "{who} reports that id {id} was used before: give this instance an unused id"
                 ));
             }
             MemberStanding::Stranger if !own.founders.is_empty() => {
                 return FoundingDecision::Refuse(format!(
-                    "{who} has a group already, and master {id} is not in it: configure this instance with join \
-                     instead of members, and run: cairn master add {}",
+                    "{who} already belongs to a group that does not include master {id}: configure this \
+                     instance with `join` instead of `members`, and run: cairn master add {}",
                     own.member.address
                 ));
             }
             MemberStanding::Stranger => {
                 return FoundingDecision::Wait(format!(
-                    "waiting to be added to the group of {who}: cairn master add {}",
+                    "waiting to be added to the group of {who}; run: cairn master add {}",
                     own.member.address
                 ));
             }
         }
     }
     if own.founders.is_empty() {
-        return FoundingDecision::Wait("waiting for a master of the group to join".to_owned());
+        return FoundingDecision::Wait("waiting for a member of an existing group to respond at a `join` address".to_owned());
     }
     found(own, answers)
 }
@@ -68,27 +70,27 @@ fn found(own: &Introduction, answers: &[Introduced]) -> FoundingDecision {
     for answer in answers.iter().map(|answer| &answer.introduction) {
         if answer.grouped {
             return FoundingDecision::Wait(format!(
-                "{} has been part of a group and is still starting",
+                "waiting for {}, which already belongs to a group and is still starting",
                 answer.member.name
             ));
         }
         if answer.founders != own.founders {
             let (name, theirs, ours) = (&answer.member.name, &answer.founders, &own.founders);
             return FoundingDecision::Wait(format!(
-                "{name} is configured with masters {theirs:?}, this one with {ours:?}"
+                "cannot bootstrap: {name} is configured with masters {theirs:?}, but this master with {ours:?}"
             ));
         }
         let before = members.insert(answer.member.id, peer(answer));
         if before.is_some_and(|before| before.disk != answer.disk) {
-            return FoundingDecision::Wait(format!("two masters say that they are master {}", answer.member.id));
+            return FoundingDecision::Wait(format!("cannot bootstrap: two masters are configured with id {}", answer.member.id));
         }
     }
     let missing: Vec<u64> = own.founders.iter().copied().filter(|id| !members.contains_key(id)).collect();
     if !missing.is_empty() {
-        return FoundingDecision::Wait(format!("a new group begins when all its masters run; missing: {missing:?}"));
+        return FoundingDecision::Wait(format!("waiting for all initial members to start; missing ids: {missing:?}"));
     }
     if members.len() != own.founders.len() {
-        return FoundingDecision::Wait("a master answers that is not configured".to_owned());
+        return FoundingDecision::Wait("cannot bootstrap: a responding master is not listed in `members`".to_owned());
     }
     FoundingDecision::Found(members)
 }
@@ -120,11 +122,11 @@ mod tests {
         let own = introduction(1, &[1, 2, 3]);
         let (second, third) = (answer(2, MemberStanding::NoGroup), answer(3, MemberStanding::NoGroup));
         let FoundingDecision::Found(members) = decide(&own, &[second.clone(), third.clone()]) else {
-            panic!("not founded")
+            panic!("expected a bootstrap")
         };
         assert_eq!(members.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!((members[&1].disk, members[&2].disk), (own.disk, second.introduction.disk));
-        let FoundingDecision::Wait(why) = decide(&own, &[second]) else { panic!("founded without a third") };
+        let FoundingDecision::Wait(why) = decide(&own, &[second]) else { panic!("bootstrapped without the third member") };
         assert!(why.contains("[3]"), "{why}");
     }
 
@@ -160,7 +162,7 @@ mod tests {
         let own = introduction(4, &[]);
         let with = |standing| decide(&own, &[answer(1, standing)]);
         assert!(matches!(with(MemberStanding::NoGroup), FoundingDecision::Wait(_)));
-        let FoundingDecision::Wait(why) = with(MemberStanding::Stranger) else { panic!("does not wait") };
+        let FoundingDecision::Wait(why) = with(MemberStanding::Stranger) else { panic!("expected to wait") };
         assert!(why.contains("cairn master add a:4"), "{why}");
         assert!(matches!(with(MemberStanding::Removed), FoundingDecision::Refuse(_)));
         assert_eq!(with(MemberStanding::Member), FoundingDecision::Belongs);

@@ -1,4 +1,4 @@
-//! Entries that share a write do what they do one by one.
+//! Tests that applying entries in batches is equivalent to applying them one by one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -49,7 +49,7 @@ fn lease(epoch: Epoch) -> Bytes {
     encode_lease(&wire::LeaderLease { leader, boot, epoch: epoch.0, ..wire::LeaderLease::default() })
 }
 
-/// A state in which the lease of [`EPOCH`] was written at index 1.
+/// A test state in which the lease for [`EPOCH`] was written at index 1.
 struct Applying {
     store: Arc<StateStore>,
     progress: AppliedMetadata,
@@ -70,7 +70,7 @@ impl Applying {
         applying
     }
 
-    /// Entries from `index` on, by one write.
+    /// Applies the proposals as one batch, starting at log index `index`.
     fn apply(&mut self, index: u64, proposals: Vec<Proposal>) -> Vec<Outcome> {
         let database = self.store.current();
         let mut batch = ApplyBatch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
@@ -144,16 +144,16 @@ async fn no_snapshot_follows_one_that_is_being_sent_for_as_long_as_the_log_may_g
 
     let transfer = sent.send();
     assert!(machine.try_create_snapshot_builder(false).await.is_none());
-    assert!(machine.try_create_snapshot_builder(true).await.is_some(), "the group cannot do without");
+    assert!(machine.try_create_snapshot_builder(true).await.is_some(), "a forced snapshot must not be deferred");
     let far = wire::LogId { term: 1, master: 1, index: PUT_OFF_LIMIT_ENTRIES };
     machine.progress.position.last_log_id = Some(log_id_from_wire(&far));
-    assert!(machine.try_create_snapshot_builder(false).await.is_some(), "the log grows for ever");
+    assert!(machine.try_create_snapshot_builder(false).await.is_some(), "the deferral must be bounded");
     machine.progress.position.last_log_id = None;
     drop(transfer);
     assert!(machine.try_create_snapshot_builder(false).await.is_some());
 }
 
-/// What commands do one by one, each on a map of its own.
+/// A reference model that applies commands one by one to a map.
 #[derive(Default)]
 struct Model {
     state: BTreeMap<Bytes, Versioned>,
@@ -214,7 +214,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// Writes of several commands, each with its number: some come again.
+/// Generates batches of numbered commands, including duplicates.
 fn writes() -> impl Strategy<Value = Vec<Vec<(u64, Vec<Operation>)>>> {
     let command = (1_u64..40, proptest::collection::vec(operation(), 1..4));
     proptest::collection::vec(proptest::collection::vec(command, 1..8), 1..12)
