@@ -19,18 +19,18 @@ use crate::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus};
 
 /// Delay before retrying a failed load of the leader state.
-const LOAD_RETRY: Duration = Duration::from_millis(200);
+const LOAD_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Holder of the [`LeaderState`] while this master is elected.
 pub struct Leadership {
-    around: Dependencies,
+    dependencies: Dependencies,
     settings: Settings,
     leader_status: watch::Receiver<LeaderStatus>,
     leader: ArcSwapOption<LeaderState>,
 }
 
 /// The epoch and background tasks of one period as the elected master.
-struct Term {
+struct ServingTerm {
     epoch: Epoch,
     stop: CancellationToken,
     tasks: JoinSet<()>,
@@ -38,18 +38,18 @@ struct Term {
 
 impl Leadership {
     /// Creates the tracker. The master serves no requests until [`Self::follow`] runs.
-    pub fn new(around: Dependencies, settings: Settings) -> Self {
-        let leader_status = around.store.leader_status();
-        Self { around, settings, leader_status, leader: ArcSwapOption::empty() }
+    pub fn new(dependencies: Dependencies, settings: Settings) -> Self {
+        let leader_status = dependencies.store.leader_status();
+        Self { dependencies, settings, leader_status, leader: ArcSwapOption::empty() }
     }
 
     /// Returns the leader state. Fails with `NotElected` without a valid lease, and with `NotReady` while the state is
     /// loading.
     pub fn leader(&self) -> Result<Arc<LeaderState>, Refusal> {
-        let now = self.around.clock.now();
+        let now = self.dependencies.clock.now();
         let leader_status = self.leader_status.borrow().clone();
         let Some(epoch) = leader_status.epoch_at(now) else {
-            return Err(Refusal::NotElected { elected: elsewhere(&leader_status).unwrap_or_default() });
+            return Err(Refusal::NotElected { elected: other_elected_address(&leader_status).unwrap_or_default() });
         };
         match self.leader.load_full() {
             Some(leader) if leader.epoch() == epoch => Ok(leader),
@@ -59,24 +59,24 @@ impl Leadership {
 
     /// Returns the address of the elected master, unless this master is elected or the address is unknown.
     pub fn elected_elsewhere(&self) -> Option<String> {
-        elsewhere(&self.leader_status.borrow())
+        other_elected_address(&self.leader_status.borrow())
     }
 
     /// Returns the store, clock and node client that the leader state uses.
     pub fn dependencies(&self) -> &Dependencies {
-        &self.around
+        &self.dependencies
     }
 
     /// Starts and ends serving terms until `stop` is cancelled. Also logs configured values that conflict with the
     /// cluster settings.
     pub async fn follow(&self, stop: CancellationToken) {
-        let telling = tell_contradictions(Arc::clone(&self.around.store), &self.settings.cluster);
-        tokio::join!(self.hold_terms(&stop), stop.run_until_cancelled(telling));
+        let telling = tell_contradictions(Arc::clone(&self.dependencies.store), &self.settings.cluster);
+        tokio::join!(self.run_terms(&stop), stop.run_until_cancelled(telling));
     }
 
-    async fn hold_terms(&self, stop: &CancellationToken) {
+    async fn run_terms(&self, stop: &CancellationToken) {
         let mut leader_status = self.leader_status.clone();
-        let mut term: Option<Term> = None;
+        let mut term: Option<ServingTerm> = None;
         loop {
             let elected = match *leader_status.borrow_and_update() {
                 LeaderStatus::Elected { epoch, .. } => Some(epoch),
@@ -92,25 +92,25 @@ impl Leadership {
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = leader_status.changed() => if changed.is_err() { break },
-                () = tokio::time::sleep(LOAD_RETRY), if !loaded => {}
+                () = tokio::time::sleep(LOAD_RETRY_DELAY), if !loaded => {}
             }
         }
         self.end(term).await;
     }
 
     async fn load(&self, epoch: Epoch) -> Result<LeaderState, Failure> {
-        establish(&Ledger::new(Arc::clone(&self.around.store), epoch), &self.settings.cluster).await?;
-        LeaderState::load(&self.around, epoch, self.settings.clone())
+        establish(&Ledger::new(Arc::clone(&self.dependencies.store), epoch), &self.settings.cluster).await?;
+        LeaderState::load(&self.dependencies, epoch, self.settings.clone())
     }
 
-    async fn begin(&self, epoch: Epoch) -> Option<Term> {
+    async fn begin(&self, epoch: Epoch) -> Option<ServingTerm> {
         match self.load(epoch).await {
             Ok(leader) => {
                 let (leader, stop) = (Arc::new(leader), CancellationToken::new());
                 let tasks = leader.start(&stop);
                 self.leader.store(Some(leader));
                 tracing::info!(%epoch, "this master is elected and serving");
-                Some(Term { epoch, stop, tasks })
+                Some(ServingTerm { epoch, stop, tasks })
             }
             Err(error) => {
                 tracing::error!(%epoch, %error, "this master is elected but cannot load the state; retrying");
@@ -119,7 +119,7 @@ impl Leadership {
         }
     }
 
-    async fn end(&self, term: Option<Term>) {
+    async fn end(&self, term: Option<ServingTerm>) {
         self.leader.store(None);
         if let Some(mut term) = term {
             term.stop.cancel();
@@ -131,7 +131,7 @@ impl Leadership {
     }
 }
 
-fn elsewhere(leader_status: &LeaderStatus) -> Option<String> {
+fn other_elected_address(leader_status: &LeaderStatus) -> Option<String> {
     match leader_status {
         LeaderStatus::Following { elected } => elected.clone(),
         LeaderStatus::Elected { .. } => None,

@@ -19,7 +19,7 @@ mod options;
 mod queue;
 mod raft;
 mod replicated;
-mod room;
+mod disk_space;
 mod session;
 mod state;
 mod unpacked_backup;
@@ -33,7 +33,7 @@ pub use commands::operation::{Expected, Operation};
 pub use disk::directory::DirectoryError;
 pub use disk::identity::IdentityError;
 #[cfg(any(test, fuzzing))]
-pub use disk::journal::fuzzing::fuzz_journal;
+pub use disk::journal::fuzz_target::fuzz_journal;
 pub use leader_status::{Epoch, LeaderStatus};
 pub use lifecycle::open::{OpenError, open, open_with};
 pub use lifecycle::recover::{RecoverError, plan_recovery, recover};

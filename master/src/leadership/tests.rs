@@ -16,8 +16,8 @@ use crate::clock::SystemClock;
 use crate::failure::Failure;
 use crate::fakes::{FakeNodes, settings};
 use crate::leader_state::{Dependencies, LeaderState};
-use crate::lease::keeper::{Holder, LeaseKeeper, LeaseStore, Watched};
-use crate::lease::{LeaseRecord, Life, SeenLease};
+use crate::lease::keeper::{LeaseHolder, LeaseKeeper, LeaseStore, LeaseInputs};
+use crate::lease::{LeaseRecord, Incarnation, AppliedLease};
 use crate::state::State;
 use crate::store::{
     ChangeHistory, Command, CommitError, Committed, Epoch, LEASE_KEY, LeaderStatus, LeaseOptions, MemoryStore,
@@ -25,13 +25,13 @@ use crate::store::{
 };
 
 /// Initial number of commit permits, more than any test uses.
-const PLENTY: usize = 10_000;
+const INITIAL_PERMITS: usize = 10_000;
 
 /// An in-memory store in which each commit waits for a permit, in FIFO order.
 struct StallingStore {
     inner: MemoryStore,
-    room: Semaphore,
-    lease: watch::Sender<Option<SeenLease>>,
+    permits: Semaphore,
+    lease: watch::Sender<Option<AppliedLease>>,
     cluster: watch::Sender<Option<ClusterId>>,
     leads: watch::Sender<bool>,
     leader_status: watch::Sender<LeaderStatus>,
@@ -42,7 +42,7 @@ impl StallingStore {
         let following = LeaderStatus::Following { elected: None };
         Self {
             inner: MemoryStore::new(following.clone()),
-            room: Semaphore::new(PLENTY),
+            permits: Semaphore::new(INITIAL_PERMITS),
             lease: watch::Sender::new(None),
             cluster: watch::Sender::new(None),
             leads: watch::Sender::new(true),
@@ -50,7 +50,7 @@ impl StallingStore {
         }
     }
 
-    fn tell_of_lease(&self) {
+    fn publish_lease(&self) {
         let view = self.inner.view().unwrap();
         let state = State(view.as_ref());
         let version = state.version(LEASE_KEY).unwrap();
@@ -58,7 +58,7 @@ impl StallingStore {
             let record = LeaseRecord::from_wire(state.lease().unwrap().unwrap()).unwrap();
             let seen_at = tokio::time::Instant::now();
             self.cluster.send_replace(state.cluster().unwrap());
-            self.lease.send_replace(version.map(|version| SeenLease { record, version, seen_at }));
+            self.lease.send_replace(version.map(|version| AppliedLease { record, version, seen_at }));
         }
     }
 }
@@ -66,9 +66,9 @@ impl StallingStore {
 #[async_trait]
 impl Store for StallingStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
-        self.room.acquire().await.unwrap().forget();
+        self.permits.acquire().await.unwrap().forget();
         let committed = self.inner.commit(epoch, command).await;
-        self.tell_of_lease();
+        self.publish_lease();
         committed
     }
 
@@ -105,24 +105,24 @@ impl LeaseStore for Arc<StallingStore> {
 }
 
 /// A single master with a lease keeper on a [`StallingStore`].
-struct LoneMaster {
+struct SingleMaster {
     store: Arc<StallingStore>,
     leadership: Arc<Leadership>,
     /// Dropping this sender stops the lease keeper.
     _stop_keeper: oneshot::Sender<()>,
 }
 
-impl LoneMaster {
+impl SingleMaster {
     fn start() -> Self {
         let store = Arc::new(StallingStore::new());
-        let holder = Holder {
-            life: Life { master: MasterId::generate(), boot: BootId::generate() },
+        let holder = LeaseHolder {
+            incarnation: Incarnation { master: MasterId::generate(), boot: BootId::generate() },
             master: 1,
             address: "127.0.0.1:7001".to_owned(),
             options: LeaseOptions::default(),
             wall_clock: Arc::new(SystemClock),
         };
-        let watched = Watched {
+        let watched = LeaseInputs {
             lease: store.lease.subscribe(),
             cluster: store.cluster.subscribe(),
             leads: store.leads.subscribe(),
@@ -130,12 +130,12 @@ impl LoneMaster {
         let keeper = LeaseKeeper::new(holder, watched, Arc::clone(&store), store.leader_status.clone());
         let (stop_keeper, stopped) = oneshot::channel();
         tokio::spawn(keeper.run(stopped));
-        let around = Dependencies {
+        let dependencies = Dependencies {
             store: Arc::clone(&store) as Arc<dyn Store>,
             clock: Arc::new(SystemClock),
             node_client: Arc::new(FakeNodes::default()),
         };
-        let leadership = Arc::new(Leadership::new(around, settings()));
+        let leadership = Arc::new(Leadership::new(dependencies, settings()));
         let following = Arc::clone(&leadership);
         tokio::spawn(async move { following.follow(CancellationToken::new()).await });
         Self { store, leadership, _stop_keeper: stop_keeper }
@@ -146,14 +146,14 @@ impl LoneMaster {
         loop {
             match self.leadership.leader() {
                 Ok(leader) => return leader,
-                Err(_) => everything_due().await,
+                Err(_) => wait_until_idle().await,
             }
         }
     }
 
     /// Blocks all commits and waits until a lease extension is pending.
     async fn stall(&self) {
-        self.store.room.forget_permits(PLENTY);
+        self.store.permits.forget_permits(INITIAL_PERMITS);
         sleep(LeaseOptions::default().extension).await;
     }
 
@@ -161,18 +161,18 @@ impl LoneMaster {
     async fn extend_too_late(&self) {
         let mut leader_status = self.store.leader_status();
         leader_status.wait_for(|leader_status| matches!(leader_status, LeaderStatus::Following { .. })).await.unwrap();
-        everything_due().await;
-        self.store.room.add_permits(1);
-        everything_due().await;
+        wait_until_idle().await;
+        self.store.permits.add_permits(1);
+        wait_until_idle().await;
     }
 
     fn recover(&self) {
-        self.store.room.add_permits(PLENTY);
+        self.store.permits.add_permits(INITIAL_PERMITS);
     }
 }
 
 /// Waits until all other tasks are idle, because paused time only advances then.
-async fn everything_due() {
+async fn wait_until_idle() {
     sleep(Duration::from_millis(1)).await;
 }
 
@@ -181,8 +181,8 @@ async fn open_session(leader: Arc<LeaderState>) -> Result<wire::OpenSessionRespo
 }
 
 #[tokio::test(start_paused = true)]
-async fn command_logged_in_a_lapsed_term_is_visible_to_the_next_term() {
-    let master = LoneMaster::start();
+async fn command_logged_in_expired_term_is_visible_in_next_term() {
+    let master = SingleMaster::start();
     let lapsed = master.leader().await;
     master.stall().await;
     let opening = tokio::spawn(open_session(Arc::clone(&lapsed)));
@@ -195,13 +195,13 @@ async fn command_logged_in_a_lapsed_term_is_visible_to_the_next_term() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn proposal_of_a_lapsed_term_is_refused_after_the_next_election() {
-    let master = LoneMaster::start();
+async fn proposal_from_expired_term_is_refused() {
+    let master = SingleMaster::start();
     let lapsed = master.leader().await;
     master.stall().await;
     master.extend_too_late().await;
     let opening = tokio::spawn(open_session(lapsed));
-    everything_due().await;
+    wait_until_idle().await;
     master.recover();
     let refused = opening.await.unwrap();
     assert!(matches!(refused, Err(Failure::Commit(CommitError::Deposed))), "{refused:?}");

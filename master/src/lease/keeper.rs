@@ -6,8 +6,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tonic::async_trait;
 
-use super::decide::{Lease, LeaseProposal, ProposalResult, Purpose};
-use super::{LeaseRecord, Life, SeenLease};
+use super::state_machine::{LeaseStateMachine, LeaseProposal, ProposalResult, LeaseAction};
+use super::{LeaseRecord, Incarnation, AppliedLease};
 use crate::clock::WallClock;
 use crate::store::{
     CLUSTER_KEY, Command, CommitError, Epoch, Expected, LEASE_KEY, LeaderStatus, LeaseOptions, encode_cluster,
@@ -23,8 +23,8 @@ pub(crate) trait LeaseStore: Send + Sync {
 }
 
 /// Identity and lease options of this master.
-pub(crate) struct Holder {
-    pub(crate) life: Life,
+pub(crate) struct LeaseHolder {
+    pub(crate) incarnation: Incarnation,
     pub(crate) master: u64,
     pub(crate) address: String,
     pub(crate) options: LeaseOptions,
@@ -33,8 +33,8 @@ pub(crate) struct Holder {
 }
 
 /// Watch channels that drive the lease keeper.
-pub(crate) struct Watched {
-    pub(crate) lease: watch::Receiver<Option<SeenLease>>,
+pub(crate) struct LeaseInputs {
+    pub(crate) lease: watch::Receiver<Option<AppliedLease>>,
     pub(crate) cluster: watch::Receiver<Option<ClusterId>>,
     /// Whether this master is the Raft leader.
     pub(crate) leads: watch::Receiver<bool>,
@@ -43,33 +43,33 @@ pub(crate) struct Watched {
 /// The task that holds the lease while this master is the Raft leader, releases it otherwise, and publishes the
 /// [`LeaderStatus`].
 pub(crate) struct LeaseKeeper<S> {
-    holder: Holder,
-    watched: Watched,
+    holder: LeaseHolder,
+    inputs: LeaseInputs,
     store: S,
-    lease: Lease,
+    lease: LeaseStateMachine,
     leader_status: watch::Sender<LeaderStatus>,
 }
 
 impl<S: LeaseStore> LeaseKeeper<S> {
     pub(crate) fn new(
-        holder: Holder,
-        mut watched: Watched,
+        holder: LeaseHolder,
+        mut inputs: LeaseInputs,
         store: S,
         leader_status: watch::Sender<LeaderStatus>,
     ) -> Self {
-        let seen = watched.lease.borrow_and_update().clone();
-        let lease = Lease::new(holder.life, holder.options, seen, Instant::now());
-        Self { holder, watched, store, lease, leader_status }
+        let seen = inputs.lease.borrow_and_update().clone();
+        let lease = LeaseStateMachine::new(holder.incarnation, holder.options, seen, Instant::now());
+        Self { holder, inputs, store, lease, leader_status }
     }
 
     /// Runs until `stopped` fires, then releases the lease if it is held. Returns false if an input channel closed
     /// first.
     pub(crate) async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> bool {
-        let told = loop {
+        let stop_requested = loop {
             let now = Instant::now();
-            self.lease.lead(*self.watched.leads.borrow_and_update(), now);
+            self.lease.set_raft_leader(*self.inputs.leads.borrow_and_update(), now);
             let step = self.lease.step(now);
-            self.announce(step.leader_status);
+            self.publish_status(step.leader_status);
             if let Some(proposal) = step.proposal {
                 self.propose(proposal).await;
                 continue;
@@ -77,8 +77,8 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             let wake_at = step.wake_at;
             let alive = tokio::select! {
                 _ = &mut stopped => break true,
-                changed = self.watched.lease.changed() => self.saw(changed.is_ok()),
-                changed = self.watched.leads.changed() => changed.is_ok(),
+                changed = self.inputs.lease.changed() => self.observe(changed.is_ok()),
+                changed = self.inputs.leads.changed() => changed.is_ok(),
                 () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => true,
             };
             if !alive {
@@ -87,12 +87,12 @@ impl<S: LeaseStore> LeaseKeeper<S> {
         };
         self.lease.stop();
         self.release().await;
-        told
+        stop_requested
     }
 
-    fn saw(&mut self, alive: bool) -> bool {
-        let seen = self.watched.lease.borrow_and_update().clone();
-        self.lease.saw(seen);
+    fn observe(&mut self, alive: bool) -> bool {
+        let seen = self.inputs.lease.borrow_and_update().clone();
+        self.lease.observe(seen);
         alive
     }
 
@@ -106,16 +106,16 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             tokio::pin!(answer);
             loop {
                 let now = Instant::now();
-                self.lease.lead(*self.watched.leads.borrow_and_update(), now);
+                self.lease.set_raft_leader(*self.inputs.leads.borrow_and_update(), now);
                 let leader_status = self.lease.leader_status(now);
                 let until = match &leader_status {
                     LeaderStatus::Elected { serve_until, .. } => Some(*serve_until),
                     LeaderStatus::Following { .. } => None,
                 };
-                announce(&self.leader_status, leader_status);
+                publish_status(&self.leader_status, leader_status);
                 tokio::select! {
                     answer = &mut answer => break answer,
-                    Ok(()) = self.watched.leads.changed() => {}
+                    Ok(()) = self.inputs.leads.changed() => {}
                     () = sleep_until(until.unwrap_or(now)), if until.is_some() => {}
                 }
             }
@@ -128,14 +128,14 @@ impl<S: LeaseStore> LeaseKeeper<S> {
             Err(CommitError::OutcomeUnknown { .. }) => ProposalResult::Unknown,
         };
         tracing::debug!(?proposal, ?result, "lease proposal finished");
-        self.saw(true);
-        self.lease.finished(proposal, result, Instant::now());
+        self.observe(true);
+        self.lease.record_result(proposal, result, Instant::now());
     }
 
     async fn release(&mut self) {
-        self.saw(true);
+        self.observe(true);
         let proposal = self.lease.release(Instant::now());
-        self.announce(self.lease.leader_status(Instant::now()));
+        self.publish_status(self.lease.leader_status(Instant::now()));
         let Some(proposal) = proposal else { return };
         let command = self.command(proposal);
         let result = match self.store.write_lease(command, self.holder.options.period).await {
@@ -148,42 +148,42 @@ impl<S: LeaseStore> LeaseKeeper<S> {
                 ProposalResult::Unknown
             }
         };
-        self.saw(true);
-        self.lease.finished(proposal, result, Instant::now());
+        self.observe(true);
+        self.lease.record_result(proposal, result, Instant::now());
     }
 
-    fn announce(&self, leader_status: LeaderStatus) {
-        announce(&self.leader_status, leader_status);
+    fn publish_status(&self, leader_status: LeaderStatus) {
+        publish_status(&self.leader_status, leader_status);
     }
 
     fn command(&self, proposal: LeaseProposal) -> Command {
         let expected = proposal.replaces.map_or(Expected::Absent, Expected::Version);
         let mut command = Command::new();
         command.put_if(LEASE_KEY, encode_lease(&self.record(proposal).to_wire()), expected);
-        let cluster = *self.watched.cluster.borrow();
-        if proposal.purpose == Purpose::Acquire && cluster.is_none() {
+        let cluster = *self.inputs.cluster.borrow();
+        if proposal.action == LeaseAction::Acquire && cluster.is_none() {
             command.put_if(CLUSTER_KEY, encode_cluster(ClusterId::generate()), Expected::Absent);
         }
         command
     }
 
     fn record(&self, proposal: LeaseProposal) -> LeaseRecord {
-        let seen = self.watched.lease.borrow();
+        let seen = self.inputs.lease.borrow();
         let seen = seen.as_ref().map(|seen| &seen.record);
         let now_ms = self.holder.wall_clock.unix_ms();
-        let start_at_ms = match (proposal.purpose, seen) {
-            (Purpose::Extend | Purpose::Release, Some(record)) => record.start_at_ms,
-            (Purpose::Acquire, _) | (_, None) => now_ms,
+        let start_at_ms = match (proposal.action, seen) {
+            (LeaseAction::Extend | LeaseAction::Release, Some(record)) => record.start_at_ms,
+            (LeaseAction::Acquire, _) | (_, None) => now_ms,
         };
         let period_ms = u64::try_from(self.holder.options.period.as_millis()).unwrap_or(u64::MAX);
-        let end_at_ms = match proposal.purpose {
-            Purpose::Release => start_at_ms,
+        let end_at_ms = match proposal.action {
+            LeaseAction::Release => start_at_ms,
             // A wall clock that jumped back must not make a held lease look released.
-            Purpose::Acquire | Purpose::Extend => now_ms.saturating_add(period_ms).max(start_at_ms + 1),
+            LeaseAction::Acquire | LeaseAction::Extend => now_ms.saturating_add(period_ms).max(start_at_ms + 1),
         };
         LeaseRecord {
-            leader: self.holder.life.master,
-            boot: self.holder.life.boot,
+            leader: self.holder.incarnation.master,
+            boot: self.holder.incarnation.boot,
             epoch: proposal.epoch,
             start_at_ms,
             end_at_ms,
@@ -195,7 +195,7 @@ impl<S: LeaseStore> LeaseKeeper<S> {
     }
 }
 
-fn announce(channel: &watch::Sender<LeaderStatus>, leader_status: LeaderStatus) {
+fn publish_status(channel: &watch::Sender<LeaderStatus>, leader_status: LeaderStatus) {
     channel.send_if_modified(|current| {
         if *current == leader_status {
             return false;

@@ -8,7 +8,7 @@ use crate::store::Epoch;
 
 /// Identity of one run of a master process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct Incarnation {
     /// UUID of the master's data directory.
     pub(crate) master: MasterId,
     /// Id generated at process start.
@@ -45,8 +45,8 @@ pub(crate) struct InvalidLease(#[from] InvalidId);
 
 impl LeaseRecord {
     /// Returns true if the given process wrote this record.
-    pub(crate) fn is_of(&self, life: Life) -> bool {
-        self.leader == life.master && self.boot == life.boot
+    pub(crate) fn is_held_by(&self, incarnation: Incarnation) -> bool {
+        self.leader == incarnation.master && self.boot == incarnation.boot
     }
 
     /// Returns true if the holder has released the lease.
@@ -85,7 +85,7 @@ impl LeaseRecord {
 
 /// A lease record that this master has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SeenLease {
+pub(crate) struct AppliedLease {
     pub(crate) record: LeaseRecord,
     /// Log index of the command that wrote it.
     pub(crate) version: u64,

@@ -50,7 +50,7 @@ impl ReplicatedStore {
     /// Adds the master at `address` as a learner and returns its Raft id. It is promoted to voter once it has caught
     /// up.
     pub async fn add_master(&self, address: &str) -> Result<u64, AdministrationError> {
-        self.must_lead()?;
+        self.require_raft_leader()?;
         let newcomer =
             self.peers().introduce(address, &self.introduction()).await.map_err(|error| {
                 AdministrationError::NoMaster { address: address.to_owned(), why: error.to_string() }
@@ -64,7 +64,7 @@ impl ReplicatedStore {
     /// Removes a master from the group permanently. If `id` is this master, transfers leadership instead and fails with
     /// `NotLeading`, so that the caller retries at the new leader.
     pub async fn remove_master(&self, id: u64) -> Result<(), AdministrationError> {
-        self.must_lead()?;
+        self.require_raft_leader()?;
         let members = self.members_status();
         if id == self.group().me() && members.iter().filter(|status| status.role == MemberRole::Voter).count() > 1 {
             self.step_down(None).await?;
@@ -81,7 +81,7 @@ impl ReplicatedStore {
             return Err(ChangeError::Unfinished { why }.into());
         }
         let highest = self.state().masters().borrow().highest();
-        Ok(self.group().remove(id, highest, self.fresh()).await?)
+        Ok(self.group().remove(id, highest, self.active_window()).await?)
     }
 
     /// Transfers Raft leadership and the lease to master `id`. Does nothing if that master is already elected.
@@ -101,7 +101,7 @@ impl ReplicatedStore {
             let why = format!("master {id} is a learner that is still catching up; retry once it is a voter");
             return Err(ChangeError::Refused { why }.into());
         }
-        if !self.group().is_heard(id, self.fresh()).await {
+        if !self.group().is_reachable(id, self.active_window()).await {
             // After a transfer to an unreachable master, no command is accepted until the next election.
             let why = format!("master {id} does not respond; start it, or choose another master");
             return Err(ChangeError::Refused { why }.into());
@@ -116,8 +116,8 @@ impl ReplicatedStore {
         let mut lease = self.state().lease();
         let epoch = lease.borrow().as_ref().map(|seen| seen.record.epoch);
         let handed_over = match successor {
-            Some(successor) => self.group().pass_on(successor).await,
-            None => self.group().hand_over().await,
+            Some(successor) => self.group().transfer_leadership(successor).await,
+            None => self.group().transfer_to_best_voter().await,
         };
         if !handed_over {
             return Err(unfinished("no other master took over as Raft leader; retry"));
@@ -125,13 +125,13 @@ impl ReplicatedStore {
         let given_up = lease.wait_for(|seen| {
             seen.as_ref().is_none_or(|seen| seen.record.is_released() || Some(seen.record.epoch) != epoch)
         });
-        match timeout(self.fresh(), given_up).await {
+        match timeout(self.active_window(), given_up).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(unfinished("the lease was not released and must expire first; retry")),
         }
     }
 
-    fn must_lead(&self) -> Result<(), ChangeError> {
+    fn require_raft_leader(&self) -> Result<(), ChangeError> {
         let group = self.group();
         let leads = *group.leads().borrow();
         if leads { Ok(()) } else { Err(ChangeError::NotLeading { leader: group.leader_address() }) }

@@ -51,12 +51,12 @@ pub fn apply(
     operations: &[Operation],
     index: u64,
 ) -> Result<Applied, ReadError> {
-    if !takes_lease(operations) && (writes_lease(operations) || state.epoch()? != Some(epoch)) {
+    if !is_conditional_lease_write(operations) && (writes_lease(operations) || state.epoch()? != Some(epoch)) {
         return Ok(Applied::Deposed);
     }
     let mut overlay = Overlay::new(state);
     for (position, operation) in operations.iter().enumerate() {
-        if !step(&mut overlay, operation, index)? {
+        if !apply_operation(&mut overlay, operation, index)? {
             return Ok(Applied::ConditionFailed { operation: position });
         }
     }
@@ -82,7 +82,7 @@ pub(crate) fn decode_lease(value: &[u8]) -> Result<wire::LeaderLease, ReadError>
 }
 
 /// Returns true if the first operation is a conditional write of the lease.
-pub(crate) fn takes_lease(operations: &[Operation]) -> bool {
+pub(crate) fn is_conditional_lease_write(operations: &[Operation]) -> bool {
     matches!(operations.first(), Some(Operation::PutIf { key, .. }) if key == LEASE_KEY)
 }
 
@@ -97,29 +97,29 @@ fn writes_lease(operations: &[Operation]) -> bool {
 }
 
 /// Applies one operation. Returns false if its condition fails.
-fn step(overlay: &mut Overlay<'_>, operation: &Operation, index: u64) -> Result<bool, ReadError> {
+fn apply_operation(overlay: &mut Overlay<'_>, operation: &Operation, index: u64) -> Result<bool, ReadError> {
     match operation {
         Operation::Put { key, value } => overlay.put(key.clone(), value.clone(), index),
         Operation::PutIf { key, value, expected } => {
-            if !holds(overlay, key, expected)? {
+            if !condition_holds(overlay, key, expected)? {
                 return Ok(false);
             }
             overlay.put(key.clone(), value.clone(), index);
         }
-        Operation::If { key, expected } => return holds(overlay, key, expected),
+        Operation::If { key, expected } => return condition_holds(overlay, key, expected),
         Operation::Delete { key } => overlay.delete(key.clone()),
         Operation::Append { key, suffix } => {
             let before = overlay.get(key)?.map(|stored| stored.value).unwrap_or_default();
-            overlay.put(key.clone(), joined(&before, suffix), index);
+            overlay.put(key.clone(), concat(&before, suffix), index);
         }
         Operation::PutAtIndex { prefix, value } => {
-            overlay.put(joined(prefix, &index.to_be_bytes()), value.clone(), index);
+            overlay.put(concat(prefix, &index.to_be_bytes()), value.clone(), index);
         }
     }
     Ok(true)
 }
 
-fn holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool, ReadError> {
+fn condition_holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool, ReadError> {
     let stored = overlay.get(key)?;
     Ok(match (stored, expected) {
         (None, Expected::Absent) | (Some(_), Expected::Present) => true,
@@ -133,9 +133,9 @@ fn holds(overlay: &Overlay<'_>, key: &[u8], expected: &Expected) -> Result<bool,
 }
 
 /// Concatenates two byte strings.
-pub(super) fn joined(front: &[u8], back: &[u8]) -> Bytes {
-    let mut joined = BytesMut::with_capacity(front.len() + back.len());
-    joined.extend_from_slice(front);
-    joined.extend_from_slice(back);
-    joined.freeze()
+pub(super) fn concat(front: &[u8], back: &[u8]) -> Bytes {
+    let mut concat = BytesMut::with_capacity(front.len() + back.len());
+    concat.extend_from_slice(front);
+    concat.extend_from_slice(back);
+    concat.freeze()
 }

@@ -31,7 +31,7 @@ impl ReplicatedStore {
         let taking = run_cancellable(move |cancel| {
             state.checkpoint(&dir)?;
             drop(state);
-            let snapshot = SnapshotFiles::taken(dir);
+            let snapshot = SnapshotFiles::from_checkpoint(dir);
             let position = snapshot.verify(cancel)?.position;
             // RocksDB opens a manifest with a damaged tail as an older state.
             if index_of(&position) < applied_index {

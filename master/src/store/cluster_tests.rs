@@ -1,14 +1,14 @@
 //! Tests of Raft groups over real connections in one process. Each master has its own runtime, so a test can kill it
 //! together with its tasks and connections.
 
-mod appending;
-mod bounds;
-mod forwarding;
+mod append_stream;
+mod log_compaction;
+mod forwarded_commands;
 mod harness;
 mod membership;
-mod reading;
+mod read_index;
 mod unreachable;
-mod watched;
+mod change_history;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ use super::raft::LogLimits;
 use super::{
     Command, CommitError, Epoch, Expected, LEASE_KEY, LeaderStatus, LogOptions, MemoryStore, ReplicatedStore, Store,
 };
-use harness::{Cluster, LONG_LEASE, PATIENCE, elected_of};
+use harness::{Cluster, LONG_LEASE, TIMEOUT, elected_epoch};
 
 const FEW_ENTRIES: LogLimits = LogLimits { snapshot_every: 50, kept_log: 0, purge_batch: 1 };
 
@@ -33,13 +33,13 @@ fn put(key: &str, value: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fresh_group_elects_one_master_and_its_commands_reach_all() {
+async fn new_group_elects_master_and_replicates_commands() {
     for size in [1, 3] {
         let started = Instant::now();
         let cluster = Cluster::start_with(size, LogOptions::default(), LONG_LEASE).await;
         let (elected, epoch) = cluster.elected().await;
         println!("new group of size {size} was serving after {:?}", started.elapsed());
-        cluster.steady().await;
+        cluster.stable_leader().await;
         assert_eq!(epoch, Epoch(1));
         let committed = elected.commit(epoch, put("key/a", "1")).await.unwrap();
         assert_eq!(elected.view().unwrap().get(b"key/a").unwrap().unwrap().version, committed.index);
@@ -51,12 +51,12 @@ async fn a_fresh_group_elects_one_master_and_its_commands_reach_all() {
             assert_eq!(view.get(b"key/a").unwrap().unwrap().value, "1");
             assert_eq!(store.cluster(), Some(id));
         }
-        cluster.settled(&elected, size).await;
+        cluster.wait_until_settled(&elected, size).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conditions_are_values_and_refuse_the_whole_command() {
+async fn failed_condition_rejects_whole_command() {
     let cluster = Cluster::start(1, LogOptions::default()).await;
     let (elected, epoch) = cluster.elected().await;
     let first = elected.commit(epoch, put("key/a", "1")).await.unwrap();
@@ -78,7 +78,7 @@ async fn conditions_are_values_and_refuse_the_whole_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_over_the_limit_is_refused_before_it_enters_the_log() {
+async fn oversized_command_is_refused() {
     let cluster = Cluster::start(1, LogOptions::default()).await;
     let (elected, epoch) = cluster.elected().await;
     let refused = elected.commit(epoch, put("key/a", &"x".repeat(9 << 20))).await;
@@ -87,7 +87,7 @@ async fn a_command_over_the_limit_is_refused_before_it_enters_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_view_does_not_move_while_commands_apply() {
+async fn view_is_isolated_from_later_commands() {
     let cluster = Cluster::start(1, LogOptions::default()).await;
     let (elected, epoch) = cluster.elected().await;
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
@@ -98,7 +98,7 @@ async fn a_view_does_not_move_while_commands_apply() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_the_elected_master_dies_another_serves_in_a_later_epoch() {
+async fn failover_starts_new_epoch() {
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
     let index = cluster.commit(put("key/a", "1")).await;
     let (elected, epoch) = cluster.elected().await;
@@ -108,7 +108,7 @@ async fn when_the_elected_master_dies_another_serves_in_a_later_epoch() {
     cluster.kill(dead).await;
     let (successor, later) = cluster.elected_after(epoch).await;
     println!("another master served {:?} after the kill", killed.elapsed());
-    cluster.without_elections();
+    cluster.disable_elections();
     assert!(successor.view().unwrap().applied_index() >= index);
     assert_eq!(successor.view().unwrap().get(b"key/a").unwrap().unwrap().value, "1");
     assert_eq!(successor.commit(epoch, put("key/a", "old")).await, Err(CommitError::Deposed));
@@ -125,18 +125,18 @@ async fn when_the_elected_master_dies_another_serves_in_a_later_epoch() {
 async fn raft_leader_change_moves_service_without_waiting_for_lease_expiry() {
     // The lease is too long to expire during the test.
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let next = (cluster.number_of(&elected) + 1) % 3;
-    cluster.lead_raft(next).await;
+    cluster.transfer_raft_leadership(next).await;
     let (successor, later) = cluster.elected_after(epoch).await;
     assert_eq!(cluster.number_of(&successor), next);
-    assert_eq!(elected_of(&elected.leader_status().borrow()), None);
+    assert_eq!(elected_epoch(&elected.leader_status().borrow()), None);
     assert!(matches!(elected.commit(epoch, put("key/a", "1")).await, Err(CommitError::Unavailable { .. })));
     successor.commit(later, put("key/a", "2")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_minority_commits_nothing() {
+async fn commit_fails_without_quorum() {
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
     let (elected, epoch) = cluster.elected().await;
     let leader = cluster.number_of(&elected);
@@ -144,14 +144,14 @@ async fn a_minority_commits_nothing() {
         cluster.kill(number).await;
     }
     let mut leader_status = elected.leader_status();
-    leader_status.wait_for(|leader_status| elected_of(leader_status).is_none()).await.unwrap();
+    leader_status.wait_for(|leader_status| elected_epoch(leader_status).is_none()).await.unwrap();
     let refused = elected.commit(epoch, put("key/a", "1")).await;
     let refused = refused.expect_err("committed without a majority");
     assert!(matches!(refused, CommitError::Unavailable { .. } | CommitError::OutcomeUnknown { .. }), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_there_after_all_masters_died() {
+async fn state_survives_crash_of_all_masters() {
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
     for number in 0..20 {
         cluster.commit(put(&format!("key/{number:02}"), "1")).await;
@@ -174,7 +174,7 @@ async fn everything_is_there_after_all_masters_died() {
 /// Measures the time from shutting down the elected master until another master serves.
 async fn graceful_stop() -> Duration {
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     let stopping = Instant::now();
     elected.shutdown().await;
@@ -186,7 +186,7 @@ async fn graceful_stop() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_stops_hands_over_at_once() {
+async fn graceful_stop_transfers_leadership_immediately() {
     // Retry in case the test machine stalls. Without a handover, every attempt would wait two minutes for expiry.
     let mut all = Vec::new();
     while all.len() < 3 && all.iter().all(|took| *took >= Duration::from_secs(1)) {
@@ -196,9 +196,9 @@ async fn a_master_that_stops_hands_over_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_catches_up_by_a_snapshot_when_the_log_is_purged() {
+async fn follower_catches_up_by_snapshot_after_log_purge() {
     let mut cluster = Cluster::start_with(3, FEW_ENTRIES, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let leader = cluster.number_of(&elected);
     let absent = (leader + 1) % 3;
     cluster.kill(absent).await;
@@ -212,7 +212,7 @@ async fn a_follower_catches_up_by_a_snapshot_when_the_log_is_purged() {
     let follower = cluster.store(absent);
     follower.wait_applied(index).await;
     assert_eq!(follower.view().unwrap().scan(b"key/", b"key0", usize::MAX).unwrap().len(), written);
-    assert!(cluster.states(absent) > 1, "caught up without a snapshot");
+    assert!(cluster.state_generation(absent) > 1, "caught up without a snapshot");
 
     // An installed snapshot must survive a crash.
     drop(follower);
@@ -222,7 +222,7 @@ async fn a_follower_catches_up_by_a_snapshot_when_the_log_is_purged() {
 }
 
 /// Measures the latency of one command, and the total time for `commands` concurrent commands.
-async fn one_and_many(elected: &Arc<ReplicatedStore>, epoch: Epoch, commands: u32) -> (Duration, Duration) {
+async fn time_single_and_concurrent_commits(elected: &Arc<ReplicatedStore>, epoch: Epoch, commands: u32) -> (Duration, Duration) {
     let one = Instant::now();
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     let one = one.elapsed();
@@ -240,13 +240,13 @@ async fn one_and_many(elected: &Arc<ReplicatedStore>, epoch: Epoch, commands: u3
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn proposals_made_at_the_same_time_share_writes_to_the_log() {
+async fn concurrent_proposals_are_batched() {
     const COMMANDS: u32 = 2000;
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     // Retry in case the test machine stalls. Without batching, every attempt would be slow.
     for _ in 0..3 {
-        let (one, many) = one_and_many(&elected, epoch, COMMANDS).await;
+        let (one, many) = time_single_and_concurrent_commits(&elected, epoch, COMMANDS).await;
         println!("one command took {one:?}; {COMMANDS} concurrent commands took {many:?}");
         if many < one * COMMANDS / 4 {
             return;
@@ -257,25 +257,25 @@ async fn proposals_made_at_the_same_time_share_writes_to_the_log() {
 
 /// Sends vote requests until one is refused. A master can check disk ids only after it learns that the membership is
 /// committed.
-async fn refusal_of_a_vote(cluster: &Cluster, header: &wire::RaftHeader) -> tonic::Status {
+async fn wait_for_vote_refusal(cluster: &Cluster, header: &wire::RaftHeader) -> tonic::Status {
     let refused = async {
         loop {
-            match cluster.ask_for_vote(0, header.clone()).await {
+            match cluster.request_vote(0, header.clone()).await {
                 Err(refused) => break refused,
                 Ok(_) => tokio::task::yield_now().await,
             }
         }
     };
-    tokio::time::timeout(PATIENCE, refused).await.unwrap_or_else(|_| panic!("{header:?} was not refused"))
+    tokio::time::timeout(TIMEOUT, refused).await.unwrap_or_else(|_| panic!("{header:?} was not refused"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_for_others_and_from_other_clusters_are_refused() {
+async fn rpc_with_wrong_target_or_cluster_is_refused() {
     let cluster = Cluster::start(3, LogOptions::default()).await;
     cluster.elected().await;
     let good = cluster.header(1, 0);
-    cluster.ask_for_vote(0, good.clone()).await.unwrap();
-    cluster.ask_for_vote(0, wire::RaftHeader { cluster: Bytes::new(), ..good.clone() }).await.unwrap();
+    cluster.request_vote(0, good.clone()).await.unwrap();
+    cluster.request_vote(0, wire::RaftHeader { cluster: Bytes::new(), ..good.clone() }).await.unwrap();
     let other = |id: MasterId| id.to_wire();
     for (bad, code) in [
         (wire::RaftHeader { target: 2, ..good.clone() }, Code::InvalidArgument),
@@ -285,13 +285,13 @@ async fn messages_for_others_and_from_other_clusters_are_refused() {
         (wire::RaftHeader { sender_disk: Bytes::new(), ..good.clone() }, Code::InvalidArgument),
         (wire::RaftHeader { sender_disk: other(MasterId::generate()), ..good.clone() }, Code::FailedPrecondition),
     ] {
-        let refused = refusal_of_a_vote(&cluster, &bad).await;
+        let refused = wait_for_vote_refusal(&cluster, &bad).await;
         assert_eq!(refused.code(), code, "{bad:?}: {refused}");
     }
 }
 
 #[tokio::test]
-async fn the_store_in_memory_keeps_the_same_rules() {
+async fn memory_store_checks_conditions_and_epoch() {
     let store = MemoryStore::elected();
     let index = store.commit(Epoch(1), put("key/a", "1")).await.unwrap().index;
     let mut command = Command::new();

@@ -21,7 +21,7 @@ pub(crate) struct Introduction {
 
 /// A peer's response to the `Introduce` RPC.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Introduced {
+pub(crate) struct PeerResponse {
     /// Identity of the responding master.
     pub(crate) introduction: Introduction,
     /// The caller's membership status in the responder's group.
@@ -40,7 +40,7 @@ pub(crate) enum InvalidIntroduction {
 /// Maximum length of a name or address.
 const TEXT_LIMIT_BYTES: usize = 255;
 /// Maximum number of initial members.
-const FOUNDERS_LIMIT: usize = 64;
+const MAX_INITIAL_MEMBERS: usize = 64;
 
 impl Introduction {
     /// Validates and converts the protobuf message.
@@ -48,7 +48,7 @@ impl Introduction {
         let message = message.ok_or(InvalidIntroduction::Field)?;
         let texts = [&message.name, &message.address];
         let sound = texts.iter().all(|text| text.len() <= TEXT_LIMIT_BYTES) && !message.address.is_empty();
-        if message.master == 0 || !sound || message.founders.len() > FOUNDERS_LIMIT {
+        if message.master == 0 || !sound || message.founders.len() > MAX_INITIAL_MEMBERS {
             return Err(InvalidIntroduction::Field);
         }
         Ok(Self {
@@ -73,7 +73,7 @@ impl Introduction {
     }
 }
 
-impl Introduced {
+impl PeerResponse {
     /// Validates and converts the protobuf message.
     pub(crate) fn from_wire(message: wire::IntroduceResponse) -> Result<Self, InvalidIntroduction> {
         let standing = MemberStanding::try_from(message.standing).map_err(|_| InvalidIntroduction::Field)?;
@@ -89,7 +89,7 @@ mod tests {
     use super::{Introduction, Member};
 
     #[test]
-    fn an_introduction_survives_the_wire_and_nonsense_does_not() {
+    fn introduction_round_trips_and_rejects_invalid_fields() {
         let introduction = Introduction {
             member: Member { id: 4, name: "master-4".to_owned(), address: "a:1".to_owned() },
             disk: MasterId::generate(),

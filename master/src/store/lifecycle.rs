@@ -1,8 +1,8 @@
 //! Opening, bootstrapping, recovering and restoring a store, and detection of fatal errors.
 
-mod failures;
-mod foreign_folder;
-mod founding;
+mod fatal_errors;
+mod cluster_check;
+mod bootstrap;
 pub(super) mod open;
 #[cfg(test)]
 mod open_tests;

@@ -1,7 +1,7 @@
 //! The command queue, which serializes commands that conflict on a key.
 
 mod claims;
-mod line;
+mod key_lock;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use line::Line;
+use key_lock::KeyLock;
 
 /// A FIFO lock table that admits a command once no running or earlier waiting command conflicts with it.
 ///
@@ -23,13 +23,13 @@ use line::Line;
 /// impossible. The queue's length is bounded only by the number of callers.
 #[derive(Clone, Default)]
 pub struct CommandQueue {
-    lines: Arc<Mutex<Lines>>,
+    table: Arc<Mutex<LockTable>>,
 }
 
 #[derive(Default)]
-struct Lines {
+struct LockTable {
     last_ticket: u64,
-    by_key: HashMap<Bytes, Line>,
+    by_key: HashMap<Bytes, KeyLock>,
     waiting: HashMap<u64, QueuedCommand>,
 }
 
@@ -42,7 +42,7 @@ struct QueuedCommand {
 
 /// A command's held or pending key locks. Dropping it releases the locks or cancels the wait.
 pub struct Turn {
-    lines: Arc<Mutex<Lines>>,
+    table: Arc<Mutex<LockTable>>,
     ticket: u64,
     claims: Claims,
     ready: Option<oneshot::Receiver<()>>,
@@ -51,14 +51,14 @@ pub struct Turn {
 impl CommandQueue {
     /// Enqueues a request for the claimed keys.
     pub fn enter(&self, claims: Claims) -> Turn {
-        let (ticket, ready) = self.lines.lock().enter(&claims);
-        Turn { lines: Arc::clone(&self.lines), ticket, claims, ready }
+        let (ticket, ready) = self.table.lock().enter(&claims);
+        Turn { table: Arc::clone(&self.table), ticket, claims, ready }
     }
 
     /// Returns the number of keys that are locked or waited for.
     #[cfg(test)]
     pub(crate) fn keys(&self) -> usize {
-        self.lines.lock().by_key.len()
+        self.table.lock().by_key.len()
     }
 }
 
@@ -82,18 +82,18 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.lines.lock().leave(self.ticket, &self.claims);
+        self.table.lock().leave(self.ticket, &self.claims);
     }
 }
 
-impl Lines {
+impl LockTable {
     fn enter(&mut self, claims: &Claims) -> (u64, Option<oneshot::Receiver<()>>) {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let mut blocked = 0;
         for (key, mode) in claims.iter() {
-            let line = self.by_key.entry(key.clone()).or_default();
-            blocked += usize::from(!line.enter(ticket, mode));
+            let key_lock = self.by_key.entry(key.clone()).or_default();
+            blocked += usize::from(!key_lock.enter(ticket, mode));
         }
         if blocked == 0 {
             return (ticket, None);
@@ -106,9 +106,9 @@ impl Lines {
     fn leave(&mut self, ticket: u64, claims: &Claims) {
         self.waiting.remove(&ticket);
         for (key, _) in claims.iter() {
-            let Some(line) = self.by_key.get_mut(key) else { continue };
-            let admitted = line.leave(ticket);
-            if line.is_empty() {
+            let Some(key_lock) = self.by_key.get_mut(key) else { continue };
+            let admitted = key_lock.leave(ticket);
+            if key_lock.is_empty() {
                 self.by_key.remove(key);
             }
             for ticket in admitted {

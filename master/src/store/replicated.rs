@@ -24,7 +24,7 @@ const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
 /// Delay before retrying a command that did not enter the log.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum wait for the log database to close at shutdown.
-const CLOSE_LIMIT: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error after which the master process must exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,11 +44,11 @@ pub struct ReplicatedStore {
     peers: Arc<Peers>,
     own: Introduction,
     failure: watch::Receiver<Option<FatalError>>,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<RunningTasks>>,
 }
 
 /// The tasks and resources that [`ReplicatedStore::shutdown`] releases.
-pub(super) struct Running {
+pub(super) struct RunningTasks {
     pub(super) stop_keeper: oneshot::Sender<()>,
     pub(super) keeper: JoinHandle<()>,
     pub(super) tasks: Vec<JoinHandle<()>>,
@@ -66,7 +66,7 @@ pub(super) struct Parts {
     pub(super) peers: Arc<Peers>,
     pub(super) own: Introduction,
     pub(super) failure: watch::Receiver<Option<FatalError>>,
-    pub(super) running: Running,
+    pub(super) running: RunningTasks,
 }
 
 impl ReplicatedStore {
@@ -87,7 +87,7 @@ impl ReplicatedStore {
     /// Returns the status of each member, as seen by this master.
     pub fn members_status(&self) -> Vec<MemberStatus> {
         let elected = self.elected();
-        let mut members = self.group.members(self.fresh());
+        let mut members = self.group.members(self.active_window());
         for status in &mut members {
             status.elected = elected == Some(status.member.id);
         }
@@ -95,7 +95,7 @@ impl ReplicatedStore {
     }
 
     /// Returns the time within which a member must have responded to count as active.
-    pub(super) fn fresh(&self) -> Duration {
+    pub(super) fn active_window(&self) -> Duration {
         self.lease_options.period
     }
 
@@ -142,7 +142,7 @@ impl ReplicatedStore {
         if running.stop_keeper.send(()).is_ok() && running.keeper.await.is_err() {
             tracing::error!("the lease keeper panicked");
         }
-        if *self.group.leads().borrow() && !self.group.hand_over().await {
+        if *self.group.leads().borrow() && !self.group.transfer_to_best_voter().await {
             tracing::info!("stopping without a successor as Raft leader");
         }
         self.group.stop().await;
@@ -152,7 +152,7 @@ impl ReplicatedStore {
         let mut log_closed = running.log_closed;
         let closing = async { while log_closed.changed().await.is_ok() {} };
         let dir = running.directory.root();
-        if timeout(CLOSE_LIMIT, closing).await.is_err() {
+        if timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!(dir = %dir.display(), "stopping although the Raft log is still in use");
         } else if let Err(error) = Identity::lower_format(dir) {
             tracing::warn!(%error, dir = %dir.display(), "cannot lower the directory format; versions that support only format 1 will refuse this directory");

@@ -3,7 +3,7 @@
 pub(super) mod change;
 pub(super) mod change_history;
 pub(super) mod known_masters;
-mod recent_values;
+mod value_cache;
 pub(super) mod state_database;
 pub(super) mod state_directory;
 pub(super) mod state_store;

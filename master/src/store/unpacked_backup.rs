@@ -47,18 +47,18 @@ impl UnpackError {
         Self::Scratch { dir: dir.to_owned(), why: why.to_string() }
     }
 
-    fn of_state(error: ReadError, dir: &Path) -> Self {
+    fn from_read_error(error: ReadError, dir: &Path) -> Self {
         match error {
             ReadError::Damaged { what: why } | ReadError::Database { why } => Self::Damaged { why },
-            ReadError::NoRoom { why } => Self::scratch(dir, &why),
+            ReadError::DiskFull { why } => Self::scratch(dir, &why),
             ReadError::Stopping => Self::Cancelled,
         }
     }
 
-    fn of_receiver(error: ReceiveError, dir: &Path) -> Self {
+    fn from_receive_error(error: ReceiveError, dir: &Path) -> Self {
         match error {
             ReceiveError::Invalid(why) => Self::Damaged { why },
-            ReceiveError::Contents(error) => Self::of_state(error, dir),
+            ReceiveError::Contents(error) => Self::from_read_error(error, dir),
             ReceiveError::NoRoom { needed_bytes, free_bytes } => {
                 Self::scratch(dir, &format!("it needs {needed_bytes} bytes and {free_bytes} are free; add space"))
             }
@@ -97,26 +97,26 @@ pub(crate) fn unpack_backup<T>(
     cancel: &CancellationToken,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError>,
 ) -> Result<UnpackedBackup<T>, UnpackError> {
-    let of_receiver = |error| UnpackError::of_receiver(error, scratch);
+    let from_receive_error = |error| UnpackError::from_receive_error(error, scratch);
     let header = match backup.next_piece()?.map(|piece| piece.piece) {
         Some(Some(Piece::Header(header))) => header,
         Some(_) => return Err(UnpackError::damaged(&"its list of files is missing")),
         None => return Err(UnpackError::damaged(&"it is truncated")),
     };
-    let mut receiver = SnapshotReceiver::begin(scratch, header.files).map_err(of_receiver)?;
+    let mut receiver = SnapshotReceiver::begin(scratch, header.files).map_err(from_receive_error)?;
     while let Some(piece) = backup.next_piece()? {
         if cancel.is_cancelled() {
             return Err(UnpackError::Cancelled);
         }
-        receiver.take(piece).map_err(of_receiver)?;
+        receiver.take(piece).map_err(from_receive_error)?;
     }
-    let (snapshot, verified) = receiver.finish_verified(cancel).map_err(of_receiver)?;
+    let (snapshot, verified) = receiver.finish_verified(cancel).map_err(from_receive_error)?;
     // File names have no checksum, and RocksDB opens an older state if its write-ahead log has a wrong name.
     if header.meta.as_ref() != Some(&verified.position) {
         return Err(UnpackError::damaged(&"its header and its state have different log positions"));
     }
     let inspected = open_and_inspect(snapshot.dir(), inspect).map_err(|error| match error {
-        StateError::Database(error) => UnpackError::of_state(error, scratch),
+        StateError::Database(error) => UnpackError::from_read_error(error, scratch),
         other => UnpackError::scratch(scratch, &other),
     })?;
     Ok(UnpackedBackup { snapshot, files: verified.files, inspected })

@@ -13,7 +13,7 @@ pub enum ReadError {
     },
     /// A write failed because the disk is full.
     #[error("cannot write the store: {why}")]
-    NoRoom {
+    DiskFull {
         /// The database's error message.
         why: String,
     },

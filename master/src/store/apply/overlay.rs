@@ -8,16 +8,16 @@ use super::{AppliedState, Write, decode_lease};
 
 /// Pending writes layered over a base state.
 pub struct Overlay<'a> {
-    below: &'a dyn AppliedState,
+    base: &'a dyn AppliedState,
     writes: BTreeMap<Bytes, Option<Versioned>>,
     /// Cached lease epoch of the base state.
-    epoch_below: OnceCell<Option<Epoch>>,
+    base_epoch: OnceCell<Option<Epoch>>,
 }
 
 impl<'a> Overlay<'a> {
     /// Creates an empty overlay over `base`.
-    pub fn new(below: &'a dyn AppliedState) -> Self {
-        Self { below, writes: BTreeMap::new(), epoch_below: OnceCell::new() }
+    pub fn new(base: &'a dyn AppliedState) -> Self {
+        Self { base, writes: BTreeMap::new(), base_epoch: OnceCell::new() }
     }
 
     /// Writes a key, with the log index as its version.
@@ -31,7 +31,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Merges the writes of a nested overlay into this one.
-    pub fn absorb(&mut self, writes: Vec<Write>) {
+    pub fn merge(&mut self, writes: Vec<Write>) {
         self.writes.extend(writes);
     }
 
@@ -45,7 +45,7 @@ impl AppliedState for Overlay<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
         match self.writes.get(key) {
             Some(written) => Ok(written.clone()),
-            None => self.below.get(key),
+            None => self.base.get(key),
         }
     }
 
@@ -55,10 +55,10 @@ impl AppliedState for Overlay<'_> {
             let Some(stored) = written else { return Ok(None) };
             return decode_lease(&stored.value).map(|lease| Some(Epoch(lease.epoch)));
         }
-        if let Some(epoch) = self.epoch_below.get() {
+        if let Some(epoch) = self.base_epoch.get() {
             return Ok(*epoch);
         }
-        let epoch = self.below.epoch()?;
-        Ok(*self.epoch_below.get_or_init(|| epoch))
+        let epoch = self.base.epoch()?;
+        Ok(*self.base_epoch.get_or_init(|| epoch))
     }
 }

@@ -120,7 +120,7 @@ fn operations() -> impl Strategy<Value = Operation> {
 
 proptest! {
     #[test]
-    fn commands_do_what_a_naive_model_does(
+    fn apply_matches_reference_model(
         commands in proptest::collection::vec(proptest::collection::vec(operations(), 0..6), 0..18),
         wrong_epochs in proptest::collection::vec(any::<bool>(), 18),
     ) {
@@ -151,13 +151,13 @@ fn key(name: &'static str) -> Bytes {
 }
 
 #[test]
-fn without_a_lease_nobody_may_write() {
+fn write_fails_without_lease() {
     let put = [Operation::Put { key: key("a"), value: Bytes::new() }];
     assert_eq!(apply(&Model::default(), Epoch(0), &put, 1).unwrap(), Applied::Deposed);
 }
 
 #[test]
-fn taking_the_lease_is_checked_by_its_own_condition() {
+fn lease_write_skips_epoch_check() {
     let take = |expected| [Operation::PutIf { key: key("lease"), value: lease(9), expected }];
     let state = Model::with_lease(8);
     assert!(matches!(apply(&state, Epoch(0), &take(Expected::Version(1)), 5).unwrap(), Applied::Writes(_)));
@@ -165,7 +165,7 @@ fn taking_the_lease_is_checked_by_its_own_condition() {
 }
 
 #[test]
-fn the_lease_cannot_be_written_behind_other_operations() {
+fn lease_write_must_be_first_operation() {
     let state = Model::with_lease(8);
     for sneaky in [
         Operation::Put { key: key("lease"), value: lease(9) },
@@ -179,7 +179,7 @@ fn the_lease_cannot_be_written_behind_other_operations() {
 }
 
 #[test]
-fn a_damaged_lease_is_an_error_and_not_a_refusal() {
+fn damaged_lease_is_read_error() {
     let mut state = Model::default();
     state.0.insert(key("lease"), Versioned { version: 1, value: Bytes::from_static(&[99]) });
     let put = [Operation::Put { key: key("a"), value: Bytes::new() }];

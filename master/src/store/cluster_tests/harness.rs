@@ -23,7 +23,7 @@ use crate::clock::SystemClock;
 use crate::store::lifecycle::open::open_with;
 
 /// Maximum wait for an expected event.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A lease too long to expire during a test, which rules out expiry as the cause of a failover.
 pub(super) const LONG_LEASE: LeaseOptions = LeaseOptions {
@@ -38,7 +38,7 @@ pub(super) struct Cluster {
     /// Reservations that keep a stopped member's port from being reused.
     held: Vec<HeldAddress>,
     /// Number of initial members. The other members join later.
-    founders: usize,
+    initial_members: usize,
     limits: LogLimits,
     lease: LeaseOptions,
     masters: Vec<Option<Master>>,
@@ -51,7 +51,7 @@ struct Master {
     store: Arc<ReplicatedStore>,
 }
 
-pub(super) fn elected_of(leader_status: &LeaderStatus) -> Option<Epoch> {
+pub(super) fn elected_epoch(leader_status: &LeaderStatus) -> Option<Epoch> {
     match leader_status {
         LeaderStatus::Elected { epoch, .. } => Some(*epoch),
         LeaderStatus::Following { .. } => None,
@@ -69,14 +69,14 @@ impl Cluster {
             root,
             members: Vec::new(),
             held: Vec::new(),
-            founders: size,
+            initial_members: size,
             limits: limits.into(),
             lease,
             masters: Vec::new(),
             elections: Cell::new(true),
         };
         for _ in 0..size {
-            cluster.enrol();
+            cluster.define_member();
         }
         for number in 0..size {
             cluster.masters[number] = Some(cluster.launch(number).await);
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Defines a member with the next id, without starting it. Returns its index.
-    fn enrol(&mut self) -> usize {
+    fn define_member(&mut self) -> usize {
         let (id, held) = (self.members.len() as u64 + 1, HeldAddress::on_loopback().unwrap());
         self.members.push(Member { id, name: format!("master-{id}"), address: held.address().to_string() });
         self.held.push(held);
@@ -104,8 +104,8 @@ impl Cluster {
             master: member.id,
             name: member.name.clone(),
             address: member.address.clone(),
-            members: if number < self.founders { self.members[..self.founders].to_vec() } else { Vec::new() },
-            join: if number < self.founders { Vec::new() } else { vec![self.members[0].address.clone()] },
+            members: if number < self.initial_members { self.members[..self.initial_members].to_vec() } else { Vec::new() },
+            join: if number < self.initial_members { Vec::new() } else { vec![self.members[0].address.clone()] },
             lease: self.lease,
             connector: Arc::new(TcpConnector),
             log: LogOptions::default(),
@@ -168,11 +168,11 @@ impl Cluster {
 
     /// Waits for an elected master, then disables election timeouts on all running masters so that it stays elected on
     /// a slow machine. A restart re-enables the timeout of that master.
-    pub(super) async fn steady(&self) -> (Arc<ReplicatedStore>, Epoch) {
+    pub(super) async fn stable_leader(&self) -> (Arc<ReplicatedStore>, Epoch) {
         loop {
             let (elected, epoch) = self.elected().await;
-            self.without_elections();
-            if *elected.group().leads().borrow() && elected_of(&elected.leader_status().borrow()) == Some(epoch) {
+            self.disable_elections();
+            if *elected.group().leads().borrow() && elected_epoch(&elected.leader_status().borrow()) == Some(epoch) {
                 return (elected, epoch);
             }
             self.elections(true);
@@ -180,14 +180,14 @@ impl Cluster {
     }
 
     /// Disables election timeouts on all running masters.
-    pub(super) fn without_elections(&self) {
+    pub(super) fn disable_elections(&self) {
         self.elections(false);
     }
 
     fn elections(&self, held: bool) {
         self.elections.set(held);
         for store in self.stores() {
-            store.group().stand_for_election(held);
+            store.group().set_election_enabled(held);
         }
     }
 
@@ -203,7 +203,7 @@ impl Cluster {
                 }
             }
         };
-        timeout(PATIENCE, committing).await.expect("the command was not committed")
+        timeout(TIMEOUT, committing).await.expect("the command was not committed")
     }
 
     /// Waits for a master that is elected in an epoch after `before`.
@@ -212,26 +212,26 @@ impl Cluster {
             Box::pin(async move {
                 let mut leader_status = store.leader_status();
                 let later =
-                    |leader_status: &LeaderStatus| elected_of(leader_status).is_some_and(|epoch| epoch > before);
+                    |leader_status: &LeaderStatus| elected_epoch(leader_status).is_some_and(|epoch| epoch > before);
                 let epoch = match leader_status.wait_for(later).await {
-                    Ok(leader_status) => elected_of(&leader_status).unwrap(),
+                    Ok(leader_status) => elected_epoch(&leader_status).unwrap(),
                     Err(_) => std::future::pending().await,
                 };
                 (store, epoch)
             })
         });
-        let (first, _, _) = timeout(PATIENCE, futures_util::future::select_all(waits)).await.expect("no master was elected");
+        let (first, _, _) = timeout(TIMEOUT, futures_util::future::select_all(waits)).await.expect("no master was elected");
         first
     }
     /// Returns the number of a master's current state directory, which increases with each installed snapshot.
-    pub(super) fn states(&self, number: usize) -> u64 {
-        let states = std::fs::read_dir(self.dir(number).join("state")).unwrap();
-        let names = states.map(|entry| entry.unwrap().file_name());
+    pub(super) fn state_generation(&self, number: usize) -> u64 {
+        let state_generation = std::fs::read_dir(self.dir(number).join("state")).unwrap();
+        let names = state_generation.map(|entry| entry.unwrap().file_name());
         names.filter_map(|name| name.to_str()?.parse().ok()).max().unwrap_or(0)
     }
 
     /// Transfers Raft leadership to a master, and waits until that master sees itself as leader.
-    pub(super) async fn lead_raft(&self, number: usize) {
+    pub(super) async fn transfer_raft_leadership(&self, number: usize) {
         let (successor, held) = (self.members[number].id, self.elections.get());
         // A failed transfer leaves the group without a leader until the next election.
         self.elections(true);
@@ -241,14 +241,14 @@ impl Cluster {
                 let leader = self.stores().into_iter().find(|store| *store.group().leads().borrow());
                 let other = leader.filter(|store| store.group().me() != successor);
                 if let Some(leader) = other
-                    && !leader.group().pass_on(successor).await
+                    && !leader.group().transfer_leadership(successor).await
                 {
                     println!("master {} could not transfer leadership yet", leader.group().me());
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, leading).await.expect("the leadership transfer timed out");
+        timeout(TIMEOUT, leading).await.expect("the leadership transfer timed out");
         self.elections(held);
     }
 }
@@ -268,12 +268,12 @@ impl Master {
     fn end(self) {
         let Self { runtime, store } = self;
         let closed = store.closed();
-        runtime.shutdown_timeout(PATIENCE);
+        runtime.shutdown_timeout(TIMEOUT);
         drop(store);
         let waiting = Builder::new_current_thread().enable_time().build().unwrap();
         waiting.block_on(async {
             for mut closed in closed {
-                timeout(PATIENCE, async { while closed.changed().await.is_ok() {} }).await.expect("a database is still open");
+                timeout(TIMEOUT, async { while closed.changed().await.is_ok() {} }).await.expect("a database is still open");
             }
         });
     }

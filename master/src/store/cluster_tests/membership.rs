@@ -12,10 +12,10 @@ use super::super::raft::ELECTION_TIMEOUT_MIN_MS;
 use super::super::{
     AdministrationError, ChangeError, Epoch, LeaderStatus, LogOptions, MemberState, ReplicatedStore, Store,
 };
-use super::harness::{Cluster, LONG_LEASE, elected_of};
+use super::harness::{Cluster, LONG_LEASE, elected_epoch};
 use super::put;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// No follower starts an election before this timeout.
 const SHORTEST_ELECTION_TIMEOUT: Duration = Duration::from_millis(ELECTION_TIMEOUT_MIN_MS);
 
@@ -34,7 +34,7 @@ impl Writer {
         let task = tokio::spawn(async move {
             while !stopped.load(Ordering::Relaxed) {
                 for store in &stores {
-                    let Some(epoch) = elected_of(&store.leader_status().borrow()) else { continue };
+                    let Some(epoch) = elected_epoch(&store.leader_status().borrow()) else { continue };
                     let value = count.borrow().to_string();
                     if store.commit(epoch, put("key/counter", &value)).await.is_ok() {
                         count.send_modify(|written| *written += 1);
@@ -47,16 +47,16 @@ impl Writer {
     }
 
     /// Waits until a command proposed after this call is acknowledged.
-    async fn goes_on(&mut self) {
+    async fn wait_for_progress(&mut self) {
         let now = *self.written.borrow_and_update();
         // The first command may already have been in flight.
         let further = self.written.wait_for(|written| *written >= now + 2);
-        timeout(PATIENCE, further).await.expect("writes must continue").unwrap();
+        timeout(TIMEOUT, further).await.expect("writes must continue").unwrap();
     }
 
     async fn stop(self) {
         self.stop.store(true, Ordering::Relaxed);
-        timeout(PATIENCE, self.task).await.expect("the writer must stop").unwrap();
+        timeout(TIMEOUT, self.task).await.expect("the writer must stop").unwrap();
     }
 }
 
@@ -76,10 +76,10 @@ async fn grow() -> u64 {
     let term = elected.group().term();
     for size in 2..=5 {
         let number = cluster.add().await;
-        cluster.voters(0, size).await;
-        writer.goes_on().await;
+        cluster.wait_for_voters(0, size).await;
+        writer.wait_for_progress().await;
         let applied = elected.view().unwrap().applied_index();
-        timeout(PATIENCE, cluster.store(number).wait_applied(applied)).await.expect("the new master must catch up");
+        timeout(TIMEOUT, cluster.store(number).wait_applied(applied)).await.expect("the new master must catch up");
     }
     let elections = elected.group().term() - term;
     writer.stop().await;
@@ -90,7 +90,7 @@ async fn grow() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_grows_from_one_to_three_to_five_while_writes_go_on() {
+async fn group_grows_to_five_under_load() {
     // Retry in case the test machine stalls for an election timeout. Disruptive growth would fail every attempt.
     let mut all = Vec::new();
     while all.len() < 3 && all.iter().all(|elections| *elections > 0) {
@@ -100,28 +100,28 @@ async fn a_group_grows_from_one_to_three_to_five_while_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_master_is_replaced_and_comes_back_refused_and_harmless() {
+async fn replaced_master_cannot_rejoin() {
     let mut cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let leader = cluster.number_of(&elected);
     let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut writer = Writer::start(vec![Arc::clone(&elected)]);
     let left_in_term = cluster.store(dead).group().term();
     cluster.kill(dead).await;
-    writer.goes_on().await;
+    writer.wait_for_progress().await;
     cluster.add().await;
-    cluster.without_elections();
-    cluster.voters(leader, 4).await;
+    cluster.disable_elections();
+    cluster.wait_for_voters(leader, 4).await;
     let id = dead as u64 + 1;
     cluster.change(|store| async move { store.remove_master(id).await }).await.unwrap();
-    cluster.voters(leader, 3).await;
+    cluster.wait_for_voters(leader, 3).await;
     cluster.change(|store| async move { store.remove_master(id).await }).await.expect("removal must be idempotent");
 
     cluster.restart(dead).await;
     let back = cluster.store(dead);
-    let fatal = timeout(PATIENCE, back.fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, back.fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
-    writer.goes_on().await;
+    writer.wait_for_progress().await;
     writer.stop().await;
     assert_eq!(back.group().term(), left_in_term, "the removed master started an election");
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
@@ -130,17 +130,17 @@ async fn a_dead_master_is_replaced_and_comes_back_refused_and_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_master_under_its_old_id_is_refused_and_harmless() {
+async fn wiped_master_cannot_reuse_its_id() {
     let mut cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let wiped = (cluster.number_of(&elected) + 1) % 3;
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     cluster.kill(wiped).await;
     cluster.wipe(wiped);
     cluster.restart(wiped).await;
-    let fatal = timeout(PATIENCE, cluster.store(wiped).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, cluster.store(wiped).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("another disk"), "{fatal}");
-    let refused = cluster.ask_for_vote(wiped, {
+    let refused = cluster.request_vote(wiped, {
         let header = cluster.header(cluster.number_of(&elected), wiped);
         let known = elected.members_status().into_iter().find(|status| status.member.id == wiped as u64 + 1).unwrap();
         cairn_proto::wire::RaftHeader { target_disk: known.disk.to_wire(), ..header }
@@ -152,7 +152,7 @@ async fn a_wiped_master_under_its_old_id_is_refused_and_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_with_the_folder_of_another_cluster_is_refused_and_harmless() {
+async fn master_with_directory_of_another_cluster_is_refused() {
     // The directory of a single-master cluster would elect itself and serve another cluster's data.
     for size in [1, 3] {
         let mut cluster = Cluster::start(3, LogOptions::default()).await;
@@ -165,7 +165,7 @@ async fn a_master_with_the_folder_of_another_cluster_is_refused_and_harmless() {
         std::fs::rename(other.dir(0), cluster.dir(0)).unwrap();
         cluster.restart(0).await;
 
-        let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
+        let fatal = timeout(TIMEOUT, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
         let theirs = cluster.store(1).cluster().unwrap().to_string();
         assert!(fatal.contains("the directory of master 1") && fatal.contains(&theirs), "{fatal}");
         cluster.kill(0).await;
@@ -175,13 +175,13 @@ async fn a_master_with_the_folder_of_another_cluster_is_refused_and_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_begins_only_when_all_its_masters_answer() {
+async fn bootstrap_requires_all_initial_members() {
     let mut cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let committed = elected.commit(epoch, put("key/a", "1")).await.unwrap();
     // A master that has not applied this far knows neither its membership nor its cluster after a restart.
     for store in cluster.stores() {
-        timeout(PATIENCE, store.wait_applied(committed.index)).await.expect("a master did not catch up");
+        timeout(TIMEOUT, store.wait_applied(committed.index)).await.expect("a master did not catch up");
     }
     let id = elected.cluster();
     drop(elected);
@@ -196,18 +196,18 @@ async fn a_new_group_begins_only_when_all_its_masters_answer() {
     let nobody = timeout(Duration::from_secs(2), cluster.elected());
     assert!(nobody.await.is_err(), "a second group was bootstrapped");
     cluster.restart(2).await;
-    let fatal = timeout(PATIENCE, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("another disk"), "{fatal}");
     assert_eq!(cluster.store(2).cluster(), id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ids_are_never_used_again_and_unfit_masters_are_not_added() {
+async fn reused_ids_and_invalid_changes_are_refused() {
     let mut cluster = Cluster::start_with(1, LogOptions::default(), LONG_LEASE).await;
-    let (elected, _) = cluster.steady().await;
+    let (elected, _) = cluster.stable_leader().await;
     let number = cluster.add().await;
-    cluster.without_elections();
-    cluster.voters(0, 2).await;
+    cluster.disable_elections();
+    cluster.wait_for_voters(0, 2).await;
     cluster.change(|store| async move { store.remove_master(2).await }).await.unwrap();
     cluster.kill(number).await;
     cluster.wipe(number);
@@ -215,7 +215,7 @@ async fn ids_are_never_used_again_and_unfit_masters_are_not_added() {
     let address = cluster.address(number);
     let refused = refusal(elected.add_master(&address).await);
     assert!(refused.contains("id 3"), "{refused}");
-    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("used before"), "{fatal}");
     assert_eq!(elected.add_master(&cluster.address(0)).await.unwrap(), 1, "adding an existing member must be idempotent");
     let nobody = elected.add_master("127.0.0.1:1").await;
@@ -226,7 +226,7 @@ async fn ids_are_never_used_again_and_unfit_masters_are_not_added() {
 
 /// Transfers leadership to `successor` and waits until it is elected after `epoch`. Another master may win only if the
 /// machine stalled for an election timeout; the transfer is then retried.
-async fn chosen(cluster: &Cluster, successor: u64, mut epoch: Epoch) -> (Arc<ReplicatedStore>, Epoch) {
+async fn transfer_and_wait(cluster: &Cluster, successor: u64, mut epoch: Epoch) -> (Arc<ReplicatedStore>, Epoch) {
     for _ in 0..5 {
         let asked = Instant::now();
         cluster.change(|store| async move { store.transfer_to(successor).await }).await.unwrap();
@@ -242,11 +242,11 @@ async fn chosen(cluster: &Cluster, successor: u64, mut epoch: Epoch) -> (Arc<Rep
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_elected_master_can_be_chosen_and_be_removed() {
+async fn elected_master_can_be_transferred_and_removed() {
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.elected().await;
     let successor = ((cluster.number_of(&elected) + 1) % 3) as u64 + 1;
-    let (chosen, later) = chosen(&cluster, successor, epoch).await;
+    let (chosen, later) = transfer_and_wait(&cluster, successor, epoch).await;
     cluster.commit(put("key/a", "1")).await;
 
     cluster.change(|store| async move { store.remove_master(successor).await }).await.unwrap();
@@ -254,19 +254,19 @@ async fn the_elected_master_can_be_chosen_and_be_removed() {
     assert_ne!(cluster.number_of(&next) as u64 + 1, successor);
     cluster.commit(put("key/a", "2")).await;
     assert_eq!(next.members_status().len(), 2);
-    let fatal = timeout(PATIENCE, chosen.fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, chosen.fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
     assert!(last > Epoch(2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_waits_for_answers_before_it_refuses_a_removal() {
+async fn new_leader_waits_for_followers_before_refusing_removal() {
     let mut cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
     let (elected, epoch) = cluster.elected().await;
     let removed = cluster.number_of(&elected);
     let (next, late) = ((removed + 1) % 3, (removed + 2) % 3);
     cluster.kill(late).await;
-    let (chosen, _) = chosen(&cluster, next as u64 + 1, epoch).await;
+    let (chosen, _) = transfer_and_wait(&cluster, next as u64 + 1, epoch).await;
     let unheard = chosen.members_status().into_iter().find(|status| status.member.id == late as u64 + 1).unwrap();
     assert_eq!(unheard.state, MemberState::Unreachable);
 

@@ -3,13 +3,13 @@
 use tokio::time::timeout;
 
 use super::super::{AdministrationError, ChangeError, LogOptions, MemberState};
-use super::harness::{Cluster, PATIENCE};
+use super::harness::{Cluster, TIMEOUT};
 use super::put;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lead_is_not_handed_to_a_master_that_does_not_answer() {
+async fn transfer_to_unreachable_master_is_refused() {
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
-    let (elected, _) = cluster.steady().await;
+    let (elected, _) = cluster.stable_leader().await;
     let dead = (cluster.number_of(&elected) + 1) % 3;
     let id = dead as u64 + 1;
     cluster.kill(dead).await;
@@ -20,7 +20,7 @@ async fn the_lead_is_not_handed_to_a_master_that_does_not_answer() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, unreachable).await.expect("the killed master is still reported as active");
+    timeout(TIMEOUT, unreachable).await.expect("the killed master is still reported as active");
 
     let refused = cluster.change(|store| async move { store.transfer_to(id).await }).await;
     let Err(AdministrationError::Change(ChangeError::Refused { why })) = refused else { panic!("{refused:?}") };
@@ -29,10 +29,10 @@ async fn the_lead_is_not_handed_to_a_master_that_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_dies_as_it_is_added_and_is_removed_is_told_when_it_comes_back() {
+async fn removed_learner_stops_after_restart() {
     // Three other masters keep a quorum even if the new one becomes a voter before it is killed.
     let mut cluster = Cluster::start(3, LogOptions::default()).await;
-    cluster.steady().await;
+    cluster.stable_leader().await;
     let number = cluster.add().await;
     let id = number as u64 + 1;
     let named = async {
@@ -40,11 +40,11 @@ async fn a_master_that_dies_as_it_is_added_and_is_removed_is_told_when_it_comes_
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, named).await.expect("the new master did not receive the membership");
+    timeout(TIMEOUT, named).await.expect("the new master did not receive the membership");
     // Usually killed as a learner, so its own log never records the removal.
     cluster.kill(number).await;
     cluster.change(|store| async move { store.remove_master(id).await }).await.unwrap();
     cluster.restart(number).await;
-    let fatal = timeout(PATIENCE, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal = timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
 }

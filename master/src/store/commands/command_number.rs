@@ -1,5 +1,5 @@
 /// Maximum number of numbered commands in flight. Bounds the size of `RecentCommands`.
-pub(crate) const COMMANDS_UNDER_WAY_LIMIT: u64 = 1024;
+pub(crate) const MAX_COMMANDS_IN_FLIGHT: u64 = 1024;
 
 /// Sequence number used to deduplicate a retried command. Masters of release b327958 numbered and retried their
 /// commands, and those entries may still be in a log.
@@ -12,21 +12,21 @@ pub(crate) struct CommandNumber {
 /// Error for a sequence number outside the in-flight window.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid command sequence number {sequence}: the lowest unanswered number is {lowest_unanswered}")]
-pub(crate) struct InvalidNumber {
+pub(crate) struct InvalidCommandNumber {
     sequence: u64,
     lowest_unanswered: u64,
 }
 
 impl CommandNumber {
     /// Validates that `sequence` is within the in-flight window that starts at `lowest_unanswered`.
-    pub(crate) fn new(sequence: u64, lowest_unanswered: u64) -> Result<Self, InvalidNumber> {
+    pub(crate) fn new(sequence: u64, lowest_unanswered: u64) -> Result<Self, InvalidCommandNumber> {
         let within = 0 < lowest_unanswered
             && lowest_unanswered <= sequence
-            && sequence - lowest_unanswered < COMMANDS_UNDER_WAY_LIMIT;
+            && sequence - lowest_unanswered < MAX_COMMANDS_IN_FLIGHT;
         if within {
             Ok(Self { sequence, lowest_unanswered })
         } else {
-            Err(InvalidNumber { sequence, lowest_unanswered })
+            Err(InvalidCommandNumber { sequence, lowest_unanswered })
         }
     }
 
@@ -43,13 +43,13 @@ impl CommandNumber {
 
 #[cfg(test)]
 mod tests {
-    use super::{COMMANDS_UNDER_WAY_LIMIT, CommandNumber};
+    use super::{MAX_COMMANDS_IN_FLIGHT, CommandNumber};
 
     #[test]
-    fn numbers_out_of_the_window_are_refused() {
+    fn sequence_outside_window_is_refused() {
         assert!(CommandNumber::new(1, 1).is_ok());
-        assert!(CommandNumber::new(COMMANDS_UNDER_WAY_LIMIT, 1).is_ok());
-        for (sequence, lowest) in [(0, 0), (1, 0), (1, 2), (COMMANDS_UNDER_WAY_LIMIT + 1, 1), (u64::MAX, 1)] {
+        assert!(CommandNumber::new(MAX_COMMANDS_IN_FLIGHT, 1).is_ok());
+        for (sequence, lowest) in [(0, 0), (1, 0), (1, 2), (MAX_COMMANDS_IN_FLIGHT + 1, 1), (u64::MAX, 1)] {
             CommandNumber::new(sequence, lowest).expect_err(&format!("{sequence} {lowest}"));
         }
     }

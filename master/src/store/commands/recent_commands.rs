@@ -15,11 +15,11 @@ use crate::store::{CommandNumber, Epoch, Outcome};
 pub(crate) struct RecentCommands {
     epoch: u64,
     lowest_unanswered: u64,
-    outcomes: BTreeMap<u64, Recorded>,
+    outcomes: BTreeMap<u64, RecordedOutcome>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Recorded {
+enum RecordedOutcome {
     Applied { index: u64 },
     ConditionFailed { operation: u32 },
 }
@@ -41,16 +41,16 @@ impl RecentCommands {
             return Some(Outcome::Answered);
         }
         self.outcomes.get(&number.sequence()).map(|recorded| match recorded {
-            Recorded::Applied { index } => Outcome::Applied { index: *index },
-            Recorded::ConditionFailed { operation } => Outcome::ConditionFailed { operation: *operation },
+            RecordedOutcome::Applied { index } => Outcome::Applied { index: *index },
+            RecordedOutcome::ConditionFailed { operation } => Outcome::ConditionFailed { operation: *operation },
         })
     }
 
     /// Records the outcome of a command that is not a duplicate.
     pub(crate) fn record(&mut self, epoch: Epoch, number: CommandNumber, outcome: Outcome) {
         let recorded = match outcome {
-            Outcome::Applied { index } => Recorded::Applied { index },
-            Outcome::ConditionFailed { operation } => Recorded::ConditionFailed { operation },
+            Outcome::Applied { index } => RecordedOutcome::Applied { index },
+            Outcome::ConditionFailed { operation } => RecordedOutcome::ConditionFailed { operation },
             // A retry would be rejected in the same way, so there is nothing to record.
             Outcome::Deposed | Outcome::Answered => return,
         };
@@ -67,8 +67,8 @@ impl RecentCommands {
     pub(crate) fn to_wire(&self) -> wire::RecentCommands {
         let commands = self.outcomes.iter().map(|(sequence, recorded)| {
             let outcome = match recorded {
-                Recorded::Applied { index } => WireOutcome::Applied(*index),
-                Recorded::ConditionFailed { operation } => WireOutcome::ConditionFailed(*operation),
+                RecordedOutcome::Applied { index } => WireOutcome::Applied(*index),
+                RecordedOutcome::ConditionFailed { operation } => WireOutcome::ConditionFailed(*operation),
             };
             wire::RecentCommand { sequence: *sequence, outcome: Some(outcome) }
         });
@@ -82,8 +82,8 @@ impl RecentCommands {
     pub(crate) fn from_wire(record: wire::RecentCommands) -> Result<Self, InvalidRecentCommands> {
         let outcomes = record.commands.into_iter().map(|command| {
             let recorded = match command.outcome {
-                Some(WireOutcome::Applied(index)) => Recorded::Applied { index },
-                Some(WireOutcome::ConditionFailed(operation)) => Recorded::ConditionFailed { operation },
+                Some(WireOutcome::Applied(index)) => RecordedOutcome::Applied { index },
+                Some(WireOutcome::ConditionFailed(operation)) => RecordedOutcome::ConditionFailed { operation },
                 None => return Err(InvalidRecentCommands { sequence: command.sequence }),
             };
             Ok((command.sequence, recorded))
@@ -102,7 +102,7 @@ mod tests {
 
     use proptest::prelude::{Strategy, any, proptest};
 
-    use super::super::command_number::COMMANDS_UNDER_WAY_LIMIT;
+    use super::super::command_number::MAX_COMMANDS_IN_FLIGHT;
     use super::{CommandNumber, Epoch, Outcome, RecentCommands};
 
     fn number(sequence: u64, lowest: u64) -> CommandNumber {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_comes_again_has_the_first_outcome() {
+    fn duplicate_returns_original_outcome() {
         let mut recent = RecentCommands::default();
         recent.record(Epoch(3), number(1, 1), Outcome::Applied { index: 7 });
         recent.record(Epoch(3), number(2, 1), Outcome::ConditionFailed { operation: 4 });
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_an_answered_command_does_nothing() {
+    fn stale_duplicate_is_ignored() {
         let mut recent = RecentCommands::default();
         recent.record(Epoch(3), number(1, 1), Outcome::Applied { index: 7 });
         recent.record(Epoch(3), number(2, 2), Outcome::Applied { index: 8 });
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn another_epoch_begins_with_an_empty_record() {
+    fn new_epoch_clears_table() {
         let mut recent = RecentCommands::default();
         recent.record(Epoch(3), number(9, 9), Outcome::Applied { index: 7 });
         assert_eq!(recent.outcome(Epoch(4), number(1, 1)), None);
@@ -146,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_command_runs_once_and_the_record_stays_small(arrivals in arrivals()) {
+        fn commands_apply_once_and_table_stays_bounded(arrivals in arrivals()) {
             let mut recent = RecentCommands::default();
             let mut runs: HashMap<u64, u64> = HashMap::new();
             let (mut next, mut lowest) = (1_u64, 1_u64);
@@ -161,7 +161,7 @@ mod tests {
                 if answer {
                     lowest = lowest.max(next.saturating_sub(3)).max(1);
                 }
-                assert!(recent.outcomes.len() as u64 <= COMMANDS_UNDER_WAY_LIMIT);
+                assert!(recent.outcomes.len() as u64 <= MAX_COMMANDS_IN_FLIGHT);
             }
             assert!(runs.values().all(|count| *count == 1), "{runs:?}");
         }

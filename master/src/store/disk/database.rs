@@ -19,16 +19,16 @@ const BACKGROUND_JOBS: i32 = 2;
 /// Size at which the manifest is rolled over. Kept small because every checkpoint copies it.
 const MANIFEST_BYTES: usize = 64 << 10;
 /// Number of RocksDB info log files to keep.
-const MESSAGE_FILES: usize = 2;
+const INFO_LOG_FILES: usize = 2;
 /// Maximum size of an info log file.
-const MESSAGE_FILE_BYTES: usize = 1 << 20;
+const INFO_LOG_FILE_BYTES: usize = 1 << 20;
 /// Bloom filter size for tables, which gives about 1% false positives.
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 /// Size of a memtable's Bloom filter, as a fraction of the memtable.
-const MEMTABLE_FILTER_SHARE: f64 = 0.02;
+const MEMTABLE_FILTER_RATIO: f64 = 0.02;
 
 /// Maximum total table size for a manual compaction, which then takes only seconds.
-const MERGED_LIMIT_BYTES: u64 = 512 << 20;
+const MAX_COMPACTION_BYTES: u64 = 512 << 20;
 
 /// An open RocksDB instance with a notification for when it is closed.
 pub(crate) struct Database {
@@ -79,7 +79,7 @@ impl Database {
 
     /// Enables or disables automatic compaction. It starts disabled because a compaction may need as much free space as
     /// all tables; the disk monitor enables it when that space is available.
-    pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), rocksdb::Error> {
+    pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), rocksdb::Error> {
         self.db.set_options(&[("disable_auto_compactions", if allowed { "false" } else { "true" })])
     }
 
@@ -90,12 +90,12 @@ impl Database {
 
     /// Flushes, then compacts all tables to reclaim the space of deleted data. Skips the compaction if the tables
     /// exceed `MAX_COMPACTION_BYTES` or the output would not fit in `spare_bytes`.
-    pub(crate) fn merge_tables(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
+    pub(crate) fn compact(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
         self.flush()?;
         let tables_bytes = self.tables_bytes()?;
         let spare_bytes = spare_bytes();
-        let is_little = tables_bytes <= MERGED_LIMIT_BYTES;
-        if is_little && (tables_bytes <= spare_bytes || self.live_bytes()? <= spare_bytes) {
+        let is_small = tables_bytes <= MAX_COMPACTION_BYTES;
+        if is_small && (tables_bytes <= spare_bytes || self.live_bytes()? <= spare_bytes) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
         Ok(())
@@ -106,8 +106,8 @@ impl Database {
     }
 
     /// Estimates the free space that one compaction needs: all tables, or the upper levels of a large database.
-    pub(crate) fn merge_bytes(&self) -> Result<u64, rocksdb::Error> {
-        Ok(self.tables_bytes()?.min(MERGED_LIMIT_BYTES))
+    pub(crate) fn compaction_bytes(&self) -> Result<u64, rocksdb::Error> {
+        Ok(self.tables_bytes()?.min(MAX_COMPACTION_BYTES))
     }
 
     /// Returns the total size of all live keys and values, by scanning them.
@@ -134,7 +134,7 @@ pub(crate) fn open_checkpoint(dir: &Path) -> Result<DB, rocksdb::Error> {
 
 /// Returns true if the error is caused by a full disk. `RocksDB` then rejects writes until a few seconds after space is
 /// freed.
-pub(crate) fn lacks_room(error: &rocksdb::Error) -> bool {
+pub(crate) fn is_disk_full(error: &rocksdb::Error) -> bool {
     // The Rust binding exposes the message but not the error subcode.
     error.as_ref().contains("No space left on device")
 }
@@ -168,14 +168,14 @@ fn options(create: bool, recovery: WalRecovery) -> Options {
     options.set_max_manifest_file_size(MANIFEST_BYTES);
     options.set_max_open_files(OPEN_FILES_LIMIT);
     options.set_max_background_jobs(BACKGROUND_JOBS);
-    options.set_keep_log_file_num(MESSAGE_FILES);
-    options.set_max_log_file_size(MESSAGE_FILE_BYTES);
+    options.set_keep_log_file_num(INFO_LOG_FILES);
+    options.set_max_log_file_size(INFO_LOG_FILE_BYTES);
     options.set_log_level(LogLevel::Warn);
     // Bloom filters speed up file creation, for which every master checks that the key, blob and segment are absent.
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(FILTER_BITS_PER_KEY, false);
     options.set_block_based_table_factory(&table);
     options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     options
 }

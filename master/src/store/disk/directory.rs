@@ -43,7 +43,7 @@ pub enum DirectoryError {
 
 impl StoreDirectory {
     /// Locks the directory, creating it and its subdirectories if necessary.
-    pub(crate) fn take(root: &Path) -> Result<Self, DirectoryError> {
+    pub(crate) fn lock(root: &Path) -> Result<Self, DirectoryError> {
         let unusable = |source| DirectoryError::Unusable { dir: root.to_owned(), source };
         create_dirs(root).map_err(unusable)?;
         let lock = File::create(root.join("lock")).map_err(unusable)?;
@@ -96,21 +96,21 @@ mod tests {
     use super::{DirectoryError, StoreDirectory};
 
     #[test]
-    fn a_directory_in_use_is_refused_and_free_again_afterwards() {
+    fn directory_lock_is_exclusive_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
-        let taken = StoreDirectory::take(dir.path()).unwrap();
-        assert!(matches!(StoreDirectory::take(dir.path()), Err(DirectoryError::InUse { .. })));
+        let taken = StoreDirectory::lock(dir.path()).unwrap();
+        assert!(matches!(StoreDirectory::lock(dir.path()), Err(DirectoryError::InUse { .. })));
         drop(taken);
-        StoreDirectory::take(dir.path()).unwrap();
+        StoreDirectory::lock(dir.path()).unwrap();
     }
 
     #[test]
-    fn half_received_snapshots_are_gone_after_a_start() {
+    fn partial_snapshots_are_deleted_at_startup() {
         let dir = tempfile::tempdir().unwrap();
-        drop(StoreDirectory::take(dir.path()).unwrap());
+        drop(StoreDirectory::lock(dir.path()).unwrap());
         std::fs::create_dir(dir.path().join("incoming/half")).unwrap();
         std::fs::write(dir.path().join("incoming/half/CURRENT"), b"x").unwrap();
-        let taken = StoreDirectory::take(dir.path()).unwrap();
+        let taken = StoreDirectory::lock(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(taken.incoming()).unwrap().count(), 0);
     }
 }

@@ -71,7 +71,7 @@ mod tests {
     use super::{create_dirs, parent_of};
 
     #[test]
-    fn missing_directories_are_made_with_those_above_them() {
+    fn create_dirs_creates_missing_parents() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("a/b/c");
         create_dirs(&dir).unwrap();

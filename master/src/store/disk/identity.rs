@@ -129,7 +129,7 @@ mod tests {
     use super::{FILE, Identity, IdentityError};
 
     #[test]
-    fn an_identity_is_read_as_it_was_written() {
+    fn identity_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Identity::read(dir.path()).unwrap().is_none());
         let mut identity = Identity::generate(3);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_format_is_read_and_raised() {
+    fn format_can_be_raised_and_lowered() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join(FILE);
         let identity = Identity::generate(3);

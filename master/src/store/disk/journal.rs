@@ -8,7 +8,7 @@
 
 mod damage;
 #[cfg(any(test, fuzzing))]
-pub(in crate::store) mod fuzzing;
+pub(in crate::store) mod fuzz_target;
 mod layout;
 mod scan;
 mod segment;
@@ -116,12 +116,12 @@ impl Journal {
     /// The call may be retried if the disk was full. After any other error, the journal must not be written again.
     pub(crate) fn append<'p>(&mut self, parts: impl Iterator<Item = &'p [u8]>) -> io::Result<bool> {
         layout::encode_record(&mut self.buffer, self.next, parts)?;
-        let begins = !self.newest.has_room(self.buffer.len());
+        let begins = !self.newest.fits(self.buffer.len());
         if begins {
             let full = std::mem::replace(&mut self.newest, create_segment(&self.dir, self.next, self.buffer.len())?);
             // An empty segment has the same name as the new one, which has replaced it.
             if full.first() != self.next {
-                self.older.push_back(full.note_followed()?);
+                self.older.push_back(full.mark_followed()?);
             }
         }
         self.newest.append(&mut self.buffer)?;
@@ -139,8 +139,8 @@ impl Journal {
     /// Deletes the older segments whose records are all at or before `done`. Those records must be durably applied.
     pub(crate) fn release(&mut self, done: RecordNumber) -> io::Result<()> {
         while let Some(first) = self.older.front().copied() {
-            let behind = self.older.get(1).copied().unwrap_or(self.newest.first());
-            if behind > done.next() {
+            let following = self.older.get(1).copied().unwrap_or(self.newest.first());
+            if following > done.next() {
                 break;
             }
             fs::remove_file(path_of(&self.dir, first))?;
@@ -154,13 +154,13 @@ impl Journal {
 fn create_segment(dir: &Path, first: RecordNumber, record_bytes: usize) -> io::Result<Segment> {
     let header = SegmentHeader { first, salt: rand::random(), followed: false };
     let size_bytes = SEGMENT_BYTES.max(layout::segment_bytes_for(record_bytes));
-    let draft = dir.join("new");
-    let segment = Segment::create(&draft, header, size_bytes).or_else(|error| {
+    let temp_path = dir.join("new");
+    let segment = Segment::create(&temp_path, header, size_bytes).or_else(|error| {
         // Free the space that the partial file occupies on a full disk.
-        remove_if_present(&draft)?;
+        remove_if_present(&temp_path)?;
         Err(error)
     })?;
-    fs::rename(&draft, path_of(dir, first))?;
+    fs::rename(&temp_path, path_of(dir, first))?;
     sync_dir(dir)?;
     Ok(segment)
 }

@@ -6,19 +6,19 @@ use cairn_proto::ids::{BootId, ClusterId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::failures::{remember_cluster, watch_expulsion, watch_group, watch_keeper};
-use super::foreign_folder::in_foreign_group;
-use super::founding::Founding;
-use super::removal::removed;
-use crate::lease::Life;
-use crate::lease::keeper::{Holder, LeaseKeeper, Watched};
+use super::fatal_errors::{persist_cluster_id, watch_expulsion, watch_group, watch_keeper};
+use super::cluster_check::wait_for_cluster_mismatch;
+use super::bootstrap::Bootstrap;
+use super::removal::wait_for_removal;
+use crate::lease::Incarnation;
+use crate::lease::keeper::{LeaseHolder, LeaseKeeper, LeaseInputs};
 use crate::service::RaftService;
 use crate::store::disk::directory::{DirectoryError, StoreDirectory};
 use crate::store::disk::identity::{Identity, IdentityError};
 use crate::store::disk::marker::Marker;
 use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
-use crate::store::replicated::{FatalError, Parts, ReplicatedStore, Running};
-use crate::store::room::{RoomKeeper, make_way, release_start_reserve};
+use crate::store::replicated::{FatalError, Parts, ReplicatedStore, RunningTasks};
+use crate::store::disk_space::{DiskSpaceMonitor, hand_over_on_low_space, release_start_reserve};
 use crate::store::state::state_store::{StateError, StateStore};
 use crate::store::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
 
@@ -104,7 +104,7 @@ pub async fn open_with(
     options: StoreOptions,
     limits: LogLimits,
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
-    let stored = OpenedStore::take(&options, None).await?;
+    let stored = OpenedStore::load(&options, None).await?;
     start(options, limits, stored).await
 }
 
@@ -119,16 +119,16 @@ pub(super) struct OpenedStore {
 
 impl OpenedStore {
     /// Checks the options and opens the directory. Fails if any marker but `allowed` is set.
-    pub(super) async fn take(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
-        check(options)?;
+    pub(super) async fn load(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
+        validate_options(options)?;
         let options = options.clone();
         let opening = tokio::task::spawn_blocking(move || Self::open(&options, allowed));
         opening.await.map_err(|error| OpenError::Log(io::Error::other(error)))?
     }
 
     fn open(options: &StoreOptions, allowed: Option<Marker>) -> Result<Self, OpenError> {
-        let directory = StoreDirectory::take(&options.dir)?;
-        refuse_markers(&directory, allowed)?;
+        let directory = StoreDirectory::lock(&options.dir)?;
+        check_markers(&directory, allowed)?;
         let known = Identity::read(directory.root())?;
         if let Some(identity) = known.filter(|identity| identity.master != options.master) {
             return Err(OpenError::OtherMaster { found: identity.master, expected: options.master });
@@ -157,7 +157,7 @@ impl OpenedStore {
     }
 }
 
-fn refuse_markers(directory: &StoreDirectory, allowed: Option<Marker>) -> Result<(), OpenError> {
+fn check_markers(directory: &StoreDirectory, allowed: Option<Marker>) -> Result<(), OpenError> {
     for marker in Marker::ALL.into_iter().filter(|marker| Some(*marker) != allowed) {
         let Some(why) = marker.read(directory.root()).map_err(|source| directory.unusable(source))? else { continue };
         return Err(match marker {
@@ -169,7 +169,7 @@ fn refuse_markers(directory: &StoreDirectory, allowed: Option<Marker>) -> Result
     Ok(())
 }
 
-pub(super) fn check(options: &StoreOptions) -> Result<(), OpenError> {
+pub(super) fn validate_options(options: &StoreOptions) -> Result<(), OpenError> {
     let refuse = |why: String| Err(OpenError::Options { why });
     let lease = options.lease;
     let mut ids: Vec<u64> = options.members.iter().map(|member| member.id).collect();
@@ -201,7 +201,7 @@ async fn start(
 ) -> Result<(Arc<ReplicatedStore>, RaftService), OpenError> {
     let OpenedStore { directory, identity, log, state, state_machine } = stored;
     let (log_closed, log_tables, full_disk) = (log.closed(), log.tables(), log.full_disk());
-    let state_machine = state_machine.heed(full_disk.clone());
+    let state_machine = state_machine.with_disk_full_retry(full_disk.clone());
     let cluster = known_cluster(&identity, &state);
     let connector = Arc::clone(&options.connector);
     let peers = Arc::new(Peers::new(options.master, identity.id, &options.members, cluster, connector));
@@ -210,20 +210,20 @@ async fn start(
 
     let (failure_sender, failure) = watch::channel(None);
     let (status_sender, leader_status) = watch::channel(LeaderStatus::Following { elected: None });
-    let holder = Holder {
-        life: Life { master: identity.id, boot: BootId::generate() },
+    let holder = LeaseHolder {
+        incarnation: Incarnation { master: identity.id, boot: BootId::generate() },
         master: options.master,
         address: options.address.clone(),
         options: options.lease,
         wall_clock: Arc::clone(&options.wall_clock),
     };
-    let watched = Watched { lease: state.lease(), cluster: state.cluster(), leads: group.leads() };
+    let watched = LeaseInputs { lease: state.lease(), cluster: state.cluster(), leads: group.leads() };
     let (stop_keeper, stop) = oneshot::channel();
     let keeper = LeaseKeeper::new(holder, watched, group.clone(), status_sender);
     let keeper = watch_keeper(tokio::spawn(keeper.run(stop)), failure_sender.clone());
 
     let (shortage_sender, shortage) = watch::channel(None);
-    let room_keeper = RoomKeeper {
+    let disk_space_monitor = DiskSpaceMonitor {
         dir: directory.root().to_owned(),
         min_free_bytes: options.min_free_bytes,
         group: group.clone(),
@@ -231,32 +231,32 @@ async fn start(
         log: log_tables,
         full_disk,
         leader_status: leader_status.clone(),
-        fresh: options.lease.period,
+        active_window: options.lease.period,
         shortage: shortage_sender,
     };
     let tasks = vec![
         watch_roles,
-        tokio::spawn(room_keeper.run()),
-        group.tidy(),
+        tokio::spawn(disk_space_monitor.run()),
+        group.spawn_membership_reconciler(),
         watch_group(group.clone(), failure_sender.clone()),
         watch_expulsion(
             peers.expelled(),
-            removed(own.clone(), group.clone(), Arc::clone(&peers)),
-            in_foreign_group(own.clone(), group.clone(), Arc::clone(&peers)),
+            wait_for_removal(own.clone(), group.clone(), Arc::clone(&peers)),
+            wait_for_cluster_mismatch(own.clone(), group.clone(), Arc::clone(&peers)),
             directory.root().to_owned(),
             failure_sender.clone(),
         ),
-        find_group(&options, own.clone(), group.clone(), Arc::clone(&peers), failure_sender.clone()).await?,
-        remember_cluster(identity, state.cluster(), directory.root().to_owned(), failure_sender),
+        start_bootstrap(&options, own.clone(), group.clone(), Arc::clone(&peers), failure_sender.clone()).await?,
+        persist_cluster_id(identity, state.cluster(), directory.root().to_owned(), failure_sender),
     ];
     let admission =
         Admission { disk: identity.id, group: group.clone(), cluster: state.cluster(), masters: state.masters() };
     let service = RaftService::new(own.clone(), group.clone(), admission, directory.incoming());
-    let running = Running { stop_keeper, keeper, tasks, log_closed, directory };
+    let running = RunningTasks { stop_keeper, keeper, tasks, log_closed, directory };
     let lease_options = options.lease;
     let parts = Parts { group, state, leader_status, shortage, lease_options, peers, own, failure, running };
     let store = Arc::new(ReplicatedStore::new(parts));
-    tokio::spawn(make_way(Arc::downgrade(&store)));
+    tokio::spawn(hand_over_on_low_space(Arc::downgrade(&store)));
     Ok((store, service))
 }
 
@@ -274,7 +274,7 @@ pub(super) fn introduction(options: &StoreOptions, identity: &Identity) -> Intro
 }
 
 /// Starts the bootstrap task. A master without peers bootstraps before this function returns.
-async fn find_group(
+async fn start_bootstrap(
     options: &StoreOptions,
     own: Introduction,
     group: Group,
@@ -283,13 +283,13 @@ async fn find_group(
 ) -> Result<JoinHandle<()>, OpenError> {
     let others = options.members.iter().filter(|member| member.id != options.master);
     let addresses: Vec<String> = others.map(|member| member.address.clone()).chain(options.join.clone()).collect();
-    let founding = Founding { own, addresses, group, peers };
-    if founding.addresses.is_empty() {
-        founding.run().await.map_err(|error| StartError::Members { why: error.to_string() })?;
+    let bootstrap = Bootstrap { own, addresses, group, peers };
+    if bootstrap.addresses.is_empty() {
+        bootstrap.run().await.map_err(|error| StartError::Members { why: error.to_string() })?;
         return Ok(tokio::spawn(std::future::ready(())));
     }
     Ok(tokio::spawn(async move {
-        if let Err(error) = founding.run().await {
+        if let Err(error) = bootstrap.run().await {
             failure.send_replace(Some(FatalError { why: error.to_string() }));
         }
     }))
@@ -297,6 +297,6 @@ async fn find_group(
 
 /// Returns the cluster id for RPC headers. It comes from the identity file until the state has one.
 pub(super) fn known_cluster(identity: &Identity, state: &StateStore) -> watch::Receiver<Option<ClusterId>> {
-    state.remember(identity.cluster);
+    state.set_cluster_if_unknown(identity.cluster);
     state.cluster()
 }

@@ -55,7 +55,7 @@ async fn use_once(dir: &Path) {
 }
 
 #[tokio::test]
-async fn a_directory_in_use_is_refused() {
+async fn locked_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(options(dir.path(), 1)).await.unwrap();
     let error = open(options(dir.path(), 1)).await.map(drop).unwrap_err();
@@ -64,7 +64,7 @@ async fn a_directory_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn a_directory_of_another_master_or_a_newer_format_is_refused() {
+async fn wrong_master_id_or_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     use_once(dir.path()).await;
     let error = open(options(dir.path(), 2)).await.map(drop).unwrap_err();
@@ -77,7 +77,7 @@ async fn a_directory_of_another_master_or_a_newer_format_is_refused() {
 }
 
 #[tokio::test]
-async fn parts_of_different_clusters_are_refused() {
+async fn state_from_another_cluster_is_refused() {
     let (ours, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     use_once(ours.path()).await;
     use_once(theirs.path()).await;
@@ -88,7 +88,7 @@ async fn parts_of_different_clusters_are_refused() {
 }
 
 #[tokio::test]
-async fn a_directory_with_parts_missing_is_refused() {
+async fn incomplete_directory_is_refused() {
     for (part, message) in
         [("log", "cannot open the Raft log"), ("state", "the state is missing"), ("identity.toml", "no identity")]
     {
@@ -118,7 +118,7 @@ fn files_below(dir: &Path) -> BTreeMap<PathBuf, u64> {
 }
 
 #[tokio::test]
-async fn a_cut_manifest_of_log_or_state_is_refused_and_nothing_is_removed() {
+async fn truncated_manifest_is_refused_without_deleting_files() {
     for part in ["log", "state/0000000001"] {
         let dir = tempfile::tempdir().unwrap();
         use_once(dir.path()).await;
@@ -130,8 +130,8 @@ async fn a_cut_manifest_of_log_or_state_is_refused_and_nothing_is_removed() {
             fs::create_dir_all(dir.path().join("state/staging-half")).unwrap();
             let before = (files_below(&part), fs::read_dir(dir.path().join("state")).unwrap().count());
             let error = open(options(dir.path(), 1)).await.map(drop).unwrap_err().to_string();
-            for told in [&name, &format!("{kept} bytes"), &format!("{} were", whole.len()), "cairn master remove"] {
-                assert!(error.contains(told), "{told} is not in: {error}");
+            for reported in [&name, &format!("{kept} bytes"), &format!("{} were", whole.len()), "cairn master remove"] {
+                assert!(error.contains(reported), "{reported} is not in: {error}");
             }
             let after = (files_below(&part), fs::read_dir(dir.path().join("state")).unwrap().count());
             assert_eq!(after, before, "{}: {kept}", part.display());
@@ -142,7 +142,7 @@ async fn a_cut_manifest_of_log_or_state_is_refused_and_nothing_is_removed() {
 }
 
 #[tokio::test]
-async fn a_mark_that_lies_behind_is_no_alarm() {
+async fn stale_manifest_mark_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     use_once(dir.path()).await;
     let marks = ["log", "state/0000000001"].map(|part| dir.path().join(part).join("manifest.synced"));
@@ -157,7 +157,7 @@ async fn a_mark_that_lies_behind_is_no_alarm() {
 }
 
 #[tokio::test]
-async fn a_master_that_stopped_cleanly_serves_again_at_once_in_a_new_epoch() {
+async fn restart_after_clean_stop_is_elected_immediately() {
     let dir = tempfile::tempdir().unwrap();
     use_once(dir.path()).await;
     let store = open(options(dir.path(), 1)).await.unwrap();
@@ -167,7 +167,7 @@ async fn a_master_that_stopped_cleanly_serves_again_at_once_in_a_new_epoch() {
 }
 
 #[tokio::test]
-async fn a_stop_waits_for_no_scan_of_the_whole_state() {
+async fn shutdown_aborts_scans() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(options(dir.path(), 1)).await.unwrap();
     wait_elected(&store).await;
@@ -179,7 +179,7 @@ async fn a_stop_waits_for_no_scan_of_the_whole_state() {
 }
 
 #[tokio::test]
-async fn contradicting_options_are_refused() {
+async fn invalid_options_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut not_a_member = options(dir.path(), 1);
     not_a_member.master = 2;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::open::{OpenedStore, check, introduction, known_cluster};
+use super::open::{OpenedStore, validate_options, introduction, known_cluster};
 use super::recovery_plan::{RecoveryPlan, plan, probe};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
-use crate::store::raft::{Peers, StandIn, StoredGroup};
+use crate::store::raft::{Peers, SimulatedPeers, StoredGroup};
 use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{
@@ -72,7 +72,7 @@ pub enum RecoverError {
     },
 }
 
-macro_rules! opening {
+macro_rules! impl_from_open_error {
     ($($error:ty),*) => {$(
         impl From<$error> for RecoverError {
             fn from(error: $error) -> Self {
@@ -82,7 +82,7 @@ macro_rules! opening {
     )*};
 }
 
-opening!(StartError, DirectoryError, IdentityError, StateError, ReadError);
+impl_from_open_error!(StartError, DirectoryError, IdentityError, StateError, ReadError);
 
 impl From<io::Error> for RecoverError {
     fn from(error: io::Error) -> Self {
@@ -106,7 +106,7 @@ pub async fn plan_recovery(options: &StoreOptions) -> Result<RecoveryPlan, Recov
 /// run again.
 pub async fn recover(
     options: &StoreOptions,
-    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<RecoveryPlan, RecoverError> {
     let mut stored = open_survivor(options).await?;
     let plan = match plan_for(options, &mut stored).await {
@@ -115,18 +115,18 @@ pub async fn recover(
     };
     let marked = Marker::Recovering.set(stored.directory.root(), "cairn master recover has not finished");
     marked.map_err(|source| stored.directory.unusable(source))?;
-    let directory = continue_alone(options, stored, consequences).await?;
+    let directory = run_as_sole_member(options, stored, build_command).await?;
     Marker::Recovering.clear(directory.root()).map_err(|source| directory.unusable(source))?;
     Ok(plan)
 }
 
 async fn open_survivor(options: &StoreOptions) -> Result<OpenedStore, RecoverError> {
-    check(options)?;
+    validate_options(options)?;
     // Opening a directory without an identity would initialize a new master.
     if Identity::read(&options.dir)?.is_none() {
         return Err(RecoverError::Empty { dir: options.dir.clone() });
     }
-    Ok(OpenedStore::take(options, Some(Marker::Recovering)).await?)
+    Ok(OpenedStore::load(options, Some(Marker::Recovering)).await?)
 }
 
 async fn plan_for(options: &StoreOptions, stored: &mut OpenedStore) -> Result<RecoveryPlan, RecoverError> {
@@ -158,18 +158,18 @@ pub(super) async fn wait_closed(databases: impl IntoIterator<Item = watch::Recei
 
 /// Removes all other members, commits the command from `build_command` and closes the databases. Returns the directory,
 /// still locked.
-pub(super) async fn continue_alone(
+pub(super) async fn run_as_sole_member(
     options: &StoreOptions,
     stored: OpenedStore,
-    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<StoreDirectory, RecoverError> {
     let peers = Arc::new(peers(options, &stored));
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
     let closed = [log.closed(), state.current().closed()];
-    let state_machine = state_machine.heed(log.full_disk());
-    let starting = Group::start_on(StandIn, options.master, options.log.into(), peers, log, state_machine);
+    let state_machine = state_machine.with_disk_full_retry(log.full_disk());
+    let starting = Group::start_with_network(SimulatedPeers, options.master, options.log.into(), peers, log, state_machine);
     let (group, watching) = starting.await?;
-    let alone = go_on_alone(&group, &state, consequences).await;
+    let alone = remove_peers_and_commit(&group, &state, build_command).await;
     group.stop().await;
     watching.abort();
     drop((group, state));
@@ -180,15 +180,15 @@ pub(super) async fn continue_alone(
     Ok(directory)
 }
 
-async fn go_on_alone(
+async fn remove_peers_and_commit(
     group: &Group,
     state: &crate::store::state::state_store::StateStore,
-    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<(), RecoverError> {
-    group.leave_others().await?;
+    group.remove_other_members().await?;
     let (epoch, command) = {
         let view = state.view()?;
-        (epoch(view.as_ref())?, consequences(view.as_ref())?)
+        (epoch(view.as_ref())?, build_command(view.as_ref())?)
     };
     // Without a lease, no master was ever elected, so no change can have been lost.
     if let Some(epoch) = epoch {

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_refused_while_a_majority_is_left() {
+    fn recovery_is_refused_if_quorum_is_available() {
         let member = MemberStanding::Member;
         let minority = planned(&[&[1, 2, 3, 4, 5]], &[2], member).unwrap();
         assert_eq!(minority.excluded.iter().map(|member| member.id).collect::<Vec<_>>(), [2, 3, 4, 5]);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_and_a_removed_master_are_not_recovered() {
+    fn recovery_is_refused_for_learner_or_removed_master() {
         assert!(matches!(planned(&[&[2, 3]], &[], MemberStanding::Member), Err(RecoverError::NoVote)));
         let removed = planned(&[&[1, 2, 3, 4, 5]], &[3], MemberStanding::Removed);
         assert!(matches!(removed, Err(RecoverError::Superseded { by }) if by == "m3"));

@@ -6,13 +6,13 @@ use cairn_proto::storage::{BackupReader, sync_dir};
 use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 
-use super::open::{OpenedStore, check};
-use super::recover::{RecoverError, continue_alone, wait_closed};
+use super::open::{OpenedStore, validate_options};
+use super::recover::{RecoverError, run_as_sole_member, wait_closed};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::durable_files::empty_dir;
 use crate::store::disk::identity::Identity;
 use crate::store::disk::marker::Marker;
-use crate::store::raft::{LogStore, SnapshotFiles, first_vote};
+use crate::store::raft::{LogStore, SnapshotFiles, initialize_vote};
 use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
 use crate::store::{Command, ReadError, StoreOptions, UnpackedBackup, View, run_cancellable, unpack_backup};
@@ -26,28 +26,28 @@ pub(crate) async fn restore<T: Send + 'static>(
     options: &StoreOptions,
     backup: BackupReader,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError> + Send + 'static,
-    consequences: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
+    build_command: impl FnOnce(&dyn View) -> Result<Command, ReadError>,
 ) -> Result<(u64, T), RecoverError> {
-    check(options)?;
+    validate_options(options)?;
     let installing = {
         let options = options.clone();
         run_cancellable(move |cancel| unpack_and_install(&options, backup, cancel, inspect))
     };
-    let (Installed { identity, mut log, term }, directory, contents) = installing.await??;
+    let (InstalledBackup { identity, mut log, term }, directory, contents) = installing.await??;
     let closed = log.closed();
-    first_vote(&mut log, term, options.master).await?;
+    initialize_vote(&mut log, term, options.master).await?;
     drop(log);
     wait_closed([closed]).await;
     identity.write(directory.root())?;
     drop(directory);
-    let stored = OpenedStore::take(options, Some(Marker::Restoring)).await?;
-    let directory = continue_alone(options, stored, consequences).await?;
+    let stored = OpenedStore::load(options, Some(Marker::Restoring)).await?;
+    let directory = run_as_sole_member(options, stored, build_command).await?;
     Marker::Restoring.clear(directory.root()).map_err(|source| directory.unusable(source))?;
     Ok(contents)
 }
 
 /// A restored state that is installed, with an empty log and an identity that is not yet written.
-struct Installed {
+struct InstalledBackup {
     identity: Identity,
     log: LogStore,
     /// Term of the last entry that the state contains.
@@ -59,8 +59,8 @@ fn unpack_and_install<T>(
     backup: BackupReader,
     cancel: &CancellationToken,
     inspect: impl FnOnce(&dyn View) -> Result<T, ReadError>,
-) -> Result<(Installed, StoreDirectory, (u64, T)), RecoverError> {
-    let directory = StoreDirectory::take(&options.dir)?;
+) -> Result<(InstalledBackup, StoreDirectory, (u64, T)), RecoverError> {
+    let directory = StoreDirectory::lock(&options.dir)?;
     let (root, unusable) = (directory.root(), |source| directory.unusable(source));
     if Marker::Restoring.read(root).map_err(unusable)?.is_some() {
         discard_partial_restore(&directory).map_err(unusable)?;
@@ -89,7 +89,7 @@ fn install(
     options: &StoreOptions,
     directory: &StoreDirectory,
     snapshot: &SnapshotFiles,
-) -> Result<Installed, RecoverError> {
+) -> Result<InstalledBackup, RecoverError> {
     let unusable = |source| directory.unusable(source);
     let states = StateDirectory::new(directory.state());
     let staging = states.staging().map_err(unusable)?;
@@ -102,10 +102,10 @@ fn install(
         disk: identity.id.to_wire(),
     };
     let restored = StateDatabase::open(&staging, false)?;
-    restored.leave_to(only)?;
+    restored.reset_membership(only)?;
     let term = restored.position()?.last_log_id.map_or(0, |last| last.term);
     drop(restored);
     let log = LogStore::open(&directory.log(), true, options.log_writing)?;
     states.install(&staging).map_err(unusable)?;
-    Ok(Installed { identity, log, term })
+    Ok(InstalledBackup { identity, log, term })
 }

@@ -6,7 +6,7 @@ use super::super::{Command, Expected, Operation};
 
 /// The lock mode that a command needs for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(super) enum LockMode {
     /// The command only checks a condition on the key.
     Condition,
     /// The command writes the key without reading it.
@@ -18,12 +18,12 @@ pub(super) enum Mode {
 /// The keys that a command uses, with a lock mode for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Claims {
-    modes: BTreeMap<Bytes, Mode>,
+    modes: BTreeMap<Bytes, LockMode>,
 }
 
-impl Mode {
+impl LockMode {
     /// Returns true if commands in these two modes may run concurrently.
-    pub(super) fn shares_with(self, other: Self) -> bool {
+    pub(super) fn is_compatible_with(self, other: Self) -> bool {
         self == other && self != Self::Exclusive
     }
 
@@ -40,10 +40,10 @@ impl Claims {
         for operation in command.operations() {
             match operation {
                 Operation::If { expected: Expected::AtMostBytes(_), .. } | Operation::PutAtIndex { .. } => {}
-                Operation::If { key, .. } => claims.add(key, Mode::Condition),
-                Operation::PutIf { key, .. } => claims.add(key, Mode::Exclusive),
+                Operation::If { key, .. } => claims.add(key, LockMode::Condition),
+                Operation::PutIf { key, .. } => claims.add(key, LockMode::Exclusive),
                 Operation::Put { key, .. } | Operation::Delete { key } | Operation::Append { key, .. } => {
-                    claims.add(key, Mode::BlindWrite);
+                    claims.add(key, LockMode::BlindWrite);
                 }
             }
         }
@@ -55,46 +55,46 @@ impl Claims {
         others
             .modes
             .iter()
-            .all(|(key, mode)| self.modes.get(key).is_some_and(|held| held == mode || *held == Mode::Exclusive))
+            .all(|(key, mode)| self.modes.get(key).is_some_and(|held| held == mode || *held == LockMode::Exclusive))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, Mode)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, LockMode)> {
         self.modes.iter().map(|(key, mode)| (key, *mode))
     }
 
-    fn add(&mut self, key: &Bytes, mode: Mode) {
+    fn add(&mut self, key: &Bytes, mode: LockMode) {
         self.modes.entry(key.clone()).and_modify(|before| *before = before.and(mode)).or_insert(mode);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Claims, Command, Expected, Mode};
+    use super::{Claims, Command, Expected, LockMode};
 
-    fn modes(command: &Command) -> Vec<(&'static str, Mode)> {
+    fn modes(command: &Command) -> Vec<(&'static str, LockMode)> {
         let names = ["a", "b", "c"];
         let claims = Claims::of(command);
         names.into_iter().filter_map(|name| Some((name, *claims.modes.get(name.as_bytes())?))).collect()
     }
 
     #[test]
-    fn conditions_blind_writes_and_both_together_claim_differently() {
+    fn lock_mode_depends_on_operations() {
         let mut command = Command::new();
         command.require("a", Expected::Present).put("b", "1").put_if("c", "2", Expected::Version(3));
-        assert_eq!(modes(&command), [("a", Mode::Condition), ("b", Mode::BlindWrite), ("c", Mode::Exclusive)]);
+        assert_eq!(modes(&command), [("a", LockMode::Condition), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]);
         command.delete("a").append("b", "3");
-        assert_eq!(modes(&command), [("a", Mode::Exclusive), ("b", Mode::BlindWrite), ("c", Mode::Exclusive)]);
+        assert_eq!(modes(&command), [("a", LockMode::Exclusive), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]);
     }
 
     #[test]
-    fn appends_with_a_limit_of_length_are_blind() {
+    fn append_with_length_limit_is_blind_write() {
         let mut command = Command::new();
         command.require("a", Expected::AtMostBytes(10)).append("a", "1").put_at_index("b", "2");
-        assert_eq!(modes(&command), [("a", Mode::BlindWrite)]);
+        assert_eq!(modes(&command), [("a", LockMode::BlindWrite)]);
     }
 
     #[test]
-    fn claims_cover_what_asks_for_no_more() {
+    fn claims_cover_subsets_and_weaker_modes() {
         let claims = |build: fn(&mut Command)| {
             let mut command = Command::new();
             build(&mut command);

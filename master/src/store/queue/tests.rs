@@ -8,89 +8,89 @@ use super::{Claims, CommandQueue, Turn};
 
 /// The way a test command uses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum KeyUse {
     Condition,
     Blind,
     Both,
 }
 
-fn claims(uses: &[(u8, Use)]) -> Claims {
+fn claims(uses: &[(u8, KeyUse)]) -> Claims {
     let mut command = Command::new();
     for (key, used) in uses {
         let key = vec![*key];
         match used {
-            Use::Condition => command.require(key, Expected::Present),
-            Use::Blind => command.put(key, "value"),
-            Use::Both => command.put_if(key, "value", Expected::Absent),
+            KeyUse::Condition => command.require(key, Expected::Present),
+            KeyUse::Blind => command.put(key, "value"),
+            KeyUse::Both => command.put_if(key, "value", Expected::Absent),
         };
     }
     Claims::of(&command)
 }
 
 /// Polls once and returns true if the locks are granted.
-fn runs(turn: &mut Turn) -> bool {
+fn is_granted(turn: &mut Turn) -> bool {
     turn.come().now_or_never().is_some()
 }
 
 #[test]
-fn conditions_share_a_key_and_so_do_blind_writes() {
-    for used in [Use::Condition, Use::Blind] {
+fn commands_in_same_shared_mode_run_concurrently() {
+    for used in [KeyUse::Condition, KeyUse::Blind] {
         let queue = CommandQueue::default();
         let (mut first, mut second) = (queue.enter(claims(&[(1, used)])), queue.enter(claims(&[(1, used)])));
-        assert!(runs(&mut first) && runs(&mut second));
+        assert!(is_granted(&mut first) && is_granted(&mut second));
     }
 }
 
 #[test]
-fn a_change_of_what_was_read_has_its_key_alone() {
-    for other in [Use::Condition, Use::Blind, Use::Both] {
+fn conditional_write_is_exclusive() {
+    for other in [KeyUse::Condition, KeyUse::Blind, KeyUse::Both] {
         let queue = CommandQueue::default();
-        let (mut first, mut second) = (queue.enter(claims(&[(1, Use::Both)])), queue.enter(claims(&[(1, other)])));
-        assert!(runs(&mut first) && !runs(&mut second));
+        let (mut first, mut second) = (queue.enter(claims(&[(1, KeyUse::Both)])), queue.enter(claims(&[(1, other)])));
+        assert!(is_granted(&mut first) && !is_granted(&mut second));
         drop(first);
-        assert!(runs(&mut second));
+        assert!(is_granted(&mut second));
     }
 }
 
 #[test]
-fn a_blind_write_waits_for_conditions_on_its_key() {
+fn blind_write_waits_for_conditions() {
     let queue = CommandQueue::default();
     let (mut first, mut second) =
-        (queue.enter(claims(&[(1, Use::Condition)])), queue.enter(claims(&[(1, Use::Blind)])));
-    assert!(runs(&mut first) && !runs(&mut second));
+        (queue.enter(claims(&[(1, KeyUse::Condition)])), queue.enter(claims(&[(1, KeyUse::Blind)])));
+    assert!(is_granted(&mut first) && !is_granted(&mut second));
 }
 
 #[test]
 fn later_command_does_not_overtake_a_waiting_writer() {
     let queue = CommandQueue::default();
-    let first = queue.enter(claims(&[(1, Use::Condition)]));
-    let mut writer = queue.enter(claims(&[(1, Use::Both)]));
-    let mut late = queue.enter(claims(&[(1, Use::Condition)]));
-    assert!(!runs(&mut writer) && !runs(&mut late), "the later command must not overtake the writer");
+    let first = queue.enter(claims(&[(1, KeyUse::Condition)]));
+    let mut writer = queue.enter(claims(&[(1, KeyUse::Both)]));
+    let mut late = queue.enter(claims(&[(1, KeyUse::Condition)]));
+    assert!(!is_granted(&mut writer) && !is_granted(&mut late), "the later command must not overtake the writer");
     drop(first);
-    assert!(runs(&mut writer) && !runs(&mut late));
+    assert!(is_granted(&mut writer) && !is_granted(&mut late));
     drop(writer);
-    assert!(runs(&mut late));
+    assert!(is_granted(&mut late));
 }
 
 #[test]
 fn cancelled_waiter_unblocks_the_next_command() {
     let queue = CommandQueue::default();
-    let first = queue.enter(claims(&[(1, Use::Condition), (2, Use::Both)]));
-    let given_up = queue.enter(claims(&[(1, Use::Both), (2, Use::Both)]));
-    let mut next = queue.enter(claims(&[(1, Use::Condition)]));
-    assert!(!runs(&mut next));
+    let first = queue.enter(claims(&[(1, KeyUse::Condition), (2, KeyUse::Both)]));
+    let given_up = queue.enter(claims(&[(1, KeyUse::Both), (2, KeyUse::Both)]));
+    let mut next = queue.enter(claims(&[(1, KeyUse::Condition)]));
+    assert!(!is_granted(&mut next));
     drop(given_up);
-    assert!(runs(&mut next));
+    assert!(is_granted(&mut next));
     drop((first, next));
     assert_eq!(queue.keys(), 0);
 }
 
 #[tokio::test]
-async fn a_turn_says_whether_it_was_waited_for() {
+async fn acquire_reports_whether_it_waited() {
     let queue = CommandQueue::default();
-    let mut first = queue.enter(claims(&[(1, Use::Both)]));
-    let mut second = queue.enter(claims(&[(1, Use::Both)]));
+    let mut first = queue.enter(claims(&[(1, KeyUse::Both)]));
+    let mut second = queue.enter(claims(&[(1, KeyUse::Both)]));
     assert!(!first.come().await);
     drop(first);
     assert!(second.come().await);
@@ -99,13 +99,13 @@ async fn a_turn_says_whether_it_was_waited_for() {
 
 #[derive(Debug, Clone)]
 enum Step {
-    Enter(Vec<(u8, Use)>),
+    Enter(Vec<(u8, KeyUse)>),
     /// Removes the command at this position, counted from the oldest.
     Leave(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let any_use = prop_oneof![Just(Use::Condition), Just(Use::Blind), Just(Use::Both)];
+    let any_use = prop_oneof![Just(KeyUse::Condition), Just(KeyUse::Blind), Just(KeyUse::Both)];
     let uses = proptest::collection::btree_map(0_u8..4, any_use, 1..4);
     prop_oneof![
         3 => uses.prop_map(|uses| Step::Enter(uses.into_iter().collect())),
@@ -114,40 +114,40 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// A command that is running or waiting.
-struct There {
-    uses: Vec<(u8, Use)>,
+struct ActiveCommand {
+    uses: Vec<(u8, KeyUse)>,
     turn: Turn,
     running: bool,
 }
 
-fn conflict(one: &[(u8, Use)], other: &[(u8, Use)]) -> bool {
-    let other: BTreeMap<u8, Use> = other.iter().copied().collect();
-    one.iter().any(|(key, used)| other.get(key).is_some_and(|there| *there != *used || *used == Use::Both))
+fn conflict(one: &[(u8, KeyUse)], other: &[(u8, KeyUse)]) -> bool {
+    let other: BTreeMap<u8, KeyUse> = other.iter().copied().collect();
+    one.iter().any(|(key, used)| other.get(key).is_some_and(|active| *active != *used || *used == KeyUse::Both))
 }
 
 proptest! {
     #[test]
     fn command_runs_exactly_when_no_earlier_command_conflicts(steps in proptest::collection::vec(step(), 1..60)) {
         let queue = CommandQueue::default();
-        let mut there: Vec<There> = Vec::new();
+        let mut active: Vec<ActiveCommand> = Vec::new();
         for step in steps {
             match step {
                 Step::Enter(uses) => {
                     let turn = queue.enter(claims(&uses));
-                    there.push(There { uses, turn, running: false });
+                    active.push(ActiveCommand { uses, turn, running: false });
                 }
-                Step::Leave(place) if !there.is_empty() => drop(there.remove(place % there.len())),
+                Step::Leave(place) if !active.is_empty() => drop(active.remove(place % active.len())),
                 Step::Leave(_) => {}
             }
-            for command in &mut there {
-                command.running = command.running || runs(&mut command.turn);
+            for command in &mut active {
+                command.running = command.running || is_granted(&mut command.turn);
             }
-            for (place, command) in there.iter().enumerate() {
-                let blocked = there[..place].iter().any(|before| conflict(&command.uses, &before.uses));
+            for (place, command) in active.iter().enumerate() {
+                let blocked = active[..place].iter().any(|before| conflict(&command.uses, &before.uses));
                 assert_eq!(command.running, !blocked, "{:?} at place {place}", command.uses);
             }
         }
-        drop(there);
+        drop(active);
         assert_eq!(queue.keys(), 0);
     }
 }

@@ -6,20 +6,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 /// Number of requests in flight. Each request waits for its response.
-const UNDER_WAY: usize = 1;
+const MAX_IN_FLIGHT: usize = 1;
 
 /// A long-lived streaming RPC that carries successive `AppendEntries` requests. It avoids the header, deadline and
 /// trailer overhead of one RPC per request.
 pub(super) struct AppendStream {
     requests: mpsc::Sender<wire::AppendEntriesRequest>,
-    answers: MessageStream<wire::AppendEntriesResponse>,
+    responses: MessageStream<wire::AppendEntriesResponse>,
 }
 
 impl AppendStream {
     pub(super) async fn open(client: &mut RaftClient) -> Result<Self, Status> {
-        let (requests, sent) = mpsc::channel(UNDER_WAY);
-        let answers = client.stream_append(ReceiverStream::new(sent)).await?.into_inner();
-        Ok(Self { requests, answers })
+        let (requests, sent) = mpsc::channel(MAX_IN_FLIGHT);
+        let responses = client.stream_append(ReceiverStream::new(sent)).await?.into_inner();
+        Ok(Self { requests, responses })
     }
 
     /// Sends `request`, and returns the response together with the stream. Takes `self` by value so that cancellation
@@ -30,8 +30,8 @@ impl AppendStream {
     ) -> Result<(wire::AppendEntriesResponse, Self), Status> {
         // If the send fails, reading the stream yields the actual error.
         let sent = self.requests.send(request).await;
-        match self.answers.message().await? {
-            Some(answer) if sent.is_ok() => Ok((answer, self)),
+        match self.responses.message().await? {
+            Some(response) if sent.is_ok() => Ok((response, self)),
             _ => Err(Status::unavailable("the follower closed the append stream")),
         }
     }

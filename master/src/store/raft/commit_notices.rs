@@ -15,7 +15,7 @@ const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
 ///
 /// A dropped request needs no response of its own: the later request starts at the same log position, so its response
 /// acknowledges at least as much.
-pub(super) fn with_next_entries<S>(requests: S) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin
+pub(super) fn coalesce_commit_notices<S>(requests: S) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
@@ -43,7 +43,7 @@ mod tests {
 
     use super::super::convert::{log_id_from_wire, vote_from_wire};
     use super::super::{Entry, Types};
-    use super::{COMMIT_NOTICE_DELAY, with_next_entries};
+    use super::{COMMIT_NOTICE_DELAY, coalesce_commit_notices};
 
     fn request(entries: u64) -> AppendEntriesRequest<Types> {
         let log_id = |index| log_id_from_wire(&wire::LogId { term: 1, master: 1, index });
@@ -57,9 +57,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_travels_with_entries_that_follow_at_once() {
+    async fn commit_notice_is_merged_into_next_entries() {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut requests = with_next_entries(UnboundedReceiverStream::new(receiver));
+        let mut requests = coalesce_commit_notices(UnboundedReceiverStream::new(receiver));
         sender.send(request(0)).unwrap();
         sender.send(request(0)).unwrap();
         sender.send(request(2)).unwrap();
@@ -69,9 +69,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_alone_goes_after_a_moment() {
+    async fn commit_notice_is_sent_after_delay() {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut requests = with_next_entries(UnboundedReceiverStream::new(receiver));
+        let mut requests = coalesce_commit_notices(UnboundedReceiverStream::new(receiver));
         sender.send(request(0)).unwrap();
         assert!(timeout(COMMIT_NOTICE_DELAY / 2, requests.next()).await.is_err());
         let more = tokio::spawn(async move {
@@ -89,9 +89,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_notice_is_sent_when_nothing_can_follow() {
+    async fn commit_notice_is_sent_at_end_of_stream() {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut requests = with_next_entries(UnboundedReceiverStream::new(receiver));
+        let mut requests = coalesce_commit_notices(UnboundedReceiverStream::new(receiver));
         sender.send(request(0)).unwrap();
         drop(sender);
         assert!(requests.next().await.is_some());

@@ -38,7 +38,7 @@ pub(super) fn entry_from_wire(entry: wire::Entry) -> Result<Entry, InvalidMessag
 }
 
 /// Encodes a proposal once, for both the local log and replication.
-pub(crate) fn logged(proposal: Proposal) -> LoggedCommand {
+pub(crate) fn encode_proposal(proposal: Proposal) -> LoggedCommand {
     let encoded = proposal_to_wire(&proposal).encode_to_vec();
     LoggedCommand::new(proposal, encoded.into())
 }
@@ -163,7 +163,7 @@ mod tests {
 
     use super::super::super::{CommandNumber, Epoch, Expected, Operation, Proposal};
     use super::super::{Entry, Membership, Peer};
-    use super::{entry_from_wire, entry_to_wire, logged, proposal_to_wire};
+    use super::{entry_from_wire, entry_to_wire, encode_proposal, proposal_to_wire};
     use crate::store::raft::convert::log_id_from_wire;
 
     fn operations() -> Vec<Operation> {
@@ -191,12 +191,12 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_entry_survives_the_wire() {
+    fn all_entry_kinds_round_trip() {
         let (name, address) = ("master-1".to_owned(), "127.0.0.1:1".to_owned());
         let peer = Peer { name, address, disk: MasterId::generate() };
         let membership =
             Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, peer.clone()), (2, peer)])).unwrap();
-        let command = EntryPayload::Normal(logged(proposal()));
+        let command = EntryPayload::Normal(encode_proposal(proposal()));
         for payload in [EntryPayload::Blank, command, EntryPayload::Membership(membership)] {
             let log_id = log_id_from_wire(&wire::LogId { term: 3, master: 2, index: 9 });
             let entry = Entry { log_id, payload };
@@ -206,10 +206,10 @@ mod tests {
 
     /// The encoding must stay compatible with logs in which the command is an embedded message, not a `bytes` field.
     #[test]
-    fn an_entry_has_its_command_as_a_message() {
+    fn command_is_encoded_as_embedded_message() {
         let proposal = proposal();
         let log_id = log_id_from_wire(&wire::LogId { term: 3, master: 2, index: 9 });
-        let payload = EntryPayload::Normal(logged(proposal.clone()));
+        let payload = EntryPayload::Normal(encode_proposal(proposal.clone()));
         let written = entry_to_wire(&Entry { log_id, payload }).encode_to_vec();
         let command = proposal_to_wire(&proposal).encode_to_vec();
         let wire_type_of_bytes = 2;

@@ -15,16 +15,16 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// A write error that may be caused by a full disk.
 pub(crate) trait WriteError: std::fmt::Display {
     /// Returns true if the disk was full. Such a write is safe to retry, because the retry overwrites any partial data.
-    fn lacks_room(&self) -> bool;
+    fn is_disk_full(&self) -> bool;
 }
 
 /// Retry control for log and state writes on a full disk, where a failed write would otherwise stop the process. Clones
 /// share their state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FullDisk(Arc<Told>);
+pub(crate) struct DiskFullRetry(Arc<SharedState>);
 
 #[derive(Debug, Default)]
-struct Told {
+struct SharedState {
     state: Mutex<DiskState>,
     /// Wakes waiting threads at shutdown.
     threads: Condvar,
@@ -37,10 +37,10 @@ struct DiskState {
     /// Whether the disk is so full that a write may block.
     is_full: bool,
     /// Whether the process is shutting down, so that writes must not wait.
-    ends: bool,
+    shutting_down: bool,
 }
 
-impl FullDisk {
+impl DiskFullRetry {
     /// Records whether the disk is so full that a write may block.
     pub(crate) fn set(&self, is_full: bool) {
         self.0.state.lock().is_full = is_full;
@@ -52,21 +52,21 @@ impl FullDisk {
 
     /// Makes pending and future writes fail on a full disk instead of waiting.
     pub(crate) fn stop_waiting(&self) {
-        self.0.state.lock().ends = true;
+        self.0.state.lock().shutting_down = true;
         self.0.threads.notify_all();
         self.0.tasks.notify_waiters();
     }
 
     /// Runs `write`, and retries it while the disk is full. Blocks the calling thread.
     pub(super) fn retry<T, E: WriteError>(&self, mut write: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-        let mut waits = false;
+        let mut is_logged = false;
         loop {
             match write() {
-                Err(error) if error.lacks_room() => {
-                    tell(&error, &mut waits);
+                Err(error) if error.is_disk_full() => {
+                    log_once(&error, &mut is_logged);
                     let mut state = self.0.state.lock();
-                    self.0.threads.wait_while_for(&mut state, |state| !state.ends, RETRY_AFTER);
-                    if state.ends {
+                    self.0.threads.wait_while_for(&mut state, |state| !state.shutting_down, RETRY_AFTER);
+                    if state.shutting_down {
                         return Err(error);
                     }
                 }
@@ -80,16 +80,16 @@ impl FullDisk {
         &self,
         mut write: impl FnMut() -> Result<T, E> + Send,
     ) -> Result<T, E> {
-        let mut waits = false;
+        let mut is_logged = false;
         loop {
             let error = match write() {
-                Err(error) if error.lacks_room() => error,
+                Err(error) if error.is_disk_full() => error,
                 done => return done,
             };
-            tell(&error, &mut waits);
+            log_once(&error, &mut is_logged);
             // Create the future before checking the flag, so that no notification is missed.
             let end = self.0.tasks.notified();
-            if self.0.state.lock().ends || timeout(RETRY_AFTER, end).await.is_ok() {
+            if self.0.state.lock().shutting_down || timeout(RETRY_AFTER, end).await.is_ok() {
                 return Err(error);
             }
         }
@@ -97,29 +97,29 @@ impl FullDisk {
 }
 
 /// Logs the full disk once per write.
-fn tell(error: &impl std::fmt::Display, waits: &mut bool) {
-    if !std::mem::replace(waits, true) {
+fn log_once(error: &impl std::fmt::Display, is_logged: &mut bool) {
+    if !std::mem::replace(is_logged, true) {
         tracing::error!(%error, "the master's data disk is full; retrying the write until space is freed");
     }
 }
 
 impl WriteError for io::Error {
-    fn lacks_room(&self) -> bool {
+    fn is_disk_full(&self) -> bool {
         self.kind() == io::ErrorKind::StorageFull
     }
 }
 
 impl WriteError for ReadError {
-    fn lacks_room(&self) -> bool {
-        matches!(self, Self::NoRoom { .. })
+    fn is_disk_full(&self) -> bool {
+        matches!(self, Self::DiskFull { .. })
     }
 }
 
 impl WriteError for StateError {
-    fn lacks_room(&self) -> bool {
+    fn is_disk_full(&self) -> bool {
         match self {
-            Self::Directory(error) => error.lacks_room(),
-            Self::Database(error) => error.lacks_room(),
+            Self::Directory(error) => error.is_disk_full(),
+            Self::Database(error) => error.is_disk_full(),
             Self::Missing => false,
         }
     }
@@ -129,15 +129,15 @@ impl WriteError for StateError {
 mod tests {
     use std::io;
 
-    use super::FullDisk;
+    use super::DiskFullRetry;
 
     fn full() -> io::Error {
         io::ErrorKind::StorageFull.into()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_finds_no_room_is_made_again_until_it_is_done() {
-        let (disk, mut attempts) = (FullDisk::default(), 0);
+    async fn write_is_retried_while_disk_is_full() {
+        let (disk, mut attempts) = (DiskFullRetry::default(), 0);
         let write = || {
             attempts += 1;
             if attempts < 5 { Err(full()) } else { Ok(attempts) }
@@ -148,8 +148,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_write_waits_for_room_once_the_process_ends() {
-        let disk = FullDisk::default();
+    async fn retries_stop_at_shutdown() {
+        let disk = DiskFullRetry::default();
         let (thread, task) = (disk.clone(), disk.clone());
         let thread = tokio::task::spawn_blocking(move || thread.retry(|| Err::<(), _>(full())));
         let task = tokio::spawn(async move { task.retry_async(|| Err::<(), _>(full())).await });

@@ -18,13 +18,13 @@ use super::convert::{
 };
 use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
-use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, Raft, Silence, StateMachine, Types};
+use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, Raft, QuorumLossGate, StateMachine, Types};
 
 /// Maximum wait for the successor after a leadership transfer.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Minimum interval between checks for a fatal Raft error.
-const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A handle to this master's Raft instance.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ pub(crate) struct Group {
     pub(super) raft: Raft,
     pub(super) me: u64,
     pub(super) peers: Arc<Peers>,
-    pub(super) changing: Arc<tokio::sync::Mutex<()>>,
-    roles: Roles,
+    pub(super) change_lock: Arc<tokio::sync::Mutex<()>>,
+    leader_watch: LeaderWatch,
 }
 
 /// Watch channels for the current Raft leader, and for whether it is this master.
 #[derive(Clone)]
-struct Roles {
+struct LeaderWatch {
     leads: watch::Receiver<bool>,
     leader: watch::Receiver<Option<u64>>,
 }
@@ -105,15 +105,15 @@ impl Group {
         log: LogStore,
         state: StateMachine,
     ) -> Result<(Self, JoinHandle<()>), StartError> {
-        let silence = Arc::new(Silence::default());
-        let network = Network::new(me, Arc::clone(&peers), Arc::clone(&silence));
-        let (group, watching) = Self::start_on(network, me, limits, peers, log, state).await?;
-        silence.follow(&group.raft);
+        let quorum_gate = Arc::new(QuorumLossGate::default());
+        let network = Network::new(me, Arc::clone(&peers), Arc::clone(&quorum_gate));
+        let (group, watching) = Self::start_with_network(network, me, limits, peers, log, state).await?;
+        quorum_gate.follow(&group.raft);
         Ok((group, watching))
     }
 
     /// Like [`Self::start`], but with a custom network implementation.
-    pub(crate) async fn start_on<N>(
+    pub(crate) async fn start_with_network<N>(
         network: N,
         me: u64,
         limits: LogLimits,
@@ -128,8 +128,8 @@ impl Group {
         let no_followers = log.no_followers();
         let raft =
             Raft::new(me, Arc::new(config), network, log, state).await.map_err(|error| StartError::storage(&error))?;
-        let (roles, watching) = Roles::watch(&raft, me, no_followers);
-        Ok((Self { raft, me, peers, changing: Arc::default(), roles }, watching))
+        let (leader_watch, watching) = LeaderWatch::watch(&raft, me, no_followers);
+        Ok((Self { raft, me, peers, change_lock: Arc::default(), leader_watch }, watching))
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Bootstraps a new group. All members call this with the same `members`, so none has to go first.
-    pub(crate) async fn found(&self, members: BTreeMap<u64, Peer>) -> Result<(), StartError> {
+    pub(crate) async fn bootstrap(&self, members: BTreeMap<u64, Peer>) -> Result<(), StartError> {
         match self.raft.initialize(members).await {
             // `NotAllowed` means that another member has already initialized this master.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
@@ -166,17 +166,17 @@ impl Group {
 
     /// Subscribes to whether this master is the Raft leader.
     pub(crate) fn leads(&self) -> watch::Receiver<bool> {
-        self.roles.leads.clone()
+        self.leader_watch.leads.clone()
     }
 
     /// Subscribes to the id of the known Raft leader.
     pub(crate) fn leader(&self) -> watch::Receiver<Option<u64>> {
-        self.roles.leader.clone()
+        self.leader_watch.leader.clone()
     }
 
     /// Waits until Raft has stopped.
     pub(crate) async fn stopped(self) {
-        let mut leads = self.roles.leads;
+        let mut leads = self.leader_watch.leads;
         while leads.changed().await.is_ok() {}
     }
 
@@ -194,17 +194,17 @@ impl Group {
                 std::future::pending::<()>().await;
             }
             // Throttle the loop, because the metrics change with every entry.
-            tokio::time::sleep(FAILURE_PAUSE).await;
+            tokio::time::sleep(FAILURE_CHECK_INTERVAL).await;
         }
     }
 
     /// Returns the status of each member. A member is active if it responded within `active_window`.
-    pub(crate) fn members(&self, fresh: Duration) -> Vec<MemberStatus> {
+    pub(crate) fn members(&self, active_window: Duration) -> Vec<MemberStatus> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let leader = metrics.current_leader;
         let heard = |id: u64| match &metrics.heartbeat {
             None => MemberState::Unknown,
-            Some(heard) if heard.get(&id).is_some_and(|since| since.is_some_and(|since| since.elapsed() < fresh)) => {
+            Some(heard) if heard.get(&id).is_some_and(|since| since.is_some_and(|since| since.elapsed() < active_window)) => {
                 MemberState::Active
             }
             Some(_) => MemberState::Unreachable,
@@ -223,17 +223,17 @@ impl Group {
                 disk: peer.disk,
                 applied_index: applied,
                 // On a follower, any reports from peers date from an earlier leadership and are stale.
-                room: if own || metrics.heartbeat.is_some() { self.peers.room_of(*id) } else { None },
-                program: if own { VERSION.to_owned() } else { self.peers.program_of(*id) },
-                lapsed: self.peers.has_lapsed(*id),
+                room: if own || metrics.heartbeat.is_some() { self.peers.disk_space_of(*id) } else { None },
+                program: if own { VERSION.to_owned() } else { self.peers.version_of(*id) },
+                lapsed: self.peers.has_rolled_back(*id),
             }
         });
         members.collect()
     }
 
     /// Records this master's disk space, to be reported in heartbeat responses.
-    pub(crate) fn note_room(&self, room: wire::DiskRoom) {
-        self.peers.note_room(self.me, room);
+    pub(crate) fn record_disk_space(&self, room: wire::DiskRoom) {
+        self.peers.record_disk_space(self.me, room);
     }
 
     /// Returns the range of entries in this master's log.
@@ -247,13 +247,13 @@ impl Group {
 
     /// If this master is the leader, transfers leadership to the most up-to-date voter. Returns true if another master
     /// became leader within `TRANSFER_TIMEOUT`.
-    pub(crate) async fn hand_over(&self) -> bool {
+    pub(crate) async fn transfer_to_best_voter(&self) -> bool {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         let followers = metrics.replication.into_iter().flatten();
         let best = followers.filter(|(id, _)| *id != self.me && voters.contains(id)).max_by_key(|(_, stored)| *stored);
         let (ServerState::Leader, Some((successor, Some(_)))) = (metrics.state, best) else { return false };
-        let handed_over = self.pass_on(successor).await;
+        let handed_over = self.transfer_leadership(successor).await;
         if handed_over {
             tracing::info!(successor, "transferred Raft leadership");
         }
@@ -261,13 +261,13 @@ impl Group {
     }
 
     /// Transfers leadership to `successor`. Returns true if another master became leader within `TRANSFER_TIMEOUT`.
-    pub(crate) async fn pass_on(&self, successor: u64) -> bool {
+    pub(crate) async fn transfer_leadership(&self, successor: u64) -> bool {
         if let Err(error) = self.raft.trigger().transfer_leader(successor).await {
             tracing::info!(%error, "cannot transfer Raft leadership");
             return false;
         }
         let me = self.me;
-        let taken = self.raft.wait(Some(HAND_OVER_LIMIT));
+        let taken = self.raft.wait(Some(TRANSFER_TIMEOUT));
         taken.metrics(|metrics| metrics.current_leader.is_some_and(|id| id != me), "leadership transfer").await.is_ok()
     }
 
@@ -286,7 +286,7 @@ impl Group {
 
     /// Enables or disables the election timeout. Leadership transfers work either way.
     #[cfg(test)]
-    pub(crate) fn stand_for_election(&self, stands: bool) {
+    pub(crate) fn set_election_enabled(&self, stands: bool) {
         self.raft.runtime_config().elect(stands);
     }
 
@@ -308,16 +308,16 @@ impl Group {
         request: wire::AppendEntriesRequest,
     ) -> Result<wire::AppendEntriesResponse, RequestError> {
         // Report disk space only in heartbeat responses, to keep it off the replication path.
-        let room = if request.entries.is_empty() { self.peers.room_of(self.me) } else { None };
-        let answer = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
+        let room = if request.entries.is_empty() { self.peers.disk_space_of(self.me) } else { None };
+        let response = self.raft.append_entries(append_from_wire(request)?).await.map_err(stopped)?;
         let program = if room.is_some() { VERSION.to_owned() } else { String::new() };
-        Ok(wire::AppendEntriesResponse { room, program, ..append_response_to_wire(&answer) })
+        Ok(wire::AppendEntriesResponse { room, program, ..append_response_to_wire(&response) })
     }
 
     pub(crate) async fn vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, RequestError> {
         let checked = vote_request_from_wire(&request)?;
-        let answer = if request.pre_vote { self.raft.pre_vote(checked).await } else { self.raft.vote(checked).await };
-        Ok(vote_response_to_wire(&answer.map_err(stopped)?))
+        let response = if request.pre_vote { self.raft.pre_vote(checked).await } else { self.raft.vote(checked).await };
+        Ok(vote_response_to_wire(&response.map_err(stopped)?))
     }
 
     pub(crate) async fn install(
@@ -329,21 +329,21 @@ impl Group {
         let vote = vote.ok_or_else(|| InvalidMessage::missing("vote"))?;
         let meta = snapshot_meta_from_wire(meta.ok_or_else(|| InvalidMessage::missing("meta"))?)?;
         let snapshot = Snapshot { meta, snapshot: Arc::new(files) };
-        let answer = self.raft.install_full_snapshot(vote_from_wire(&vote), snapshot).await;
-        let answer = answer.map_err(stopped)?;
-        Ok(wire::InstallSnapshotResponse { vote: Some(vote_to_wire(&answer.vote)) })
+        let response = self.raft.install_full_snapshot(vote_from_wire(&vote), snapshot).await;
+        let response = response.map_err(stopped)?;
+        Ok(wire::InstallSnapshotResponse { vote: Some(vote_to_wire(&response.vote)) })
     }
 
     pub(crate) async fn transfer(
         &self,
         request: wire::TransferLeaderRequest,
     ) -> Result<wire::TransferLeaderResponse, RequestError> {
-        let answer = self.raft.handle_transfer_leader(transfer_from_wire(&request)?).await.map_err(stopped)?;
-        Ok(wire::TransferLeaderResponse { accepted: answer.is_ok() })
+        let response = self.raft.handle_transfer_leader(transfer_from_wire(&request)?).await.map_err(stopped)?;
+        Ok(wire::TransferLeaderResponse { accepted: response.is_ok() })
     }
 }
 
-impl Roles {
+impl LeaderWatch {
     fn watch(raft: &Raft, me: u64, no_followers: NoFollowers) -> (Self, JoinHandle<()>) {
         let mut metrics = raft.server_metrics();
         let (leads_sender, leads) = watch::channel(false);

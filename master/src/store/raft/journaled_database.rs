@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fail::fail_point;
 use rocksdb::{DB, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
-use super::FullDisk;
+use super::DiskFullRetry;
 use super::log_records::{JOURNALED_KEY, damaged, database};
 use crate::store::disk::database::{Database, WalRecovery};
 use crate::store::disk::durable_files::create_dir;
@@ -33,8 +33,8 @@ impl JournaledDatabase {
         let dir = dir.join(JOURNAL_DIR);
         create_dir(&dir)?;
         let journal = match journaled(db, &ReadOptions::default())? {
-            None => begin_first(db, &dir)?,
-            Some(held) => catch_up(db, &dir, held)?,
+            None => create_first_journal(db, &dir)?,
+            Some(held) => replay_journal(db, &dir, held)?,
         };
         Ok(Self { database: Arc::new(opened), journal })
     }
@@ -45,10 +45,10 @@ impl JournaledDatabase {
 
     /// Writes the batches in order, durably if `sync` is set. Blocks while the disk is full. After an error, the
     /// database must not be written again.
-    pub(super) fn write(&mut self, mut batches: Vec<WriteBatch>, sync: bool, full_disk: &FullDisk) -> io::Result<()> {
+    pub(super) fn write(&mut self, mut batches: Vec<WriteBatch>, sync: bool, full_disk: &DiskFullRetry) -> io::Result<()> {
         let Some(last) = batches.last_mut() else { return Ok(()) };
         last.put(JOURNALED_KEY, self.journal.next().0.to_be_bytes());
-        let begun_another = full_disk.retry(|| self.journal.append(batches.iter().map(WriteBatch::data)))?;
+        let started_segment = full_disk.retry(|| self.journal.append(batches.iter().map(WriteBatch::data)))?;
         fail_point!("log-written");
         if sync {
             self.journal.sync()?;
@@ -59,20 +59,20 @@ impl JournaledDatabase {
             let (data, mut batch) = (batch.data().to_vec(), Some(batch));
             full_disk.retry(|| {
                 let batch = batch.take().unwrap_or_else(|| WriteBatch::from_data(&data));
-                db.write_opt(batch, &journaled_elsewhere()).map_err(database)
+                db.write_opt(batch, &without_wal()).map_err(database)
             })?;
         }
-        if begun_another { self.release_journal() } else { Ok(()) }
+        if started_segment { self.release_journal() } else { Ok(()) }
     }
 
     /// Deletes the journal segments whose records are all in table files.
     pub(super) fn release_journal(&mut self) -> io::Result<()> {
-        self.journal.release(in_tables(self.database.db())?)
+        self.journal.release(last_flushed_record(self.database.db())?)
     }
 }
 
 /// Creates the first journal of a database and stores its position, so that a later loss of the journal is detected.
-fn begin_first(db: &DB, dir: &Path) -> io::Result<Journal> {
+fn create_first_journal(db: &DB, dir: &Path) -> io::Result<Journal> {
     if Journal::exists(dir)? {
         // An interrupted first start may leave a journal behind, but it must be empty.
         let none =
@@ -86,10 +86,10 @@ fn begin_first(db: &DB, dir: &Path) -> io::Result<Journal> {
 }
 
 /// Replays the journal records after `held`, flushes them, and starts a new segment.
-fn catch_up(db: &DB, dir: &Path, held: RecordNumber) -> io::Result<Journal> {
+fn replay_journal(db: &DB, dir: &Path, held: RecordNumber) -> io::Result<Journal> {
     let again = |_, batches: Vec<&[u8]>| {
         for batch in batches {
-            db.write_opt(WriteBatch::from_data(batch), &journaled_elsewhere()).map_err(database)?;
+            db.write_opt(WriteBatch::from_data(batch), &without_wal()).map_err(database)?;
         }
         Ok(())
     };
@@ -101,7 +101,7 @@ fn catch_up(db: &DB, dir: &Path, held: RecordNumber) -> io::Result<Journal> {
 }
 
 /// Returns the last journal record that is in table files, and so survives a crash without the journal.
-fn in_tables(db: &DB) -> io::Result<RecordNumber> {
+fn last_flushed_record(db: &DB) -> io::Result<RecordNumber> {
     let mut tables = ReadOptions::default();
     tables.set_read_tier(ReadTier::Persisted);
     Ok(journaled(db, &tables)?.unwrap_or(RecordNumber::NONE))
@@ -114,7 +114,7 @@ fn journaled(db: &DB, options: &ReadOptions) -> io::Result<Option<RecordNumber>>
 }
 
 /// Returns write options that disable RocksDB's write-ahead log, which the journal replaces.
-fn journaled_elsewhere() -> WriteOptions {
+fn without_wal() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.disable_wal(true);
     options

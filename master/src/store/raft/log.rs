@@ -17,9 +17,9 @@ use super::log_records::{
     encode_vote, entry_key, index_of, read_log_id, read_vote,
 };
 use super::log_tail::LogTail;
-use super::log_writer::{Done, LogWrite, LogWriter};
+use super::log_writer::{Completion, LogWrite, LogWriter};
 use super::no_followers::NoFollowers;
-use super::{Entry, FullDisk, LogId, LogTables, Types, Vote};
+use super::{Entry, DiskFullRetry, LogId, LogTables, Types, Vote};
 
 /// Number of entries deleted per write during a purge.
 const PURGE_STEP_ENTRIES: u64 = 4096;
@@ -33,7 +33,7 @@ pub(crate) struct LogStore {
     log: LogReader,
     writer: LogWriter,
     no_followers: NoFollowers,
-    full_disk: FullDisk,
+    full_disk: DiskFullRetry,
     writes: u64,
     committed: Option<LogId>,
     committed_is_written: bool,
@@ -48,10 +48,10 @@ impl LogStore {
         let vote = read_vote(db)?;
         let committed = read_log_id(db, COMMITTED_KEY)?;
         let purged = read_log_id(db, PURGED_KEY)?;
-        let Checked { start, last, left_behind } = check_entries(db, purged)?;
-        let (no_followers, full_disk) = (NoFollowers::default(), FullDisk::default());
-        if !left_behind.is_empty() {
-            journaled.write(vec![left_behind], true, &full_disk)?;
+        let CheckedLog { start, last, leftovers } = check_entries(db, purged)?;
+        let (no_followers, full_disk) = (NoFollowers::default(), DiskFullRetry::default());
+        if !leftovers.is_empty() {
+            journaled.write(vec![leftovers], true, &full_disk)?;
         }
         let tail = Arc::new(Mutex::new(LogTail::new(purged, start, last)));
         let writer = LogWriter::start(journaled, Arc::clone(&tail), writing, no_followers.clone(), full_disk.clone())?;
@@ -70,7 +70,7 @@ impl LogStore {
     }
 
     /// Returns the handle that controls write retries on a full disk.
-    pub(crate) fn full_disk(&self) -> FullDisk {
+    pub(crate) fn full_disk(&self) -> DiskFullRetry {
         self.full_disk.clone()
     }
 
@@ -111,7 +111,7 @@ impl LogStore {
     async fn write_and_wait(&mut self, batch: WriteBatch) -> io::Result<()> {
         let (waiter, written) = oneshot::channel();
         let (batch, number) = self.next_batch(batch);
-        self.writer.write(LogWrite { batch, entries: 0, number, done: Done::Waiting(waiter) }).await?;
+        self.writer.write(LogWrite { batch, entries: 0, number, done: Completion::Waiting(waiter) }).await?;
         written.await.map_err(|_| io::Error::other("the Raft log writer has stopped"))?
     }
 
@@ -172,8 +172,8 @@ impl RaftLogStorage<Types> for LogStore {
             let mut tail = self.log.tail.lock();
             for entry in entries {
                 let index = entry.log_id.index;
-                if let Some(due) = tail.next_index().filter(|due| *due != index) {
-                    return Err(io::Error::other(format!("cannot append entry {index} to the Raft log: expected entry {due}")));
+                if let Some(expected) = tail.next_index().filter(|expected| *expected != index) {
+                    return Err(io::Error::other(format!("cannot append entry {index} to the Raft log: expected entry {expected}")));
                 }
                 let value = encode_entry(&entry);
                 batch.put(entry_key(index), &value);
@@ -181,7 +181,7 @@ impl RaftLogStorage<Types> for LogStore {
                 appended += 1;
             }
         }
-        self.writer.write(LogWrite { batch, entries: appended, number, done: Done::Appended(callback) }).await
+        self.writer.write(LogWrite { batch, entries: appended, number, done: Completion::Appended(callback) }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
@@ -219,24 +219,24 @@ impl Drop for LogStore {
     fn drop(&mut self) {
         if !self.committed_is_written {
             let (batch, number) = self.next_batch(WriteBatch::default());
-            self.writer.write_last(LogWrite { batch, entries: 0, number, done: Done::Nobody });
+            self.writer.write_last(LogWrite { batch, entries: 0, number, done: Completion::Ignored });
         }
     }
 }
 
 /// The result of checking the log entries on disk.
-struct Checked {
+struct CheckedLog {
     /// Index of the first entry.
     start: u64,
     last: Option<LogId>,
     /// A batch that deletes the entries left by an interrupted purge.
-    left_behind: WriteBatch,
+    leftovers: WriteBatch,
 }
 
 /// Scans the stored entries, and fails if there is a gap.
-fn check_entries(db: &DB, purged: Option<LogId>) -> io::Result<Checked> {
+fn check_entries(db: &DB, purged: Option<LogId>) -> io::Result<CheckedLog> {
     let first = purged.map_or(0, |purged| purged.index + 1);
-    let mut left_behind = WriteBatch::default();
+    let mut leftovers = WriteBatch::default();
     let mut previous: Option<u64> = purged.map(|purged| purged.index);
     let mut start = first;
     let mut last = None;
@@ -247,7 +247,7 @@ fn check_entries(db: &DB, purged: Option<LogId>) -> io::Result<Checked> {
         }
         let index = index_of(&key)?;
         if index < first {
-            left_behind.delete(&key);
+            leftovers.delete(&key);
             continue;
         }
         if previous.is_some_and(|previous| previous + 1 != index) {
@@ -263,5 +263,5 @@ fn check_entries(db: &DB, purged: Option<LogId>) -> io::Result<Checked> {
         (Some(value), Some(index)) => Some(decode_entry(index, &value)?.log_id),
         _ => None,
     };
-    Ok(Checked { start, last, left_behind })
+    Ok(CheckedLog { start, last, leftovers })
 }

@@ -114,7 +114,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
 fn read_entries(db: &DB, range: Range<u64>, limit_bytes: usize) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut size_bytes = 0_usize;
-    let mut due = range.start;
+    let mut expected = range.start;
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound(entry_key(range.end));
     for item in db.iterator_opt(IteratorMode::From(&entry_key(range.start), Direction::Forward), options) {
@@ -123,11 +123,11 @@ fn read_entries(db: &DB, range: Range<u64>, limit_bytes: usize) -> io::Result<Ve
         if size_bytes > limit_bytes && !entries.is_empty() {
             return Ok(entries);
         }
-        if index_of(&key)? != due {
-            return Err(damaged(&format!("entry {due} is missing")));
+        if index_of(&key)? != expected {
+            return Err(damaged(&format!("entry {expected} is missing")));
         }
-        entries.push(decode_entry(due, &value)?);
-        due += 1;
+        entries.push(decode_entry(expected, &value)?);
+        expected += 1;
     }
-    if due < range.end { Err(damaged(&format!("entry {due} is missing"))) } else { Ok(entries) }
+    if expected < range.end { Err(damaged(&format!("entry {expected} is missing"))) } else { Ok(entries) }
 }

@@ -15,7 +15,7 @@ use rocksdb::DB;
 use super::convert::{log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use super::entry_convert::{entry_from_wire, entry_to_wire};
 use super::{Entry, LogId, Vote};
-use crate::store::disk::database::lacks_room;
+use crate::store::disk::database::is_disk_full;
 
 pub(super) const VOTE_KEY: &[u8] = b"v";
 pub(super) const COMMITTED_KEY: &[u8] = b"c";
@@ -71,7 +71,7 @@ pub(super) fn read_log_id(db: &DB, key: &[u8]) -> io::Result<Option<LogId>> {
 }
 
 pub(super) fn database(error: rocksdb::Error) -> io::Error {
-    let kind = if lacks_room(&error) { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+    let kind = if is_disk_full(&error) { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
     io::Error::new(kind, error)
 }
 

@@ -12,15 +12,15 @@ impl LogTables {
         Self(database)
     }
 
-    /// Calls [`Database::merge_unasked`] on the log database.
-    pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), String> {
+    /// Calls [`Database::set_auto_compaction`] on the log database.
+    pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), String> {
         let database = self.0.upgrade();
-        database.map_or(Ok(()), |database| database.merge_unasked(allowed).map_err(rocksdb::Error::into_string))
+        database.map_or(Ok(()), |database| database.set_auto_compaction(allowed).map_err(rocksdb::Error::into_string))
     }
 
-    /// Calls [`Database::merge_bytes`] on the log database. Returns 0 once the log is closed.
-    pub(crate) fn merge_bytes(&self) -> Result<u64, String> {
-        self.0.upgrade().map_or(Ok(0), |database| database.merge_bytes().map_err(rocksdb::Error::into_string))
+    /// Calls [`Database::compaction_bytes`] on the log database. Returns 0 once the log is closed.
+    pub(crate) fn compaction_bytes(&self) -> Result<u64, String> {
+        self.0.upgrade().map_or(Ok(0), |database| database.compaction_bytes().map_err(rocksdb::Error::into_string))
     }
 
     /// Flushes the log's memtables to table files.
@@ -29,7 +29,7 @@ impl LogTables {
     }
 
     /// Reclaims the space of purged entries: deletes the table files that contain nothing else, then calls
-    /// [`Database::merge_tables`].
+    /// [`Database::compact`].
     pub(crate) fn drop_purged(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), String> {
         let Some(database) = self.0.upgrade() else { return Ok(()) };
         if let Some(purged) = read_log_id(database.db(), PURGED_KEY).map_err(|error| error.to_string())? {
@@ -37,6 +37,6 @@ impl LogTables {
             let dropped = database.db().delete_file_in_range(entry_key(0), entry_key(purged.index));
             dropped.map_err(rocksdb::Error::into_string)?;
         }
-        database.merge_tables(spare_bytes).map_err(rocksdb::Error::into_string)
+        database.compact(spare_bytes).map_err(rocksdb::Error::into_string)
     }
 }

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_durable_entries_leave_the_memory() {
+    fn only_durable_entries_are_evicted() {
         let mut tail = LogTail::new(None, 0, None);
         for index in 0..4 {
             tail.push(entry(index), TAIL_LIMIT_BYTES, index + 1);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_written_again_after_a_truncation_is_not_taken_for_the_durable_one() {
+    fn entry_rewritten_after_truncation_is_not_evicted_early() {
         let mut tail = LogTail::new(None, 0, None);
         tail.push(entry(0), TAIL_LIMIT_BYTES, 1);
         tail.push(entry(1), TAIL_LIMIT_BYTES, 1);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_stops_at_the_byte_limit_but_gives_at_least_one_entry() {
+    fn read_stops_at_byte_limit_but_returns_one_entry() {
         let mut tail = LogTail::new(None, 0, None);
         (0..5).for_each(|index| tail.push(entry(index), 10, 1));
         assert_eq!(tail.cached(1..5, 25).len(), 2);

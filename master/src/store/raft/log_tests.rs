@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::super::{Epoch, LogWriting, Operation, Proposal};
 use super::convert::log_id_from_wire;
-use super::entry_convert::logged;
+use super::entry_convert::encode_proposal;
 use super::{Entry, LogId, LogStore, Types, Vote};
 
 fn log_id(index: u64) -> LogId {
@@ -32,7 +32,7 @@ fn entry_of(index: u64, size_bytes: usize) -> Entry {
     let operations = vec![Operation::Put { key: Bytes::from_static(b"key"), value }];
     let (leader, epoch, id) = (MasterId::generate(), Epoch(1), CommandId::generate());
     let proposal = Proposal { leader, epoch, id, number: None, operations };
-    Entry { log_id: log_id(index), payload: EntryPayload::Normal(logged(proposal)) }
+    Entry { log_id: log_id(index), payload: EntryPayload::Normal(encode_proposal(proposal)) }
 }
 
 /// Appends entries one by one and waits until each is durable.
@@ -133,7 +133,7 @@ async fn durable_log_state_survives_reopening() {
 }
 
 #[tokio::test]
-async fn purged_entries_give_their_room_back_and_the_others_stay() {
+async fn purge_reclaims_disk_space() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     for index in 0..40 {
@@ -156,7 +156,7 @@ async fn purged_entries_give_their_room_back_and_the_others_stay() {
 }
 
 /// Appends an entry, and returns true if it was durable when `append` returned.
-async fn append_at_once(log: &mut LogStore, index: u64) -> bool {
+async fn append_and_check_in_place(log: &mut LogStore, index: u64) -> bool {
     let (sender, mut durable) = <Types as TypeConfigExt>::oneshot();
     log.append([entry(index)], IOFlushed::signal(sender)).await.unwrap();
     if let Some(reported) = (&mut durable).now_or_never() {
@@ -168,15 +168,15 @@ async fn append_at_once(log: &mut LogStore, index: u64) -> bool {
 }
 
 #[tokio::test]
-async fn a_master_that_sends_nobody_entries_writes_in_place() {
+async fn master_without_followers_writes_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     log.no_followers().set(true);
-    assert!(append_at_once(&mut log, 0).await, "the first write must be made in place");
+    assert!(append_and_check_in_place(&mut log, 0).await, "the first write must be made in place");
 }
 
 #[tokio::test]
-async fn a_write_in_place_waits_for_those_that_are_queued() {
+async fn in_place_write_does_not_overtake_queued_writes() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     for round in 0..50 {
@@ -185,7 +185,7 @@ async fn a_write_in_place_waits_for_those_that_are_queued() {
         log.append([entry(3 * round)], IOFlushed::noop()).await.unwrap();
         log.append([entry(3 * round + 1)], IOFlushed::noop()).await.unwrap();
         log.no_followers().set(true);
-        append_at_once(&mut log, 3 * round + 2).await;
+        append_and_check_in_place(&mut log, 3 * round + 2).await;
         assert!((0..3).all(|before| log.is_written(3 * round + before)), "earlier entries must be written first");
     }
     drop(log);
@@ -194,7 +194,7 @@ async fn a_write_in_place_waits_for_those_that_are_queued() {
 }
 
 #[tokio::test]
-async fn an_append_that_leaves_a_hole_is_refused() {
+async fn non_consecutive_append_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     append(&mut log, 0..3).await;
@@ -229,7 +229,7 @@ async fn durable_log_state_survives_repeated_crashes_without_close() {
 }
 
 #[tokio::test]
-async fn the_journal_follows_what_the_tables_hold_and_a_crash_loses_nothing_of_it() {
+async fn journal_stays_bounded_and_survives_crashes() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     for index in 0..120 {
@@ -247,7 +247,7 @@ async fn the_journal_follows_what_the_tables_hold_and_a_crash_loses_nothing_of_i
 }
 
 #[tokio::test]
-async fn a_torn_last_record_is_accepted() {
+async fn torn_last_record_is_accepted() {
     let image = crashed_log(20).await;
     change_journal(image.path(), |used| {
         let sector = (used.len() - 1) / 512 * 512;
@@ -272,7 +272,7 @@ async fn damage_before_the_last_record_is_refused() {
 }
 
 #[tokio::test]
-async fn a_log_without_a_journal_gets_one_and_one_that_lost_it_is_refused() {
+async fn legacy_log_is_upgraded_but_lost_journal_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(dir.path(), true, LogWriting::Thread).unwrap();
     append(&mut log, 0..20).await;
@@ -291,7 +291,7 @@ async fn a_log_without_a_journal_gets_one_and_one_that_lost_it_is_refused() {
 }
 
 #[tokio::test]
-async fn a_journal_of_no_known_log_is_refused() {
+async fn journal_without_stored_position_is_refused() {
     let image = crashed_log(2).await;
     rocksdb::DB::open_default(image.path()).unwrap().delete(b"j").unwrap();
     let error = refusal(image.path());
@@ -299,7 +299,7 @@ async fn a_journal_of_no_known_log_is_refused() {
 }
 
 #[tokio::test]
-async fn a_vote_or_an_entry_that_does_not_decode_is_refused_and_never_absent() {
+async fn undecodable_vote_or_entry_is_refused() {
     let damaged: [(&[u8], &[u8]); 3] = [
         (b"v", b"\xff\xff"),
         (b"e\x00\x00\x00\x00\x00\x00\x00\x02", b"\xff\xff"),
@@ -317,7 +317,7 @@ async fn a_vote_or_an_entry_that_does_not_decode_is_refused_and_never_absent() {
 }
 
 #[tokio::test]
-async fn a_missing_log_is_not_made_again() {
+async fn missing_log_is_not_recreated() {
     let dir = tempfile::tempdir().unwrap();
     LogStore::open(dir.path(), false, LogWriting::Thread).map(drop).unwrap_err();
 }

@@ -13,17 +13,17 @@ use super::super::LogWriting;
 use super::journaled_database::JournaledDatabase;
 use super::log_tail::LogTail;
 use super::no_followers::NoFollowers;
-use super::{FullDisk, Types};
+use super::{DiskFullRetry, Types};
 
 /// Maximum number of queued writes. The Raft core blocks when the queue is full.
 const QUEUE_LIMIT: usize = 1024;
 /// Size at which the writer stops adding writes to one sync.
-const TOGETHER_BYTES: usize = 16 << 20;
+const GROUP_COMMIT_BYTES: usize = 16 << 20;
 /// Only appends of this many entries are written in place. Larger appends indicate concurrent clients, whose requests
 /// should be accepted during the sync.
 const IN_PLACE_ENTRIES: usize = 1;
 /// Maximum latency of the previous write for the next to be made in place, since that blocks the Raft core.
-const IN_PLACE_LIMIT: Duration = Duration::from_millis(1);
+const IN_PLACE_MAX_LATENCY: Duration = Duration::from_millis(1);
 
 /// One write to the log.
 pub(super) struct LogWrite {
@@ -32,17 +32,17 @@ pub(super) struct LogWrite {
     pub(super) entries: usize,
     /// Sequence number, reported to the [`LogTail`] once the write is durable.
     pub(super) number: u64,
-    pub(super) done: Done,
+    pub(super) done: Completion,
 }
 
 /// The completion notification of a write.
-pub(super) enum Done {
+pub(super) enum Completion {
     /// The Raft core's callback for appended entries.
     Appended(IOFlushed<Types>),
     /// A caller that awaits the result.
     Waiting(oneshot::Sender<io::Result<()>>),
     /// No notification. Used for the final write at close, which may be lost.
-    Nobody,
+    Ignored,
 }
 
 /// The writer of the Raft log. It writes in queue order, with one sync for all queued writes (group commit).
@@ -51,13 +51,13 @@ pub(super) enum Done {
 /// more is written: the disk contents are unknown, and the process must exit.
 pub(super) enum LogWriter {
     /// Writes on a dedicated thread, or in place on the caller's thread when that is faster.
-    Thread(WritingThread),
+    Thread(WriterThread),
     /// Always writes on the caller's thread.
     Inline(Mutex<Worker>),
 }
 
 /// The log writer thread and its queue.
-pub(super) struct WritingThread {
+pub(super) struct WriterThread {
     /// Set to `None` on drop, which stops the thread.
     queue: Option<mpsc::Sender<LogWrite>>,
     /// Joined on drop.
@@ -65,7 +65,7 @@ pub(super) struct WritingThread {
     /// Locked by the thread that is currently writing.
     worker: Arc<Mutex<Worker>>,
     no_followers: NoFollowers,
-    full_disk: FullDisk,
+    full_disk: DiskFullRetry,
 }
 
 impl LogWriter {
@@ -74,11 +74,11 @@ impl LogWriter {
         tail: Arc<Mutex<LogTail>>,
         writing: LogWriting,
         no_followers: NoFollowers,
-        full_disk: FullDisk,
+        full_disk: DiskFullRetry,
     ) -> io::Result<Self> {
         let synced = writing != LogWriting::Unsynced;
         let full = full_disk.clone();
-        let worker = Worker { log, tail, synced, full_disk: full, written: 0, took: Duration::ZERO, failure: None };
+        let worker = Worker { log, tail, synced, full_disk: full, written: 0, last_latency: Duration::ZERO, failure: None };
         let worker = Mutex::new(worker);
         if writing == LogWriting::Inline {
             return Ok(Self::Inline(worker));
@@ -87,7 +87,7 @@ impl LogWriter {
         let worker = Arc::new(worker);
         let work = Arc::clone(&worker);
         let thread = std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || run(&work, writes))?;
-        Ok(Self::Thread(WritingThread { queue: Some(queue), thread: Some(thread), worker, no_followers, full_disk }))
+        Ok(Self::Thread(WriterThread { queue: Some(queue), thread: Some(thread), worker, no_followers, full_disk }))
     }
 
     /// Performs or queues a write, and waits while the queue is full. Must not be called concurrently.
@@ -120,7 +120,7 @@ impl LogWriter {
     }
 }
 
-impl WritingThread {
+impl WriterThread {
     /// Writes on the calling thread if that is faster, and otherwise returns the write. For a single client, the two
     /// thread wakeups cost more than the rest of the write, and there is no other work to overlap.
     fn write_in_place(&self, write: LogWrite) -> Option<LogWrite> {
@@ -129,7 +129,7 @@ impl WritingThread {
         }
         match self.worker.try_lock() {
             // All earlier writes are complete, so the queue is empty and the thread is idle.
-            Some(mut worker) if worker.written + 1 == write.number && worker.took <= IN_PLACE_LIMIT => {
+            Some(mut worker) if worker.written + 1 == write.number && worker.last_latency <= IN_PLACE_MAX_LATENCY => {
                 worker.write_all(vec![write]);
                 None
             }
@@ -138,7 +138,7 @@ impl WritingThread {
     }
 }
 
-impl Drop for WritingThread {
+impl Drop for WriterThread {
     /// Waits for the queued writes, so that the database is closed when its owner is dropped.
     fn drop(&mut self) {
         self.full_disk.stop_waiting();
@@ -155,7 +155,7 @@ fn run(worker: &Mutex<Worker>, mut writes: mpsc::Receiver<LogWrite>) {
     while let Some(first) = writes.blocking_recv() {
         let mut size_bytes = first.batch.size_in_bytes();
         let mut drained = vec![first];
-        while size_bytes < TOGETHER_BYTES
+        while size_bytes < GROUP_COMMIT_BYTES
             && drained.len() < QUEUE_LIMIT
             && let Ok(next) = writes.try_recv()
         {
@@ -170,11 +170,11 @@ pub(super) struct Worker {
     log: JournaledDatabase,
     tail: Arc<Mutex<LogTail>>,
     synced: bool,
-    full_disk: FullDisk,
+    full_disk: DiskFullRetry,
     /// Number of the last completed write.
     written: u64,
     /// Duration of the last group of writes.
-    took: Duration,
+    last_latency: Duration,
     failure: Option<String>,
 }
 
@@ -185,7 +185,7 @@ impl Worker {
     }
 
     fn write_all(&mut self, writes: Vec<LogWrite>) {
-        let sync = writes.iter().any(|write| !matches!(write.done, Done::Nobody));
+        let sync = writes.iter().any(|write| !matches!(write.done, Completion::Ignored));
         let mut waiting = Vec::with_capacity(writes.len());
         let mut batches = Vec::with_capacity(writes.len());
         for write in writes {
@@ -194,14 +194,14 @@ impl Worker {
         }
         let begun = Instant::now();
         // Release journal segments only after awaited writes, which are rare and include all purges.
-        let awaited = waiting.iter().any(|(_, done)| matches!(done, Done::Waiting(_)));
+        let awaited = waiting.iter().any(|(_, done)| matches!(done, Completion::Waiting(_)));
         if self.failure.is_none()
             && let Err(error) = self.write(batches, sync && self.synced, awaited)
         {
             tracing::error!(%error, "cannot write the Raft log");
             self.failure = Some(error.to_string());
         }
-        self.took = begun.elapsed();
+        self.last_latency = begun.elapsed();
         fail_point!("log-synced");
         if let (None, true, Some((number, _))) = (&self.failure, sync, waiting.last()) {
             self.tail.lock().set_durable(*number);
@@ -213,7 +213,7 @@ impl Worker {
     }
 }
 
-impl Done {
+impl Completion {
     fn report(self, failure: Option<&str>) {
         let result = match failure {
             None => Ok(()),
@@ -226,7 +226,7 @@ impl Done {
                     tracing::debug!("the caller of a Raft log write is no longer waiting");
                 }
             }
-            Self::Nobody => {}
+            Self::Ignored => {}
         }
     }
 }

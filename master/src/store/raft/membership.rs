@@ -19,13 +19,13 @@ use super::{Peer, StoredMembership, Types};
 /// Maximum lag at which a learner is promoted to voter.
 const PROMOTION_LAG_ENTRIES: u64 = 2000;
 /// A learner is promoted only if it responded within this time.
-const SILENCE_LIMIT: Duration = Duration::from_secs(1);
+const PROMOTION_ACTIVE_WINDOW: Duration = Duration::from_secs(1);
 /// Interval between checks for pending membership changes while Raft is idle.
-const TIDY_INTERVAL: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum pause between checks, because the metrics change with every command.
-const TIDY_PAUSE: Duration = Duration::from_millis(100);
+const RECONCILE_PAUSE: Duration = Duration::from_millis(100);
 /// Timeout after which a membership change is reported as unfinished.
-const CHANGE_LIMIT: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Error from a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -62,35 +62,35 @@ impl Group {
     /// Adds a master as a learner, to be promoted once it has caught up. For an existing member, updates its name and
     /// address instead. `highest` is the highest Raft id ever used.
     pub(crate) async fn add(&self, newcomer: &Introduction, highest: u64) -> Result<(), ChangeError> {
-        let _one_at_a_time = self.changing.lock().await;
-        self.must_lead()?;
+        let _one_at_a_time = self.change_lock.lock().await;
+        self.require_raft_leader()?;
         let (id, membership) = (newcomer.member.id, self.membership());
         let (name, address) = (newcomer.member.name.clone(), newcomer.member.address.clone());
         let peer = Peer { name, address, disk: newcomer.disk };
         if let Some(known) = membership.get_node(&id).filter(|known| known.disk == newcomer.disk) {
             if *known != peer {
-                self.peers.note_move(id, &peer.address);
+                self.peers.record_new_address(id, &peer.address);
                 self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, peer)])), true, &membership).await?;
             }
             return Ok(());
         }
         let members = membership.nodes().map(|(id, peer)| (*id, peer)).collect();
-        check_newcomer(&members, highest, newcomer)?;
+        check_new_member(&members, highest, newcomer)?;
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, peer)])), true, &membership).await
     }
 
     /// Removes a master permanently. Refuses if the remaining voters that responded within `active_window` are not a
     /// quorum.
-    pub(crate) async fn remove(&self, id: u64, highest: u64, fresh: Duration) -> Result<(), ChangeError> {
-        let _one_at_a_time = self.changing.lock().await;
-        self.must_lead()?;
+    pub(crate) async fn remove(&self, id: u64, highest: u64, active_window: Duration) -> Result<(), ChangeError> {
+        let _one_at_a_time = self.change_lock.lock().await;
+        self.require_raft_leader()?;
         let membership = self.membership();
         if membership.get_node(&id).is_none() {
             let unknown = || ChangeError::Refused { why: format!("there is no master {id}") };
             return if id <= highest { Ok(()) } else { Err(unknown()) };
         }
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
-        self.check_answers(&voters, id, fresh).await?;
+        self.check_remaining_quorum(&voters, id, active_window).await?;
         let gone = BTreeSet::from([id]);
         let change =
             if voters.contains(&id) { ChangeMembers::RemoveVoters(gone) } else { ChangeMembers::RemoveNodes(gone) };
@@ -99,66 +99,66 @@ impl Group {
 
     /// Fails unless a quorum of the voters other than `id` responds. Waits up to `active_window`, because a new leader
     /// has no responses yet.
-    async fn check_answers(&self, voters: &BTreeSet<u64>, id: u64, fresh: Duration) -> Result<(), ChangeError> {
+    async fn check_remaining_quorum(&self, voters: &BTreeSet<u64>, id: u64, active_window: Duration) -> Result<(), ChangeError> {
         check_removal(voters, id, voters)?;
-        let enough = |answering: &BTreeSet<u64>| check_removal(voters, id, answering).is_ok();
-        check_removal(voters, id, &self.hear(fresh, enough).await)
+        let enough = |active_members: &BTreeSet<u64>| check_removal(voters, id, active_members).is_ok();
+        check_removal(voters, id, &self.wait_for_active_members(active_window, enough).await)
     }
 
     /// Returns true if master `id` responds to this leader, waiting up to `active_window`.
-    pub(crate) async fn is_heard(&self, id: u64, fresh: Duration) -> bool {
-        self.hear(fresh, |answering| answering.contains(&id)).await.contains(&id)
+    pub(crate) async fn is_reachable(&self, id: u64, active_window: Duration) -> bool {
+        self.wait_for_active_members(active_window, |active_members| active_members.contains(&id)).await.contains(&id)
     }
 
     /// Returns the responding masters once they satisfy `enough`, or after `active_window`.
-    async fn hear(&self, fresh: Duration, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
-        let (mut metrics, deadline) = (self.raft.metrics(), tokio::time::Instant::now() + fresh);
+    async fn wait_for_active_members(&self, active_window: Duration, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
+        let (mut metrics, deadline) = (self.raft.metrics(), tokio::time::Instant::now() + active_window);
         loop {
-            let answering = self.answering(fresh);
-            if enough(&answering) || !matches!(timeout_at(deadline, metrics.changed()).await, Ok(Ok(()))) {
-                return answering;
+            let active_members = self.active_members(active_window);
+            if enough(&active_members) || !matches!(timeout_at(deadline, metrics.changed()).await, Ok(Ok(()))) {
+                return active_members;
             }
         }
     }
 
     /// Returns the masters that responded within `active_window`.
-    fn answering(&self, fresh: Duration) -> BTreeSet<u64> {
-        let members = self.members(fresh);
+    fn active_members(&self, active_window: Duration) -> BTreeSet<u64> {
+        let members = self.members(active_window);
         members.iter().filter(|status| status.state == MemberState::Active).map(|status| status.member.id).collect()
     }
 
     /// Spawns a task that promotes caught-up learners and completes interrupted joint consensus changes, until Raft
     /// stops.
-    pub(crate) fn tidy(&self) -> JoinHandle<()> {
+    pub(crate) fn spawn_membership_reconciler(&self) -> JoinHandle<()> {
         let group = self.clone();
         tokio::spawn(async move {
             let mut metrics = group.raft.metrics();
             loop {
-                if let Err(error) = group.tidy_once().await {
+                if let Err(error) = group.reconcile_once().await {
                     tracing::warn!(%error, "cannot complete the membership change; retrying");
                 }
-                tokio::time::sleep(TIDY_PAUSE).await;
-                if matches!(timeout(TIDY_INTERVAL, metrics.changed()).await, Ok(Err(_))) {
+                tokio::time::sleep(RECONCILE_PAUSE).await;
+                if matches!(timeout(RECONCILE_INTERVAL, metrics.changed()).await, Ok(Err(_))) {
                     return;
                 }
             }
         })
     }
 
-    async fn tidy_once(&self) -> Result<(), ChangeError> {
-        let Some(change) = self.unfinished() else { return Ok(()) };
-        let _one_at_a_time = self.changing.lock().await;
+    async fn reconcile_once(&self) -> Result<(), ChangeError> {
+        let Some(change) = self.pending_change() else { return Ok(()) };
+        let _one_at_a_time = self.change_lock.lock().await;
         // Check again, because the previous lock holder may have completed the change.
-        let Some(due) = self.unfinished().filter(|due| *due == change) else { return Ok(()) };
-        tracing::info!(promoted = ?due, "completing a membership change");
+        let Some(promoted) = self.pending_change().filter(|promoted| *promoted == change) else { return Ok(()) };
+        tracing::info!(?promoted, "completing a membership change");
         let membership = self.membership();
         // Pass `retain = false`: a voter that a joint membership drops was removed, and must not become a learner.
-        self.change(ChangeMembers::AddVoterIds(due), false, &membership).await
+        self.change(ChangeMembers::AddVoterIds(promoted), false, &membership).await
     }
 
     /// Returns the learners to promote, or an empty set if a joint membership must be completed. Returns `None` if
     /// there is nothing to do or the last change is uncommitted.
-    fn unfinished(&self) -> Option<BTreeSet<u64>> {
+    fn pending_change(&self) -> Option<BTreeSet<u64>> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let server = self.raft.server_metrics().borrow_watched().clone();
         let membership = server.membership_config;
@@ -175,20 +175,20 @@ impl Group {
         let caught_up = |id: &u64| {
             let matched = matched.get(id).and_then(|log_id| log_id.as_ref()).map(|log_id| log_id.index);
             let near = matched.is_some_and(|matched| last.saturating_sub(matched) <= PROMOTION_LAG_ENTRIES);
-            let lives = heard.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_LIMIT);
+            let lives = heard.get(id).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < PROMOTION_ACTIVE_WINDOW);
             near && lives
         };
         let ready: BTreeSet<u64> = learners.filter(caught_up).collect();
         (!ready.is_empty()).then_some(ready)
     }
 
-    fn must_lead(&self) -> Result<(), ChangeError> {
+    fn require_raft_leader(&self) -> Result<(), ChangeError> {
         let leads = *self.leads().borrow();
         if leads { Ok(()) } else { Err(ChangeError::NotLeading { leader: self.leader_address() }) }
     }
 
     /// Returns the other members' addresses if this master is not a voter, and otherwise nothing.
-    pub(crate) fn members_if_voteless(&self) -> Vec<String> {
+    pub(crate) fn peers_if_non_voter(&self) -> Vec<String> {
         let membership = self.membership();
         let votes = membership.voter_ids().any(|id| id == self.me);
         let others = membership.nodes().filter(|(id, _)| !votes && **id != self.me);
@@ -218,8 +218,8 @@ impl Group {
     ) -> Result<(), ChangeError> {
         let unchanged: Precondition<Types> =
             Precondition::LastMembershipLogId { last_membership_log_id: *seen.log_id() };
-        let changing = self.raft.change_membership_if(change, retain, [unchanged]);
-        match timeout(CHANGE_LIMIT, changing).await {
+        let request = self.raft.change_membership_if(change, retain, [unchanged]);
+        match timeout(CHANGE_TIMEOUT, request).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(ChangeError::NotLeading { leader: self.leader_address() })
@@ -230,7 +230,7 @@ impl Group {
     }
 }
 
-fn check_newcomer(members: &BTreeMap<u64, &Peer>, highest: u64, newcomer: &Introduction) -> Result<(), ChangeError> {
+fn check_new_member(members: &BTreeMap<u64, &Peer>, highest: u64, newcomer: &Introduction) -> Result<(), ChangeError> {
     let refuse = |why: String| Err(ChangeError::Refused { why });
     let (id, address) = (newcomer.member.id, &newcomer.member.address);
     let next = highest + 1;
@@ -263,11 +263,11 @@ fn check_removal(voters: &BTreeSet<u64>, id: u64, reachable: &BTreeSet<u64>) -> 
     if left.is_empty() {
         return refuse(format!("master {id} is the only voter: add another master first"));
     }
-    let answer = left.intersection(reachable).count();
-    if answer <= left.len() / 2 {
+    let responding = left.intersection(reachable).count();
+    if responding <= left.len() / 2 {
         let (needed, left) = (left.len() / 2 + 1, left.len());
         return refuse(format!(
-            "cannot remove master {id}: a quorum needs {needed} of the remaining voters, but only {answer} of \
+            "cannot remove master {id}: a quorum needs {needed} of the remaining voters, but only {responding} of \
              {left} responded; start or replace the others first"
         ));
     }
@@ -281,7 +281,7 @@ mod tests {
     use cairn_proto::ids::{ClusterId, MasterId};
 
     use super::super::super::Member;
-    use super::{Introduction, Peer, check_newcomer, check_removal};
+    use super::{Introduction, Peer, check_new_member, check_removal};
 
     fn newcomer(id: u64, address: &str) -> Introduction {
         Introduction {
@@ -294,10 +294,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_blank_disk_under_a_new_id_at_a_new_address_is_added() {
+    fn new_member_needs_empty_disk_and_unused_id_and_address() {
         let peer = Peer { address: "a:1".to_owned(), ..Peer::default() };
         let members = BTreeMap::from([(1, &peer)]);
-        let check = |newcomer: &Introduction| check_newcomer(&members, 3, newcomer);
+        let check = |newcomer: &Introduction| check_new_member(&members, 3, newcomer);
         assert_eq!(check(&newcomer(4, "a:4")), Ok(()));
         let used = check(&newcomer(2, "a:2")).unwrap_err();
         assert!(used.to_string().contains("id 4"), "{used}");
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_would_cost_the_majority_is_refused() {
+    fn removal_that_would_lose_quorum_is_refused() {
         let voters = BTreeSet::from([1, 2, 3]);
         assert_eq!(check_removal(&voters, 3, &BTreeSet::from([1, 2])), Ok(()));
         check_removal(&voters, 2, &BTreeSet::from([1, 2])).unwrap_err();

@@ -18,15 +18,15 @@ use prost::Message as _;
 use tonic::{Code, Status};
 
 use super::append_stream::AppendStream;
-use super::commit_notices::with_next_entries;
+use super::commit_notices::coalesce_commit_notices;
 use super::convert::{
     InvalidMessage, append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire,
     transfer_to_wire, vote_request_to_wire, vote_response_from_wire, vote_to_wire,
 };
-use super::peers::{Lane, Peers};
+use super::peers::{TrafficClass, Peers};
 use super::snapshot::SnapshotFiles;
-use super::snapshot_sender::{STALL_LIMIT, measured, pieces, stalled};
-use super::{Peer, Silence, Types, Vote};
+use super::snapshot_sender::{STALL_TIMEOUT, verify_and_list_files, pieces, wait_for_stall};
+use super::{Peer, QuorumLossGate, Types, Vote};
 
 /// Base timeout for a follower to persist entries. It exceeds the heartbeat interval, so that a slow disk does not
 /// cause repeated retransmission.
@@ -37,20 +37,20 @@ const APPEND_TIME_PER_BYTE: Duration = Duration::from_micros(10);
 pub(super) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
 pub(super) type CommittedLeader = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
 
-/// The openraft network factory, which creates one [`Link`] per peer.
+/// The openraft network factory, which creates one [`PeerClient`] per peer.
 pub(crate) struct Network {
     me: u64,
     peers: Arc<Peers>,
-    silence: Arc<Silence>,
+    quorum_gate: Arc<QuorumLossGate>,
 }
 
 /// The Raft RPC client for one peer.
-pub(crate) struct Link {
+pub(crate) struct PeerClient {
     me: u64,
     target: u64,
     peer: Peer,
     peers: Arc<Peers>,
-    silence: Arc<Silence>,
+    quorum_gate: Arc<QuorumLossGate>,
     /// The open append stream. Dropped after any failed request.
     appends: Option<AppendStream>,
     /// Highest log index that the peer has acknowledged to this client.
@@ -65,36 +65,36 @@ enum CallError {
     #[error("{}: {}", .0.code(), .0.message())]
     Status(#[from] Status),
     #[error(transparent)]
-    Answer(#[from] InvalidMessage),
+    Response(#[from] InvalidMessage),
     #[error("cannot read the snapshot: {0}")]
     Snapshot(#[from] io::Error),
     #[error("this leader has lost its quorum and has paused replication")]
-    Silent,
+    Paused,
 }
 
 impl Network {
-    pub(crate) fn new(me: u64, peers: Arc<Peers>, silence: Arc<Silence>) -> Self {
-        Self { me, peers, silence }
+    pub(crate) fn new(me: u64, peers: Arc<Peers>, quorum_gate: Arc<QuorumLossGate>) -> Self {
+        Self { me, peers, quorum_gate }
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Link;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &Peer) -> Link {
-        Link {
+    async fn new_client(&mut self, target: u64, node: &Peer) -> PeerClient {
+        PeerClient {
             me: self.me,
             target,
             peer: node.clone(),
             peers: Arc::clone(&self.peers),
-            silence: Arc::clone(&self.silence),
+            quorum_gate: Arc::clone(&self.quorum_gate),
             appends: None,
             confirmed: 0,
         }
     }
 }
 
-impl Link {
+impl PeerClient {
     fn header(&self) -> wire::RaftHeader {
         self.peers.header(self.target, self.peer.disk)
     }
@@ -103,15 +103,15 @@ impl Link {
     /// off before retrying.
     async fn call<T>(
         &self,
-        (action, lane): (RPCTypes, Lane),
+        (action, class): (RPCTypes, TrafficClass),
         deadline: Duration,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, RPCError<Types>> {
-        let answer = match tokio::time::timeout(deadline, call).await {
+        let response = match tokio::time::timeout(deadline, call).await {
             Err(_) => Err(self.timed_out(action, deadline)),
-            Ok(answer) => answer.map_err(|error| self.failed(action, deadline, &error)),
+            Ok(response) => response.map_err(|error| self.failed(action, deadline, &error)),
         };
-        answer.inspect_err(|_| self.peers.note_vain(self.target, lane))
+        response.inspect_err(|_| self.peers.record_failure(self.target, class))
     }
 
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
@@ -120,7 +120,7 @@ impl Link {
 
     fn failed(&self, action: RPCTypes, deadline: Duration, error: &CallError) -> RPCError<Types> {
         if let CallError::Status(status) = error {
-            self.peers.note(self.target, status);
+            self.peers.check_for_expulsion(self.target, status);
             if status.code() == Code::DeadlineExceeded {
                 return self.timed_out(action, deadline);
             }
@@ -129,11 +129,11 @@ impl Link {
     }
 
     /// Detects a follower that has lost entries which it acknowledged earlier.
-    fn check_memory(&mut self, previous: u64, entries: usize, answer: &AppendEntriesResponse<Types>) {
-        match answer {
+    fn detect_log_rollback(&mut self, previous: u64, entries: usize, response: &AppendEntriesResponse<Types>) {
+        match response {
             AppendEntriesResponse::Success => self.confirmed = self.confirmed.max(previous + entries as u64),
             AppendEntriesResponse::Conflict if previous > 0 && previous <= self.confirmed => {
-                self.peers.note_lapse(self.target, self.confirmed);
+                self.peers.record_log_rollback(self.target, self.confirmed);
                 self.confirmed = 0;
             }
             _ => {}
@@ -150,18 +150,18 @@ impl Link {
             let stream = if let Some(stream) = open {
                 stream
             } else {
-                let mut client = self.peers.client(self.target, &self.peer.address, Lane::Replication)?;
+                let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Replication)?;
                 AppendStream::open(&mut client).await?
             };
-            let (answer, stream) = stream.exchange(message).await?;
-            Ok((append_response_from_wire(&answer)?, stream))
+            let (response, stream) = stream.exchange(message).await?;
+            Ok((append_response_from_wire(&response)?, stream))
         };
-        let (answer, stream) = self.call((RPCTypes::AppendEntries, Lane::Replication), deadline, exchange).await?;
+        let (response, stream) = self.call((RPCTypes::AppendEntries, TrafficClass::Replication), deadline, exchange).await?;
         self.appends = Some(stream);
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
         request: VoteRequest<Types>,
         pre_vote: bool,
@@ -169,16 +169,16 @@ impl Link {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let deadline = option.soft_ttl();
         let message = vote_request_to_wire(&request, self.header(), pre_vote);
-        self.call((RPCTypes::Vote, Lane::Control), deadline, async {
-            let mut client = self.peers.client(self.target, &self.peer.address, Lane::Control)?;
-            let answer = client.vote(message).await?;
-            Ok(vote_response_from_wire(&answer.into_inner())?)
+        self.call((RPCTypes::Vote, TrafficClass::Control), deadline, async {
+            let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
+            let response = client.vote(message).await?;
+            Ok(vote_response_from_wire(&response.into_inner())?)
         })
         .await
     }
 }
 
-impl Link {
+impl PeerClient {
     /// Sends a snapshot. There is no overall timeout; the transfer fails only if it stalls.
     async fn send_snapshot(
         &self,
@@ -186,33 +186,33 @@ impl Link {
         snapshot: Snapshot<CommittedLeader, u64, Peer, Arc<SnapshotFiles>>,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         let failed = |error: &CallError| {
-            self.peers.note_vain(self.target, Lane::Snapshot);
-            self.failed(RPCTypes::InstallSnapshot, STALL_LIMIT, error)
+            self.peers.record_failure(self.target, TrafficClass::Snapshot);
+            self.failed(RPCTypes::InstallSnapshot, STALL_TIMEOUT, error)
         };
         let (meta, snapshot) = (snapshot.meta, snapshot.snapshot);
         let header = wire::SnapshotHeader {
             header: Some(self.header()),
             vote: Some(vote_to_wire(vote)),
             meta: Some(snapshot_meta_to_wire(&meta, snapshot.id())),
-            files: measured(&snapshot).await.map_err(|error| failed(&error.into()))?,
+            files: verify_and_list_files(&snapshot).await.map_err(|error| failed(&error.into()))?,
         };
         let (stream, progress) = pieces(header, Arc::clone(&snapshot));
         let sending = async {
-            let mut client = self.peers.client(self.target, &self.peer.address, Lane::Snapshot)?;
-            let answer = client.install_snapshot(stream).await?;
-            Ok(snapshot_response_from_wire(&answer.into_inner())?)
+            let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Snapshot)?;
+            let response = client.install_snapshot(stream).await?;
+            Ok(snapshot_response_from_wire(&response.into_inner())?)
         };
         tokio::select! {
             sent = sending => sent.map_err(|error| failed(&error)),
-            limit = stalled(progress, &snapshot) => {
-                self.peers.note_vain(self.target, Lane::Snapshot);
+            limit = wait_for_stall(progress, &snapshot) => {
+                self.peers.record_failure(self.target, TrafficClass::Snapshot);
                 Err(self.timed_out(RPCTypes::InstallSnapshot, limit))
             }
         }
     }
 }
 
-impl RaftNetworkV2<Types> for Link {
+impl RaftNetworkV2<Types> for PeerClient {
     type SnapshotData = Arc<SnapshotFiles>;
 
     async fn append_entries(
@@ -220,29 +220,29 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        if !self.silence.is_over() {
-            return Err(RPCError::Unreachable(Unreachable::new(&CallError::Silent)));
+        if !self.quorum_gate.may_send() {
+            return Err(RPCError::Unreachable(Unreachable::new(&CallError::Paused)));
         }
         let message = append_to_wire(&request, self.header());
         let (previous, entries) = (request.prev_log_id.map_or(0, |previous| previous.index), request.entries.len());
         if entries > 0 {
-            let answer = self.append_by_stream(message).await?;
-            self.check_memory(previous, entries, &answer);
-            return Ok(answer);
+            let response = self.append_by_stream(message).await?;
+            self.detect_log_rollback(previous, entries, &response);
+            return Ok(response);
         }
         let deadline = option.soft_ttl();
-        let asking = self.call((RPCTypes::AppendEntries, Lane::Control), deadline, async {
-            let mut client = self.peers.client(self.target, &self.peer.address, Lane::Control)?;
-            let mut answer = client.append_entries(message).await?.into_inner();
-            if let Some(room) = answer.room.take() {
-                self.peers.note_room(self.target, room);
-                self.peers.note_program(self.target, std::mem::take(&mut answer.program));
+        let asking = self.call((RPCTypes::AppendEntries, TrafficClass::Control), deadline, async {
+            let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
+            let mut response = client.append_entries(message).await?.into_inner();
+            if let Some(room) = response.room.take() {
+                self.peers.record_disk_space(self.target, room);
+                self.peers.record_version(self.target, std::mem::take(&mut response.program));
             }
-            Ok(append_response_from_wire(&answer)?)
+            Ok(append_response_from_wire(&response)?)
         });
-        let answer = asking.await?;
-        self.check_memory(previous, 0, &answer);
-        Ok(answer)
+        let response = asking.await?;
+        self.detect_log_rollback(previous, 0, &response);
+        Ok(response)
     }
 
     fn stream_append<S>(
@@ -253,7 +253,7 @@ impl RaftNetworkV2<Types> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, with_next_entries(requests), option)
+        stream_append_sequential(self, coalesce_commit_notices(requests), option)
     }
 
     async fn vote(
@@ -261,7 +261,7 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(request, false, option).await
+        self.request_vote(request, false, option).await
     }
 
     async fn pre_vote(
@@ -269,7 +269,7 @@ impl RaftNetworkV2<Types> for Link {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(request, true, option).await
+        self.request_vote(request, true, option).await
     }
 
     async fn full_snapshot(
@@ -294,10 +294,10 @@ impl RaftNetworkV2<Types> for Link {
         let deadline = option.soft_ttl();
         let message = transfer_to_wire(&request, self.header());
         let accepted = self
-            .call((RPCTypes::TransferLeader, Lane::Control), deadline, async {
-                let mut client = self.peers.client(self.target, &self.peer.address, Lane::Control)?;
-                let answer = client.transfer_leader(message).await?;
-                Ok(answer.into_inner().accepted)
+            .call((RPCTypes::TransferLeader, TrafficClass::Control), deadline, async {
+                let mut client = self.peers.client(self.target, &self.peer.address, TrafficClass::Control)?;
+                let response = client.transfer_leader(message).await?;
+                Ok(response.into_inner().accepted)
             })
             .await?;
         if accepted { Ok(Ok(())) } else { Err(NetworkError::from_string("the peer refused the leadership transfer").into()) }
@@ -316,7 +316,7 @@ mod tests {
     use super::append_deadline;
 
     #[test]
-    fn large_entries_have_the_time_that_a_slow_line_takes_for_them() {
+    fn append_deadline_grows_with_request_size() {
         assert_eq!(append_deadline(0), Duration::from_secs(2));
         assert!(append_deadline(4 << 20) > Duration::from_secs(40));
     }

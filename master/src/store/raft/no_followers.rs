@@ -27,17 +27,17 @@ mod tests {
     use super::NoFollowers;
 
     #[test]
-    fn only_who_leads_others_has_followers() {
-        let told = NoFollowers::default();
-        assert!(!told.get(), "the flag must be unset until the role is known");
+    fn only_leader_with_peers_has_followers() {
+        let flag = NoFollowers::default();
+        assert!(!flag.get(), "the flag must be unset until the role is known");
         for (leads, members, has_none) in [
             (true, vec![1, 2, 3], false),
             (false, vec![1, 2, 3], true),
             (true, vec![1], true),
             (true, vec![2, 3], false),
         ] {
-            told.update(1, leads, members.clone());
-            assert_eq!(told.get(), has_none, "leads: {leads}, members: {members:?}");
+            flag.update(1, leads, members.clone());
+            assert_eq!(flag.get(), has_none, "leads: {leads}, members: {members:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::super::Member;
-use super::super::introduction::{Introduced, Introduction, InvalidIntroduction};
+use super::super::introduction::{PeerResponse, Introduction, InvalidIntroduction};
 
 /// Timeout of the `Introduce` RPC.
 const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const INTRODUCE_CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 /// The class of traffic on a connection. Each class has its own connection, so that a snapshot cannot delay a
 /// heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Lane {
+pub(super) enum TrafficClass {
     /// Heartbeats, votes, leadership transfers and lease releases.
     Control,
     /// Log entries.
@@ -31,7 +31,7 @@ pub(super) enum Lane {
     Snapshot,
 }
 
-/// Connections to the other masters, and their reported status. One connection per master and [`Lane`] is opened on
+/// Connections to the other masters, and their reported status. One connection per master and [`TrafficClass`] is opened on
 /// first use and cached.
 pub(crate) struct Peers {
     me: u64,
@@ -39,18 +39,18 @@ pub(crate) struct Peers {
     configured: HashMap<u64, String>,
     cluster: watch::Receiver<Option<ClusterId>>,
     connector: Arc<dyn Connector>,
-    channels: Mutex<HashMap<(u64, Lane), Cached>>,
+    channels: Mutex<HashMap<(u64, TrafficClass), Cached>>,
     expelled: watch::Sender<Option<String>>,
     /// Last reported disk space of each master, including this one.
-    rooms: Mutex<HashMap<u64, wire::DiskRoom>>,
+    disk_space: Mutex<HashMap<u64, wire::DiskRoom>>,
     /// Last reported software version of each peer.
-    programs: Mutex<HashMap<u64, String>>,
+    versions: Mutex<HashMap<u64, String>>,
     /// Masters that have lost entries which they had acknowledged.
     lapsed: Mutex<HashSet<u64>>,
     /// Addresses changed by an administrator since startup. They take precedence over the configuration.
     moved: Mutex<HashMap<u64, String>>,
     /// The address at which each master last failed to respond.
-    vain: Mutex<HashMap<u64, String>>,
+    failed_addresses: Mutex<HashMap<u64, String>>,
 }
 
 struct Cached {
@@ -68,7 +68,7 @@ pub(crate) enum IntroduceError {
     #[error("{}: {}", .0.code(), .0.message())]
     Status(#[from] Status),
     #[error("invalid response: {0}")]
-    Answer(#[from] InvalidIntroduction),
+    Response(#[from] InvalidIntroduction),
 }
 
 impl Peers {
@@ -89,11 +89,11 @@ impl Peers {
             connector,
             channels: Mutex::default(),
             expelled: watch::Sender::new(None),
-            rooms: Mutex::default(),
-            programs: Mutex::default(),
+            disk_space: Mutex::default(),
+            versions: Mutex::default(),
             lapsed: Mutex::default(),
             moved: Mutex::default(),
-            vain: Mutex::default(),
+            failed_addresses: Mutex::default(),
         }
     }
 
@@ -114,7 +114,7 @@ impl Peers {
     }
 
     /// Checks an RPC error for a `NotMember` refusal, which permanently expels this master.
-    pub(super) fn note(&self, target: u64, status: &Status) {
+    pub(super) fn check_for_expulsion(&self, target: u64, status: &Status) {
         if let Some(Refusal::NotMember { why }) = Refusal::from_status(status) {
             let why = format!(
                 "master {target} rejects this master ({why}); its id and data cannot be reused: empty its \
@@ -125,28 +125,28 @@ impl Peers {
     }
 
     /// Records a master's reported disk space.
-    pub(super) fn note_room(&self, master: u64, room: wire::DiskRoom) {
-        self.rooms.lock().insert(master, room);
+    pub(super) fn record_disk_space(&self, master: u64, room: wire::DiskRoom) {
+        self.disk_space.lock().insert(master, room);
     }
 
     /// Returns a master's last reported disk space.
-    pub(super) fn room_of(&self, master: u64) -> Option<wire::DiskRoom> {
-        self.rooms.lock().get(&master).cloned()
+    pub(super) fn disk_space_of(&self, master: u64) -> Option<wire::DiskRoom> {
+        self.disk_space.lock().get(&master).cloned()
     }
 
     /// Records a master's reported software version.
-    pub(super) fn note_program(&self, master: u64, program: String) {
-        self.programs.lock().insert(master, program);
+    pub(super) fn record_version(&self, master: u64, program: String) {
+        self.versions.lock().insert(master, program);
     }
 
     /// Returns a master's software version, or an empty string if it has not reported one.
-    pub(super) fn program_of(&self, master: u64) -> String {
-        self.programs.lock().get(&master).cloned().unwrap_or_default()
+    pub(super) fn version_of(&self, master: u64) -> String {
+        self.versions.lock().get(&master).cloned().unwrap_or_default()
     }
 
     /// Records and logs that a master has lost acknowledged entries. It may also have lost its vote, which could allow
     /// two leaders in one term.
-    pub(super) fn note_lapse(&self, master: u64, confirmed: u64) {
+    pub(super) fn record_log_rollback(&self, master: u64, confirmed: u64) {
         if self.lapsed.lock().insert(master) {
             tracing::error!(
                 master,
@@ -159,12 +159,12 @@ impl Peers {
     }
 
     /// Returns true if a master is known to have lost acknowledged entries.
-    pub(super) fn has_lapsed(&self, master: u64) -> bool {
+    pub(super) fn has_rolled_back(&self, master: u64) -> bool {
         self.lapsed.lock().contains(&master)
     }
 
     /// Records a member's new address.
-    pub(super) fn note_move(&self, master: u64, address: &str) {
+    pub(super) fn record_new_address(&self, master: u64, address: &str) {
         self.moved.lock().insert(master, address.to_owned());
     }
 
@@ -189,38 +189,38 @@ impl Peers {
     }
 
     /// Exchanges identities with the master at `address`.
-    pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<Introduced, IntroduceError> {
+    pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<PeerResponse, IntroduceError> {
         let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MASTERS)?;
         let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.connect_unless_overtaken(Vec::new));
         let connected = connected.await.map_err(|_| Status::deadline_exceeded("timed out connecting"))?;
         connected.map_err(|error| Status::from_error(error.into()))?;
         let mut client = RaftClient::new(channel);
         let request = wire::IntroduceRequest { introduction: Some(own.to_wire()) };
-        let answer = tokio::time::timeout(INTRODUCE_DEADLINE, client.introduce(request)).await;
-        let answer = answer.map_err(|_| Status::deadline_exceeded("timed out waiting for a response")).flatten()?;
-        Ok(Introduced::from_wire(answer.into_inner())?)
+        let response = tokio::time::timeout(INTRODUCE_DEADLINE, client.introduce(request)).await;
+        let response = response.map_err(|_| Status::deadline_exceeded("timed out waiting for a response")).flatten()?;
+        Ok(PeerResponse::from_wire(response.into_inner())?)
     }
 
     /// Returns the address to try next. After a move, either the log or the configuration may be stale, so the
     /// addresses alternate on failure.
     fn address(&self, target: u64, logged: &str) -> String {
-        let (moved, vain) = (self.moved.lock().get(&target).cloned(), self.vain.lock().get(&target).cloned());
+        let (moved, failed_addresses) = (self.moved.lock().get(&target).cloned(), self.failed_addresses.lock().get(&target).cloned());
         let mut known = moved.into_iter().chain(self.configured.get(&target).cloned());
-        known.find(|address| Some(address) != vain.as_ref()).unwrap_or_else(|| logged.to_owned())
+        known.find(|address| Some(address) != failed_addresses.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
 
     /// Records that `target` did not respond at the address of this connection.
-    pub(super) fn note_vain(&self, target: u64, lane: Lane) {
-        if let Some(tried) = self.channels.lock().get(&(target, lane)) {
-            self.vain.lock().insert(target, tried.address.clone());
+    pub(super) fn record_failure(&self, target: u64, class: TrafficClass) {
+        if let Some(tried) = self.channels.lock().get(&(target, class)) {
+            self.failed_addresses.lock().insert(target, tried.address.clone());
         }
     }
 
-    /// Returns a client on the cached connection to `target` for `lane`.
-    pub(super) fn client(&self, target: u64, logged: &str, lane: Lane) -> Result<RaftClient, InvalidAddress> {
+    /// Returns a client on the cached connection to `target` for `class`.
+    pub(super) fn client(&self, target: u64, logged: &str, class: TrafficClass) -> Result<RaftClient, InvalidAddress> {
         let address = self.address(target, logged);
         let mut channels = self.channels.lock();
-        let cached = match channels.remove(&(target, lane)) {
+        let cached = match channels.remove(&(target, class)) {
             Some(cached) if cached.address == address => cached,
             other => {
                 let (previous, before) = other.map(|old| ((old.address, old.channel), old.previous)).unzip();
@@ -231,7 +231,7 @@ impl Peers {
                 Cached { address, channel, previous }
             }
         };
-        let channel = channels.entry((target, lane)).or_insert(cached).channel.clone();
+        let channel = channels.entry((target, class)).or_insert(cached).channel.clone();
         Ok(RaftClient::new(channel).message_limit(BULK_MESSAGE_LIMIT_BYTES))
     }
 }
@@ -245,17 +245,17 @@ mod tests {
     use tokio::sync::watch;
 
     use super::super::super::Member;
-    use super::{Lane, Peers};
+    use super::{TrafficClass, Peers};
 
     #[tokio::test]
-    async fn a_master_that_moved_is_found_by_the_log_or_by_the_configuration() {
+    async fn address_alternates_between_configuration_and_log() {
         let configured = Member { id: 2, name: "two".to_owned(), address: "configured:1".to_owned() };
         let (_cluster, known) = watch::channel(None);
         let peers = Peers::new(1, MasterId::generate(), &[configured], known, Arc::new(TcpConnector));
         for expected in ["configured:1", "logged:1", "configured:1"] {
             assert_eq!(peers.address(2, "logged:1"), expected);
-            peers.client(2, "logged:1", Lane::Control).unwrap();
-            peers.note_vain(2, Lane::Control);
+            peers.client(2, "logged:1", TrafficClass::Control).unwrap();
+            peers.record_failure(2, TrafficClass::Control);
         }
         assert_eq!(peers.address(3, "alone:1"), "alone:1");
     }

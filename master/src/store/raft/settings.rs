@@ -26,7 +26,7 @@ const REQUEST_QUEUE: u64 = 4096;
 /// Capacity of the state machine's command queue.
 const STATE_MACHINE_QUEUE: u64 = 1024;
 /// Backoff between attempts to reach an unresponsive master.
-const RETRY_PAUSES: &str = "50ms 100ms 200ms ..1s";
+const RETRY_BACKOFF: &str = "50ms 100ms 200ms ..1s";
 
 /// Log compaction limits, in entries. Lower limits cause more frequent snapshots and purges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub(crate) fn config(limits: LogLimits) -> Result<Config, ConfigError> {
         max_append_entries: Some(APPEND_BATCH_ENTRIES),
         api_channel_size: Some(REQUEST_QUEUE),
         state_machine_channel_size: Some(STATE_MACHINE_QUEUE),
-        backoff: RETRY_PAUSES.to_owned(),
+        backoff: RETRY_BACKOFF.to_owned(),
         ..Config::default()
     }
     .validate()
@@ -79,7 +79,7 @@ mod tests {
     use super::{LogOptions, config};
 
     #[test]
-    fn the_settings_are_accepted() {
+    fn default_settings_are_valid() {
         config(LogOptions::default().into()).unwrap();
     }
 }

@@ -24,45 +24,45 @@ pub(crate) struct SnapshotFiles {
     /// compaction.
     files: OnceLock<Vec<wire::SnapshotFile>>,
     /// The result of [`Self::verify`], so that a damaged snapshot is not read again for each attempt to send it.
-    verdict: OnceLock<Result<VerifiedState, ReadError>>,
+    verify_result: OnceLock<Result<VerifiedState, ReadError>>,
     /// Reference count of the active transfers.
     transfers: Arc<()>,
 }
 
 /// A guard that marks a snapshot as being sent.
-pub(super) struct Transfer {
+pub(super) struct TransferGuard {
     _held: Arc<()>,
 }
 
 impl SnapshotFiles {
     /// Takes ownership of a complete checkpoint directory.
-    pub(crate) fn taken(dir: PathBuf) -> Self {
-        Self { dir, files: OnceLock::new(), verdict: OnceLock::new(), transfers: Arc::default() }
+    pub(crate) fn from_checkpoint(dir: PathBuf) -> Self {
+        Self { dir, files: OnceLock::new(), verify_result: OnceLock::new(), transfers: Arc::default() }
     }
 
     /// Takes ownership of received files whose checksums are already verified.
     pub(super) fn received(dir: PathBuf, files: Vec<wire::SnapshotFile>) -> Self {
-        Self { dir, files: OnceLock::from(files), verdict: OnceLock::new(), transfers: Arc::default() }
+        Self { dir, files: OnceLock::from(files), verify_result: OnceLock::new(), transfers: Arc::default() }
     }
 
     /// Verifies the contents as [`verify_checkpoint`] does. Success and damage are cached; other failures are not.
     pub(crate) fn verify(&self, cancel: &CancellationToken) -> Result<VerifiedState, ReadError> {
-        if let Some(verdict) = self.verdict.get() {
-            return verdict.clone();
+        if let Some(verify_result) = self.verify_result.get() {
+            return verify_result.clone();
         }
         match verify_checkpoint(&self.dir, cancel) {
-            verdict @ (Ok(_) | Err(ReadError::Damaged { .. })) => self.verdict.get_or_init(|| verdict).clone(),
+            verify_result @ (Ok(_) | Err(ReadError::Damaged { .. })) => self.verify_result.get_or_init(|| verify_result).clone(),
             Err(error) => Err(error),
         }
     }
 
     /// Returns true if [`Self::verify`] has found damage.
     pub(super) fn is_known_damaged(&self) -> bool {
-        matches!(self.verdict.get(), Some(Err(_)))
+        matches!(self.verify_result.get(), Some(Err(_)))
     }
 
     /// Returns the size of all files, or 0 before the first call of [`Self::files`].
-    pub(super) fn measured_bytes(&self) -> u64 {
+    pub(super) fn total_bytes(&self) -> u64 {
         self.files.get().into_iter().flatten().map(|file| file.size_bytes).sum()
     }
 
@@ -89,8 +89,8 @@ impl SnapshotFiles {
     }
 
     /// Marks the snapshot as being sent until the returned guard is dropped.
-    pub(super) fn send(&self) -> Transfer {
-        Transfer { _held: Arc::clone(&self.transfers) }
+    pub(super) fn send(&self) -> TransferGuard {
+        TransferGuard { _held: Arc::clone(&self.transfers) }
     }
 
     /// Returns true if a transfer to another master is in progress.

@@ -21,12 +21,12 @@ pub(crate) struct SnapshotReceiver {
     dir: Option<PathBuf>,
     files: Vec<wire::SnapshotFile>,
     /// The file that is currently being written.
-    current: Option<Receiving>,
+    current: Option<PartialFile>,
     next: usize,
     ended: bool,
 }
 
-struct Receiving {
+struct PartialFile {
     file: File,
     size_bytes: u64,
     crc: u32,
@@ -137,7 +137,7 @@ impl SnapshotReceiver {
             }
             let (Some(announced), Some(dir)) = (self.files.get(self.next), &self.dir) else { return Ok(()) };
             let file = File::create_new(dir.join(&announced.name))?;
-            self.current = Some(Receiving { file, size_bytes: 0, crc: 0 });
+            self.current = Some(PartialFile { file, size_bytes: 0, crc: 0 });
             if announced.size_bytes > 0 {
                 return Ok(());
             }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_become_files_and_empty_files_need_none() {
+    fn pieces_are_assembled_into_files() {
         let incoming = tempfile::tempdir().unwrap();
         let files = vec![file("a", b""), file("b", b"12345"), file("c", b""), file("d", b"x"), file("e", b"")];
         let mut receiver = SnapshotReceiver::begin(incoming.path(), files).unwrap();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_disorder_are_refused_and_leave_nothing() {
+    fn invalid_streams_are_refused_and_cleaned_up() {
         let incoming = tempfile::tempdir().unwrap();
         let good = || vec![file("a", b"12")];
         let header = wire::SnapshotPiece { piece: Some(Piece::Header(wire::SnapshotHeader::default())) };

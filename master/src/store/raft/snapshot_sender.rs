@@ -17,13 +17,13 @@ use crate::store::run_cancellable;
 /// Pieces read ahead of the network.
 const READ_AHEAD_PIECES: usize = 4;
 /// Time without progress after which a snapshot transfer fails.
-pub(super) const STALL_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of pieces that a dead connection can buffer. A snapshot counts as being sent only beyond this.
 const BUFFERED_PIECES: u64 = 16;
 /// Base timeout for the receiver to install a fully sent snapshot.
-const INSTALL_LIMIT: Duration = Duration::from_mins(2);
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// The receiver gets extra time to verify the snapshot at this rate, in bytes per second.
-const SLOWEST_VERIFICATION: u64 = 5 << 20;
+const MIN_VERIFY_BYTES_PER_SECOND: u64 = 5 << 20;
 
 /// Returns a stream of the snapshot's pieces and a counter of the pieces queued so far. If a file cannot be read, the
 /// stream ends without the end marker and the receiver rejects the snapshot.
@@ -42,7 +42,7 @@ pub(crate) fn pieces(
 }
 
 /// Verifies the snapshot on another thread, and returns its files with their checksums. Fails if it is damaged.
-pub(super) async fn measured(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wire::SnapshotFile>> {
+pub(super) async fn verify_and_list_files(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wire::SnapshotFile>> {
     let snapshot = Arc::clone(snapshot);
     run_cancellable(move |cancel| {
         let is_reported = snapshot.is_known_damaged();
@@ -61,17 +61,17 @@ pub(super) async fn measured(snapshot: &Arc<SnapshotFiles>) -> io::Result<Vec<wi
 }
 
 /// Waits until the transfer or the installation times out, and returns the timeout that was exceeded.
-pub(super) async fn stalled(mut progress: watch::Receiver<u64>, snapshot: &SnapshotFiles) -> Duration {
+pub(super) async fn wait_for_stall(mut progress: watch::Receiver<u64>, snapshot: &SnapshotFiles) -> Duration {
     let mut transfer = None;
     loop {
-        match tokio::time::timeout(STALL_LIMIT, progress.changed()).await {
+        match tokio::time::timeout(STALL_TIMEOUT, progress.changed()).await {
             Ok(Ok(())) if *progress.borrow() > BUFFERED_PIECES => {
                 transfer.get_or_insert_with(|| snapshot.send());
             }
             Ok(Ok(())) => {}
-            Err(_) => return STALL_LIMIT,
+            Err(_) => return STALL_TIMEOUT,
             Ok(Err(_)) => {
-                let limit = INSTALL_LIMIT + Duration::from_secs(snapshot.measured_bytes() / SLOWEST_VERIFICATION);
+                let limit = INSTALL_TIMEOUT + Duration::from_secs(snapshot.total_bytes() / MIN_VERIFY_BYTES_PER_SECOND);
                 tokio::time::sleep(limit).await;
                 return limit;
             }
@@ -88,7 +88,7 @@ async fn send_all(
 ) -> io::Result<()> {
     send(sender, taken, Piece::Header(header)).await?;
     for description in snapshot.files()? {
-        let mut rest = Rest::Unopened(snapshot.dir().join(&description.name), description.size_bytes);
+        let mut rest = UnsentFile::Unopened(snapshot.dir().join(&description.name), description.size_bytes);
         loop {
             let (read, piece) = spawn_blocking(move || rest.next_piece()).await.map_err(io::Error::other)??;
             if piece.is_empty() {
@@ -109,12 +109,12 @@ async fn send(sender: &mpsc::Sender<wire::SnapshotPiece>, taken: &watch::Sender<
 }
 
 /// The unsent remainder of a file.
-enum Rest {
+enum UnsentFile {
     Unopened(PathBuf, u64),
     Open(io::Take<File>),
 }
 
-impl Rest {
+impl UnsentFile {
     /// Reads the next piece, which is empty at the end of the file.
     fn next_piece(self) -> io::Result<(Self, Bytes)> {
         let mut file = match self {
@@ -136,18 +136,18 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::super::{ReceiveError, SnapshotReceiver};
-    use super::{SnapshotFiles, measured, pieces, wire};
+    use super::{SnapshotFiles, verify_and_list_files, pieces, wire};
     use crate::store::state::verification::tests::checkpoint;
 
     #[tokio::test]
-    async fn a_damaged_snapshot_is_neither_sent_nor_accepted() {
+    async fn damaged_snapshot_is_neither_sent_nor_accepted() {
         let root = tempfile::tempdir().unwrap();
         let (dir, table) = checkpoint(root.path());
         let mut bytes = fs::read(&table).unwrap();
         bytes[100] ^= 1;
         fs::write(&table, bytes).unwrap();
-        let snapshot = Arc::new(SnapshotFiles::taken(dir));
-        let refused = measured(&snapshot).await.unwrap_err();
+        let snapshot = Arc::new(SnapshotFiles::from_checkpoint(dir));
+        let refused = verify_and_list_files(&snapshot).await.unwrap_err();
         assert!(refused.to_string().contains("checksum mismatch") && snapshot.is_known_damaged(), "{refused}");
 
         // Simulate a sender that does not verify, so that the transfer checksums match the damaged files.

@@ -15,27 +15,27 @@ use super::super::apply::{Applied, Overlay, apply};
 use super::super::{Change, KnownMasters, Outcome, Proposal, ReadError, RecentCommands};
 use super::convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
-use super::{Entry, FullDisk, LogId, SnapshotMeta, StoredMembership, Types};
+use super::{Entry, DiskFullRetry, LogId, SnapshotMeta, StoredMembership, Types};
 use crate::store::state::state_database::position_of_checkpoint;
 use crate::store::state::state_store::{StateError, StateStore};
 
 /// Maximum number of entries applied in one write.
 const APPLY_BATCH_ENTRIES: usize = 64;
 /// Maximum number of entries for which the next snapshot is deferred while the current one is being sent.
-const PUT_OFF_LIMIT_ENTRIES: u64 = 1_000_000;
+const MAX_SNAPSHOT_DEFERRAL_ENTRIES: u64 = 1_000_000;
 
-type TakenSnapshot =
+type RaftSnapshot =
     Snapshot<openraft::type_config::alias::CommittedLeaderIdOf<Types>, u64, super::Peer, Arc<SnapshotFiles>>;
-type Current = Arc<Mutex<Option<TakenSnapshot>>>;
-type Item = (Entry, Option<ApplyResponder<Types>>);
+type CurrentSnapshot = Arc<Mutex<Option<RaftSnapshot>>>;
+type ApplyItem = (Entry, Option<ApplyResponder<Types>>);
 
 /// The Raft state machine. It applies entries in batches, and builds and installs snapshots.
 pub(crate) struct StateMachine {
     store: Arc<StateStore>,
     progress: AppliedMetadata,
     snapshots: PathBuf,
-    current: Current,
-    full_disk: FullDisk,
+    current: CurrentSnapshot,
+    full_disk: DiskFullRetry,
 }
 
 /// The Raft metadata stored with the state: log position, membership and deduplication table.
@@ -58,18 +58,18 @@ struct ApplyBatch<'a> {
 pub(crate) struct SnapshotBuilder {
     taken: Option<Result<PathBuf, ReadError>>,
     position: SnapshotMeta,
-    current: Current,
+    current: CurrentSnapshot,
 }
 
 impl StateMachine {
     /// Creates a state machine over `store`. Snapshots are kept in the `snapshots` directory.
     pub(crate) fn new(store: Arc<StateStore>, snapshots: PathBuf) -> Result<Self, ReadError> {
         let progress = AppliedMetadata::read(&store)?;
-        Ok(Self { store, progress, snapshots, current: Current::default(), full_disk: FullDisk::default() })
+        Ok(Self { store, progress, snapshots, current: CurrentSnapshot::default(), full_disk: DiskFullRetry::default() })
     }
 
     /// Makes writes retry on a full disk, and defers periodic snapshots while the disk is full.
-    pub(crate) fn heed(self, full_disk: FullDisk) -> Self {
+    pub(crate) fn with_disk_full_retry(self, full_disk: DiskFullRetry) -> Self {
         Self { full_disk, ..self }
     }
 
@@ -80,9 +80,9 @@ impl StateMachine {
 
     /// Returns true if the next snapshot should wait for a transfer of the current one. A new snapshot would purge the
     /// entries that the receiver needs next, and the transfer would have to restart.
-    fn is_sending(&self) -> bool {
+    fn should_defer_snapshot(&self) -> bool {
         let index = |meta: &SnapshotMeta| meta.last_log_id.as_ref().map_or(0, |log_id| log_id.index);
-        let limit = |meta: &SnapshotMeta| index(meta).saturating_add(PUT_OFF_LIMIT_ENTRIES);
+        let limit = |meta: &SnapshotMeta| index(meta).saturating_add(MAX_SNAPSHOT_DEFERRAL_ENTRIES);
         let current = self.current.lock();
         current.as_ref().is_some_and(|current| {
             current.snapshot.is_being_sent() && index(&self.progress.position) < limit(&current.meta)
@@ -91,7 +91,7 @@ impl StateMachine {
 
     /// Applies a batch on the calling task, because an unsynced memtable write is cheaper than a thread handoff. After
     /// an error, nothing more is applied.
-    async fn apply_batch(&mut self, batch: Vec<Item>) -> io::Result<()> {
+    async fn apply_batch(&mut self, batch: Vec<ApplyItem>) -> io::Result<()> {
         apply_batch(&self.store, &mut self.progress, &self.full_disk, batch).await.map_err(io::Error::other)
     }
 }
@@ -155,16 +155,16 @@ impl AppliedMetadata {
 async fn apply_batch(
     store: &StateStore,
     progress: &mut AppliedMetadata,
-    full_disk: &FullDisk,
-    items: Vec<Item>,
+    full_disk: &DiskFullRetry,
+    items: Vec<ApplyItem>,
 ) -> Result<(), ReadError> {
-    let mut answers = Vec::with_capacity(items.len());
+    let mut responses = Vec::with_capacity(items.len());
     let (writes, mut changes, numbered) = {
         let database = store.current();
         let mut batch = ApplyBatch { overlay: Overlay::new(&*database), changes: Vec::new(), numbered: false };
         for (entry, responder) in items {
             let outcome = progress.apply(&mut batch, &entry)?;
-            answers.push((outcome, responder));
+            responses.push((outcome, responder));
         }
         (batch.overlay.into_writes(), batch.changes, batch.numbered)
     };
@@ -173,7 +173,7 @@ async fn apply_batch(
     let write = || store.write(&writes, &mut changes, &position, &progress.masters, recent);
     full_disk.retry_async(write).await?;
     fail_point!("command-applied");
-    for (outcome, responder) in answers {
+    for (outcome, responder) in responses {
         if let Some(responder) = responder {
             responder.send(outcome);
         }
@@ -209,7 +209,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     /// Defers a periodic snapshot during a transfer or on a full disk. The log grows until the next snapshot.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        if !force && (self.is_sending() || self.full_disk.get()) {
+        if !force && (self.should_defer_snapshot() || self.full_disk.get()) {
             None
         } else {
             Some(self.get_snapshot_builder().await)
@@ -241,7 +241,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<TakenSnapshot>, io::Error> {
+    async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
         Ok(self.current.lock().clone())
     }
 }
@@ -249,10 +249,10 @@ impl RaftStateMachine<Types> for StateMachine {
 impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Arc<SnapshotFiles>;
 
-    async fn build_snapshot(&mut self) -> Result<TakenSnapshot, io::Error> {
+    async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let taken = self.taken.take().ok_or_else(|| io::Error::other("the snapshot was already built"))?;
         let dir = taken.map_err(io::Error::other)?;
-        let snapshot = Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::taken(dir)) };
+        let snapshot = Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::from_checkpoint(dir)) };
         let mut current = self.current.lock();
         if current.as_ref().is_none_or(|current| current.meta.last_log_id <= snapshot.meta.last_log_id) {
             *current = Some(snapshot.clone());

@@ -35,16 +35,16 @@ fn test_all(writing: LogWriting, in_place: bool) {
 }
 
 #[test]
-fn the_stores_pass_the_storage_suite_of_openraft() {
+fn storage_suite_passes_with_writer_thread() {
     test_all(LogWriting::Thread, false);
 }
 
 #[test]
-fn so_they_do_when_entries_are_written_in_place() {
+fn storage_suite_passes_with_in_place_writes() {
     test_all(LogWriting::Thread, true);
 }
 
 #[test]
-fn so_they_do_when_appends_are_written_inline() {
+fn storage_suite_passes_with_inline_writes() {
     test_all(LogWriting::Inline, false);
 }

@@ -37,7 +37,7 @@ async fn write_elsewhere(store: &MemoryStore, name: u8) {
 }
 
 #[tokio::test]
-async fn only_the_session_itself_sees_what_it_has_not_committed() {
+async fn uncommitted_writes_are_visible_only_to_session() {
     let store = store_with(&[(1, "old"), (2, "old")]).await;
     let mut session = session(&store);
     session.put(key(1), "new");
@@ -58,7 +58,7 @@ async fn only_the_session_itself_sees_what_it_has_not_committed() {
 }
 
 #[tokio::test]
-async fn a_key_that_was_read_and_changed_since_refuses_the_commit() {
+async fn commit_fails_if_read_key_changed() {
     for read in [1, 2] {
         let store = store_with(&[(1, "there")]).await;
         let mut session = session(&store);
@@ -94,7 +94,7 @@ async fn read_through_the_view_adds_no_commit_condition() {
 }
 
 #[tokio::test]
-async fn discarded_writes_leave_the_conditions_of_what_was_read() {
+async fn discard_keeps_read_conditions() {
     let store = store_with(&[(1, "a")]).await;
     let mut session = session(&store);
     value(&session, 1);
@@ -159,7 +159,7 @@ fn run(steps: &[Step], session: &mut StoreSession, model: &mut BTreeMap<Bytes, B
 
 proptest! {
     #[test]
-    fn a_session_reads_like_a_map_and_its_commit_leaves_that_map(steps in proptest::collection::vec(step(), 0..40)) {
+    fn session_matches_map_model(steps in proptest::collection::vec(step(), 0..40)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let store = store_with(&[(1, "one"), (3, "three"), (4, "four")]).await;

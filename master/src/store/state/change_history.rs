@@ -68,14 +68,14 @@ impl ChangeHistory {
 
     /// Appends the changes of the commands up to `applied`.
     pub(crate) fn record(&self, changes: Vec<Change>, applied: u64) {
-        let has_news = !changes.is_empty();
+        let has_changes = !changes.is_empty();
         let mut ring = self.ring.lock();
         for change in changes {
             ring.push(change);
         }
         ring.applied = applied;
         drop(ring);
-        if has_news {
+        if has_changes {
             self.noticed.send_replace(applied);
         }
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_never_parts_the_changes_of_one_command() {
+    fn page_does_not_split_a_command() {
         let history = ChangeHistory::default();
         history.record(vec![change(2, "a"), change(4, "b"), change(4, "c"), change(7, "d")], 9);
         assert_eq!(indexes(&history, 0, 10), (vec![2, 4, 4, 7], 9, false));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_seen_without_changes_and_wakes_nobody() {
+    fn progress_without_changes_does_not_notify() {
         let history = ChangeHistory::default();
         let mut noticed = history.noticed();
         history.record(Vec::new(), 5);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_changes_go_first_and_whoever_needs_them_is_told() {
+    fn reading_evicted_changes_fails() {
         let history = ChangeHistory::default();
         let changes = (1..=CHANGES_LIMIT as u64 + 3).map(|index| change(index, "k"));
         history.record(changes.collect(), CHANGES_LIMIT as u64 + 3);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_leave_room_for_fewer() {
+    fn history_is_bounded_by_size() {
         let history = ChangeHistory::default();
         let changes = (1..=40_000).map(|index| change(index, &"k".repeat(1024)));
         history.record(changes.collect(), 40_000);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_came_otherwise_has_no_history() {
+    fn reset_clears_history_and_notifies() {
         let history = ChangeHistory::default();
         history.record(vec![change(2, "a")], 2);
         let mut noticed = history.noticed();

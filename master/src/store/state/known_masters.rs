@@ -52,7 +52,7 @@ mod tests {
     use super::KnownMasters;
 
     #[test]
-    fn an_id_belongs_to_one_disk_for_ever() {
+    fn raft_id_is_bound_to_one_disk() {
         let disk = MasterId::generate();
         let mut masters = KnownMasters::default();
         assert_eq!(masters.standing(1, disk), MemberStanding::NoGroup);

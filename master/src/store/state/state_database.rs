@@ -9,9 +9,9 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Options, WriteBatch};
 use tokio::sync::watch;
 
-use super::recent_values::RecentValues;
+use super::value_cache::ValueCache;
 use crate::store::apply::{AppliedState, Write};
-use crate::store::disk::database::{Database, DatabaseError, WalRecovery, lacks_room, synced, unsynced};
+use crate::store::disk::database::{Database, DatabaseError, WalRecovery, is_disk_full, synced, unsynced};
 use crate::store::{KnownMasters, ReadError, RecentCommands, Versioned};
 
 /// Prefix of all data keys.
@@ -31,7 +31,7 @@ pub(crate) struct StateDatabase {
     // Dropped before `directory`, which may remove the files.
     database: Database,
     directory: Directory,
-    recent_values: RecentValues,
+    value_cache: ValueCache,
 }
 
 struct Directory {
@@ -44,7 +44,7 @@ impl StateDatabase {
         let refused = |error: DatabaseError| ReadError::Database { why: error.to_string() };
         let database = Database::open(dir, create, WalRecovery::UpToFirstDamage).map_err(refused)?;
         let directory = Directory { path: dir.to_owned(), retired: AtomicBool::new(false) };
-        Ok(Self { database, directory, recent_values: RecentValues::default() })
+        Ok(Self { database, directory, value_cache: ValueCache::default() })
     }
 
     /// Atomically stores `writes` and the log position, and the highest Raft id and deduplication table if they
@@ -70,8 +70,8 @@ impl StateDatabase {
         if let Some(recent) = new_recent {
             batch.put(RECENT_COMMANDS_KEY, recent.to_wire().encode_to_vec());
         }
-        self.recent_values.note(writes, index_of(position));
-        self.database.db().write_opt(batch, &unsynced()).map_err(failed)
+        self.value_cache.record_writes(writes, index_of(position));
+        self.database.db().write_opt(batch, &unsynced()).map_err(database_error)
     }
 
     /// Returns the last applied log id and the membership.
@@ -86,7 +86,7 @@ impl StateDatabase {
     }
 
     fn highest_master(&self) -> Result<u64, ReadError> {
-        let Some(stored) = self.db().get_pinned(HIGHEST_MASTER_KEY).map_err(failed)? else { return Ok(0) };
+        let Some(stored) = self.db().get_pinned(HIGHEST_MASTER_KEY).map_err(database_error)? else { return Ok(0) };
         let bytes = <[u8; 8]>::try_from(&stored[..]);
         let damaged = |_| ReadError::Damaged { what: "the stored highest Raft id is invalid".to_owned() };
         bytes.map(u64::from_be_bytes).map_err(damaged)
@@ -94,7 +94,7 @@ impl StateDatabase {
 
     /// Reads the deduplication table.
     pub(crate) fn recent_commands(&self) -> Result<RecentCommands, ReadError> {
-        let Some(stored) = self.db().get_pinned(RECENT_COMMANDS_KEY).map_err(failed)? else {
+        let Some(stored) = self.db().get_pinned(RECENT_COMMANDS_KEY).map_err(database_error)? else {
             return Ok(RecentCommands::default());
         };
         let damaged = |why: String| ReadError::Damaged { what: format!("cannot decode the recent commands: {why}") };
@@ -103,7 +103,7 @@ impl StateDatabase {
     }
 
     /// Durably replaces the membership with one master, and resets the highest Raft id to that master's.
-    pub(crate) fn leave_to(&self, only: wire::Member) -> Result<(), ReadError> {
+    pub(crate) fn reset_membership(&self, only: wire::Member) -> Result<(), ReadError> {
         let highest = only.master;
         let membership =
             wire::Membership { voters: vec![wire::VoterSet { masters: vec![only.master] }], members: vec![only] };
@@ -111,7 +111,7 @@ impl StateDatabase {
         let mut batch = WriteBatch::default();
         batch.put(POSITION_KEY, position.encode_to_vec());
         batch.put(HIGHEST_MASTER_KEY, highest.to_be_bytes());
-        self.database.db().write_opt(batch, &synced()).map_err(failed)
+        self.database.db().write_opt(batch, &synced()).map_err(database_error)
     }
 
     /// Advances the applied log index by `skipped`, and syncs this and all earlier writes.
@@ -122,28 +122,28 @@ impl StateDatabase {
         }
         let mut batch = WriteBatch::default();
         batch.put(POSITION_KEY, position.encode_to_vec());
-        self.database.db().write_opt(batch, &synced()).map_err(failed)
+        self.database.db().write_opt(batch, &synced()).map_err(database_error)
     }
 
     /// Creates a checkpoint in `dir`, which must not exist. This flushes the memtables, so the checkpointed state also
     /// becomes durable in this database.
     pub(crate) fn checkpoint(&self, dir: &Path) -> Result<(), ReadError> {
-        Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(failed)
+        Checkpoint::new(self.db()).and_then(|checkpoint| checkpoint.create_checkpoint(dir)).map_err(database_error)
     }
 
-    /// Calls [`Database::merge_tables`] on the state database.
-    pub(crate) fn merge_tables(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
-        self.database.merge_tables(spare_bytes)
+    /// Calls [`Database::compact`] on the state database.
+    pub(crate) fn compact(&self, spare_bytes: impl FnOnce() -> u64) -> Result<(), rocksdb::Error> {
+        self.database.compact(spare_bytes)
     }
 
-    /// Calls [`Database::merge_bytes`] on the state database.
-    pub(crate) fn merge_bytes(&self) -> Result<u64, ReadError> {
-        self.database.merge_bytes().map_err(failed)
+    /// Calls [`Database::compaction_bytes`] on the state database.
+    pub(crate) fn compaction_bytes(&self) -> Result<u64, ReadError> {
+        self.database.compaction_bytes().map_err(database_error)
     }
 
-    /// Calls [`Database::merge_unasked`] on the state database.
-    pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), ReadError> {
-        self.database.merge_unasked(allowed).map_err(failed)
+    /// Calls [`Database::set_auto_compaction`] on the state database.
+    pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), ReadError> {
+        self.database.set_auto_compaction(allowed).map_err(database_error)
     }
 
     /// Marks the database's files for deletion when the last reference is dropped.
@@ -152,8 +152,8 @@ impl StateDatabase {
     }
 
     /// Returns the value cache.
-    pub(super) fn recent_values(&self) -> &RecentValues {
-        &self.recent_values
+    pub(super) fn value_cache(&self) -> &ValueCache {
+        &self.value_cache
     }
 
     pub(super) fn db(&self) -> &DB {
@@ -169,10 +169,10 @@ impl StateDatabase {
 impl AppliedState for StateDatabase {
     /// Reads and caches the latest value. Only the state machine may call this.
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
-        self.recent_values.get_or_else(key, u64::MAX, || {
-            let Some(stored) = self.db().get_pinned(data_key(key)).map_err(failed)? else { return Ok(None) };
+        self.value_cache.get_or_else(key, u64::MAX, || {
+            let Some(stored) = self.db().get_pinned(data_key(key)).map_err(database_error)? else { return Ok(None) };
             let found = Versioned::decode(Bytes::copy_from_slice(&stored))?;
-            self.recent_values.keep(key, &found);
+            self.value_cache.cache_read(key, &found);
             Ok(Some(found))
         })
     }
@@ -190,12 +190,12 @@ impl Drop for Directory {
 
 /// Reads a checkpoint's log position. Changes no file except RocksDB's info log.
 pub(crate) fn position_of_checkpoint(dir: &Path) -> Result<wire::SnapshotMeta, ReadError> {
-    let db = DB::open_for_read_only(&Options::default(), dir, false).map_err(failed)?;
+    let db = DB::open_for_read_only(&Options::default(), dir, false).map_err(database_error)?;
     position_of(&db)
 }
 
 pub(super) fn position_of(db: &DB) -> Result<wire::SnapshotMeta, ReadError> {
-    match db.get_pinned(POSITION_KEY).map_err(failed)? {
+    match db.get_pinned(POSITION_KEY).map_err(database_error)? {
         Some(stored) => decode_position(&stored),
         None => Ok(wire::SnapshotMeta { membership: Some(wire::Membership::default()), ..Default::default() }),
     }
@@ -218,8 +218,8 @@ pub(super) fn data_key(key: &[u8]) -> Vec<u8> {
     data_key
 }
 
-pub(super) fn failed(error: rocksdb::Error) -> ReadError {
-    let lacks_room = lacks_room(&error);
+pub(super) fn database_error(error: rocksdb::Error) -> ReadError {
+    let is_disk_full = is_disk_full(&error);
     let why = error.into_string();
-    if lacks_room { ReadError::NoRoom { why } } else { ReadError::Database { why } }
+    if is_disk_full { ReadError::DiskFull { why } } else { ReadError::Database { why } }
 }

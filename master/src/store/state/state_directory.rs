@@ -74,7 +74,7 @@ mod tests {
     use super::StateDirectory;
 
     #[test]
-    fn a_crash_before_or_after_the_install_leaves_one_whole_generation() {
+    fn crash_during_install_leaves_one_generation() {
         let dir = tempfile::tempdir().unwrap();
         let states = StateDirectory::new(dir.path().to_owned());
         let (first, missing) = states.newest().unwrap();

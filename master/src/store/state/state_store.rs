@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
-use crate::lease::{LeaseRecord, SeenLease};
+use crate::lease::{LeaseRecord, AppliedLease};
 use crate::store::apply::{AppliedState, Write, decode_lease};
 use crate::store::disk::durable_files::create_dir;
 use crate::store::{
@@ -27,14 +27,14 @@ pub(crate) struct StateStore {
     latest: Mutex<Option<StateView>>,
     directory: StateDirectory,
     applied: watch::Sender<u64>,
-    lease: watch::Sender<Option<SeenLease>>,
+    lease: watch::Sender<Option<AppliedLease>>,
     cluster: watch::Sender<Option<ClusterId>>,
     masters: watch::Sender<KnownMasters>,
     changes: Arc<ChangeHistory>,
     /// Log index of the last write to a key other than the lease.
     last_change: AtomicU64,
     /// Whether automatic compaction is enabled. Also applies to a state installed later.
-    merges_unasked: AtomicBool,
+    auto_compaction: AtomicBool,
     stopping: Arc<AtomicBool>,
 }
 
@@ -80,10 +80,10 @@ impl StateStore {
             masters: watch::Sender::default(),
             changes: Arc::default(),
             last_change: AtomicU64::new(0),
-            merges_unasked: AtomicBool::new(false),
+            auto_compaction: AtomicBool::new(false),
             stopping: Arc::default(),
         };
-        store.announce()?;
+        store.publish_all()?;
         Ok(store)
     }
 
@@ -124,21 +124,21 @@ impl StateStore {
         let new_highest = (masters.highest() != highest).then_some(masters.highest());
         self.current.load().write(writes, position, new_highest, new_recent)?;
         // Drop the cached view first, so that notified subscribers see the new state.
-        self.forget_view();
+        self.invalidate_view();
         if are_new {
             self.masters.send_replace(masters.clone());
         }
         if writes.iter().any(|(key, _)| key == LEASE_KEY) {
-            self.announce_lease()?;
+            self.publish_lease()?;
         }
         if writes.iter().any(|(key, _)| key == CLUSTER_KEY) {
-            self.announce_cluster()?;
+            self.publish_cluster()?;
         }
         if writes.iter().any(|(key, _)| key != LEASE_KEY) {
             self.last_change.store(index_of(position), Ordering::Relaxed);
         }
         self.changes.record(std::mem::take(changes), index_of(position));
-        self.announce_position(position);
+        self.publish_position(position);
         Ok(())
     }
 
@@ -151,18 +151,18 @@ impl StateStore {
     pub(crate) fn install(&self, staging: &Path) -> Result<(), StateError> {
         let generation = self.directory.install(staging)?;
         let installed = StateDatabase::open(&generation, false)?;
-        installed.merge_unasked(self.merges_unasked.load(Ordering::Relaxed))?;
+        installed.set_auto_compaction(self.auto_compaction.load(Ordering::Relaxed))?;
         let replaced = self.current.swap(Arc::new(installed));
-        self.forget_view();
+        self.invalidate_view();
         replaced.retire();
         drop(replaced);
-        Ok(self.announce()?)
+        Ok(self.publish_all()?)
     }
 
     /// Enables or disables automatic compaction.
-    pub(crate) fn merge_unasked(&self, allowed: bool) -> Result<(), ReadError> {
-        self.merges_unasked.store(allowed, Ordering::Relaxed);
-        self.current().merge_unasked(allowed)
+    pub(crate) fn set_auto_compaction(&self, allowed: bool) -> Result<(), ReadError> {
+        self.auto_compaction.store(allowed, Ordering::Relaxed);
+        self.current().set_auto_compaction(allowed)
     }
 
     /// Returns the change history of watched records.
@@ -179,12 +179,12 @@ impl StateStore {
         self.applied.subscribe()
     }
 
-    pub(crate) fn lease(&self) -> watch::Receiver<Option<SeenLease>> {
+    pub(crate) fn lease(&self) -> watch::Receiver<Option<AppliedLease>> {
         self.lease.subscribe()
     }
 
     /// Sets the cluster id if the state does not have one yet.
-    pub(crate) fn remember(&self, cluster: Option<ClusterId>) {
+    pub(crate) fn set_cluster_if_unknown(&self, cluster: Option<ClusterId>) {
         self.cluster.send_if_modified(|known| {
             let learns = known.is_none() && cluster.is_some();
             *known = known.or(cluster);
@@ -203,41 +203,41 @@ impl StateStore {
 
     /// Drops the cached view. The lock ensures that a concurrently created view is either dropped too or already
     /// current.
-    fn forget_view(&self) {
+    fn invalidate_view(&self) {
         let forgotten = self.latest.lock().take();
         drop(forgotten);
     }
 
-    fn announce(&self) -> Result<(), ReadError> {
-        self.announce_lease()?;
-        self.announce_cluster()?;
+    fn publish_all(&self) -> Result<(), ReadError> {
+        self.publish_lease()?;
+        self.publish_cluster()?;
         self.masters.send_replace(self.current.load().masters()?);
         let position = self.current.load().position()?;
         // The changes that led to this state are unknown.
         self.changes.begin(index_of(&position));
-        self.announce_position(&position);
+        self.publish_position(&position);
         Ok(())
     }
 
-    fn announce_position(&self, position: &wire::SnapshotMeta) {
+    fn publish_position(&self, position: &wire::SnapshotMeta) {
         self.applied.send_replace(index_of(position));
     }
 
-    fn announce_lease(&self) -> Result<(), ReadError> {
+    fn publish_lease(&self) -> Result<(), ReadError> {
         let seen_at = Instant::now();
         let seen = match self.current.load().get(LEASE_KEY)? {
             None => None,
             Some(stored) => {
                 let record = LeaseRecord::from_wire(decode_lease(&stored.value)?)
                     .map_err(|error| ReadError::Damaged { what: format!("invalid leader lease: {error}") })?;
-                Some(SeenLease { record, version: stored.version, seen_at })
+                Some(AppliedLease { record, version: stored.version, seen_at })
             }
         };
         self.lease.send_replace(seen);
         Ok(())
     }
 
-    fn announce_cluster(&self) -> Result<(), ReadError> {
+    fn publish_cluster(&self) -> Result<(), ReadError> {
         let stored = self.current.load().get(CLUSTER_KEY)?;
         let cluster = stored.map(|stored| decode_cluster(&stored.value)).transpose()?;
         if cluster.is_some() {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
 
-use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, failed, index_of};
+use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, database_error, index_of};
 use crate::store::{ReadError, Versioned, View};
 
 /// A point-in-time view of the state. Clones share one RocksDB snapshot.
@@ -32,7 +32,7 @@ impl StateView {
         let snapshot = unsafe {
             std::mem::transmute::<SnapshotWithThreadMode<'_, DB>, SnapshotWithThreadMode<'static, DB>>(snapshot)
         };
-        let position = snapshot.get_pinned(POSITION_KEY).map_err(failed)?;
+        let position = snapshot.get_pinned(POSITION_KEY).map_err(database_error)?;
         let position = position.map(|stored| decode_position(&stored)).transpose()?.unwrap_or_default();
         Ok(Self { taken: Arc::new(OwnedSnapshot { snapshot, database, applied_index: index_of(&position), stopping }) })
     }
@@ -45,8 +45,8 @@ impl View for StateView {
 
     fn get(&self, key: &[u8]) -> Result<Option<Versioned>, ReadError> {
         let OwnedSnapshot { snapshot, database, applied_index, .. } = &*self.taken;
-        database.recent_values().get_or_else(key, *applied_index, || {
-            let stored = snapshot.get_pinned(data_key(key)).map_err(failed)?;
+        database.value_cache().get_or_else(key, *applied_index, || {
+            let stored = snapshot.get_pinned(data_key(key)).map_err(database_error)?;
             stored.map(|stored| Versioned::decode(Bytes::copy_from_slice(&stored))).transpose()
         })
     }
@@ -72,7 +72,7 @@ impl View for StateView {
             lengths.push((key.len(), stored.len()));
             items.next();
         }
-        items.status().map_err(failed)?;
+        items.status().map_err(database_error)?;
         let mut page = Bytes::from(page);
         let record = |(key, stored)| Ok((page.split_to(key), Versioned::decode(page.split_to(stored))?));
         lengths.into_iter().map(record).collect()

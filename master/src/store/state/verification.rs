@@ -7,7 +7,7 @@ use cairn_proto::wire;
 use rocksdb::{ErrorKind, ReadOptions};
 use tokio_util::sync::CancellationToken;
 
-use super::state_database::{DATA_PREFIX, failed, position_of};
+use super::state_database::{DATA_PREFIX, database_error, position_of};
 use crate::store::disk::database::open_checkpoint;
 use crate::store::{ReadError, WATCHED_PREFIX};
 
@@ -50,7 +50,7 @@ pub(crate) fn verify_checkpoint(dir: &Path, cancel: &CancellationToken) -> Resul
 fn classify(error: rocksdb::Error) -> ReadError {
     match error.kind() {
         ErrorKind::Corruption => ReadError::Damaged { what: error.into_string() },
-        _ => failed(error),
+        _ => database_error(error),
     }
 }
 
@@ -84,7 +84,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_a_table_is_found_or_changes_no_record() {
+    fn bit_flip_in_table_is_detected_or_harmless() {
         let root = tempfile::tempdir().unwrap();
         let (dir, table) = checkpoint(root.path());
         let records = || open_checkpoint(&dir).unwrap().iterator(IteratorMode::Start).collect::<Vec<_>>();
@@ -105,7 +105,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_cancelled_verification_stops() {
+    fn verification_can_be_cancelled() {
         let root = tempfile::tempdir().unwrap();
         let cancel = CancellationToken::new();
         cancel.cancel();

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::super::super::{AdministrationError, ChangeError, MemberRole, MemberState, ReplicatedStore};
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 
 impl Cluster {
     /// Starts a master with the next id and adds it to the group. Returns its index.
     pub(in crate::store::cluster_tests) async fn add(&mut self) -> usize {
-        let number = self.enrol();
+        let number = self.define_member();
         self.masters[number] = Some(self.launch(number).await);
         let address = &self.address(number);
         let id = self.change(|store| async move { store.add_master(address).await }).await.unwrap();
@@ -42,12 +42,12 @@ impl Cluster {
                 }
             }
         };
-        timeout(PATIENCE, changing).await.expect("the membership change timed out")
+        timeout(TIMEOUT, changing).await.expect("the membership change timed out")
     }
 
     /// Waits until the elected master is also the Raft leader and `size` members are active.
-    pub(in crate::store::cluster_tests) async fn settled(&self, elected: &ReplicatedStore, size: usize) {
-        let settled = async {
+    pub(in crate::store::cluster_tests) async fn wait_until_settled(&self, elected: &ReplicatedStore, size: usize) {
+        let wait_until_settled = async {
             loop {
                 let members = elected.members_status();
                 let both = members.iter().filter(|status| status.elected && status.raft_leader).count();
@@ -57,17 +57,17 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, settled).await.unwrap_or_else(|_| panic!("{:?}", elected.members_status()));
+        timeout(TIMEOUT, wait_until_settled).await.unwrap_or_else(|_| panic!("{:?}", elected.members_status()));
     }
 
     /// Waits until the master at index `seen_by` reports `number` voters.
-    pub(in crate::store::cluster_tests) async fn voters(&self, seen_by: usize, number: usize) {
+    pub(in crate::store::cluster_tests) async fn wait_for_voters(&self, seen_by: usize, number: usize) {
         let store = self.store(seen_by);
         let counted = async {
             while store.members_status().iter().filter(|status| status.role == MemberRole::Voter).count() != number {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, counted).await.unwrap_or_else(|_| panic!("{:?}", store.members_status()));
+        timeout(TIMEOUT, counted).await.unwrap_or_else(|_| panic!("{:?}", store.members_status()));
     }
 }

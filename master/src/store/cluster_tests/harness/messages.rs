@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// Sends a pre-vote request to a master.
-    pub(in crate::store::cluster_tests) async fn ask_for_vote(
+    pub(in crate::store::cluster_tests) async fn request_vote(
         &self,
         number: usize,
         header: wire::RaftHeader,

@@ -40,19 +40,19 @@ pub(crate) enum JournalError {
         /// The segment file.
         path: PathBuf,
         /// The kind of damage.
-        damage: Damage,
+        damage: SegmentDamage,
     },
 }
 
 /// The kinds of damage in a journal segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Damage {
+pub(crate) enum SegmentDamage {
     /// The header is invalid or belongs to another segment.
     #[error("the header is invalid or belongs to another file")]
     Header,
     /// The file is truncated.
     #[error("it is truncated at byte {size_bytes}")]
-    Cut {
+    Truncated {
         /// Current size of the file.
         size_bytes: usize,
     },

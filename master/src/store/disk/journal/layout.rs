@@ -84,26 +84,26 @@ pub(super) struct RecordHeader {
     pub(super) length: usize,
     /// Whether the record was written over durable zeros, so that sectors lost in a crash read as zeros.
     pub(super) over_zeros: bool,
-    payload_sum: u32,
+    payload_checksum: u32,
 }
 
 impl RecordHeader {
     /// Decodes a record header. Returns `None` if its checksum does not match for this salt.
     pub(super) fn decode(bytes: &[u8], salt: u64) -> Option<Self> {
         let bytes = bytes.get(..RECORD_HEADER_BYTES)?;
-        if u32_at(bytes, 16)? != header_sum(&bytes[..16], salt) {
+        if u32_at(bytes, 16)? != header_checksum(&bytes[..16], salt) {
             return None;
         }
         let length = u32_at(bytes, 8)?;
         let over_zeros = length & OVER_ZEROS != 0;
         let length = usize::try_from(length & !OVER_ZEROS).ok()?;
-        Some(Self { number: number_at(bytes)?, length, over_zeros, payload_sum: u32_at(bytes, 12)? })
+        Some(Self { number: number_at(bytes)?, length, over_zeros, payload_checksum: u32_at(bytes, 12)? })
     }
 
     /// Returns the payload from the bytes after the header, if it is complete and its checksum matches.
-    pub(super) fn payload<'b>(&self, behind: &'b [u8]) -> Option<&'b [u8]> {
-        let payload = behind.get(..self.length)?;
-        (crc32c::crc32c(payload) == self.payload_sum).then_some(payload)
+    pub(super) fn payload<'b>(&self, following: &'b [u8]) -> Option<&'b [u8]> {
+        let payload = following.get(..self.length)?;
+        (crc32c::crc32c(payload) == self.payload_checksum).then_some(payload)
     }
 }
 
@@ -136,12 +136,12 @@ pub(super) fn encode_record<'p>(
 pub(super) fn seal_record(record: &mut [u8], salt: u64, over_zeros: bool) {
     // Byte 11 is the most significant byte of the length.
     record[11] |= if over_zeros { (OVER_ZEROS >> 24) as u8 } else { 0 };
-    let sum = header_sum(&record[..16], salt);
+    let sum = header_checksum(&record[..16], salt);
     record[16..RECORD_HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
 }
 
 /// Returns true if, for some sector, all of its bytes within `range` are zero.
-pub(super) fn lacks_a_sector(bytes: &[u8], range: Range<usize>) -> bool {
+pub(super) fn has_zero_sector(bytes: &[u8], range: Range<usize>) -> bool {
     let mut from = range.start;
     while from < range.end {
         let to = range.end.min((from + 1).next_multiple_of(SECTOR_BYTES));
@@ -170,7 +170,7 @@ pub(super) fn segment_bytes_for(record_bytes: usize) -> u64 {
     (SEGMENT_HEADER_BYTES + record_bytes) as u64
 }
 
-fn header_sum(header: &[u8], salt: u64) -> u32 {
+fn header_checksum(header: &[u8], salt: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), header)
 }
 

@@ -41,7 +41,7 @@ impl Segment {
         self.header.first
     }
 
-    pub(super) fn has_room(&self, record_bytes: usize) -> bool {
+    pub(super) fn fits(&self, record_bytes: usize) -> bool {
         self.end + record_bytes as u64 <= self.size_bytes
     }
 
@@ -72,7 +72,7 @@ impl Segment {
     }
 
     /// Durably marks this segment as having a successor, and closes it. Returns its first record number.
-    pub(super) fn note_followed(mut self) -> io::Result<RecordNumber> {
+    pub(super) fn mark_followed(mut self) -> io::Result<RecordNumber> {
         self.header.followed = true;
         self.file.write_all_at(&self.header.encode(), 0)?;
         self.file.sync_data()?;

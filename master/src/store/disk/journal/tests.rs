@@ -7,7 +7,7 @@ use proptest::prelude::{Just, Strategy, any};
 use proptest::{collection, prop_assert, prop_assert_eq, proptest};
 use tempfile::TempDir;
 
-use super::damage::Damage;
+use super::damage::SegmentDamage;
 use super::layout::{RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, encode_record, seal_record};
 use super::{Journal, JournalError, RecordNumber, SEGMENT_BYTES, path_of, segments};
 
@@ -32,14 +32,14 @@ fn written(records: &[Parts]) -> (TempDir, Journal) {
 /// Returns all records after `done`.
 fn replayed(dir: &Path, done: RecordNumber) -> Result<Vec<Parts>, JournalError> {
     let mut records = Vec::new();
-    let mut due = done;
+    let mut expected_number = done;
     let last = Journal::replay(dir, done, |number, parts| {
-        due = due.next();
-        assert_eq!(number, due);
+        expected_number = expected_number.next();
+        assert_eq!(number, expected_number);
         records.push(parts.into_iter().map(<[u8]>::to_vec).collect());
         Ok(())
     })?;
-    assert_eq!(last, due);
+    assert_eq!(last, expected_number);
     Ok(records)
 }
 
@@ -75,7 +75,7 @@ fn flip_a_bit(path: &Path, at: usize, bit: u8) {
 }
 
 #[test]
-fn records_come_back_in_order_from_wherever_they_are_asked_for() {
+fn replay_returns_records_in_order_from_any_position() {
     let records = numbered(9);
     let (dir, _journal) = written(&records);
     for done in 0..=9 {
@@ -84,7 +84,7 @@ fn records_come_back_in_order_from_wherever_they_are_asked_for() {
 }
 
 #[test]
-fn records_of_many_sizes_go_to_one_segment_after_another() {
+fn records_roll_over_to_new_segments() {
     let sizes = [1, 5 << 20, 7 << 20, 6 << 20, 0, 40 << 20, 3, 16 << 20, 9];
     let records: Vec<Parts> = sizes.iter().map(|size| vec![vec![7; *size]]).collect();
     let (dir, journal) = written(&records);
@@ -98,7 +98,7 @@ fn records_of_many_sizes_go_to_one_segment_after_another() {
 }
 
 #[test]
-fn segments_go_once_nothing_of_them_is_needed() {
+fn release_deletes_applied_segments() {
     let records: Vec<Parts> = (1..=6).map(|number| vec![vec![number; 9 << 20]]).collect();
     let (dir, mut journal) = written(&records);
     for (done, left) in [(0, 6), (1, 5), (1, 5), (4, 2), (6, 1)] {
@@ -109,7 +109,7 @@ fn segments_go_once_nothing_of_them_is_needed() {
 }
 
 #[test]
-fn a_first_record_longer_than_a_segment_is_there_after_what_was_before_is_released() {
+fn oversized_first_record_survives_release() {
     let records = [vec![vec![1; 20 << 20]], vec![vec![2; 3]]];
     let (dir, mut journal) = written(&records[..1]);
     journal.release(RecordNumber::NONE).unwrap();
@@ -118,7 +118,7 @@ fn a_first_record_longer_than_a_segment_is_there_after_what_was_before_is_releas
 }
 
 #[test]
-fn a_journal_goes_on_behind_what_was_replayed() {
+fn journal_resumes_after_replay() {
     let records = numbered(5);
     let (dir, journal) = written(&records[..3]);
     drop(journal);
@@ -135,7 +135,7 @@ fn a_journal_goes_on_behind_what_was_replayed() {
 }
 
 #[test]
-fn a_crash_before_the_earlier_segments_are_removed_changes_nothing() {
+fn replay_tolerates_leftover_segments() {
     let records = numbered(5);
     let (dir, journal) = written(&records[..3]);
     drop(journal);
@@ -152,7 +152,7 @@ fn a_crash_before_the_earlier_segments_are_removed_changes_nothing() {
 }
 
 /// Returns three records that span several sectors. With `split_header`, the last header crosses a sector boundary.
-fn wide(split_header: bool) -> Vec<Parts> {
+fn multi_sector_records(split_header: bool) -> Vec<Parts> {
     let records: Vec<_> = (1..=3).map(|number| vec![vec![number; if split_header { 2004 } else { 2000 }]]).collect();
     let last = offsets(&records)[2];
     assert_eq!(last / 512 != (last + RECORD_HEADER_BYTES - 1) / 512, split_header);
@@ -160,8 +160,8 @@ fn wide(split_header: bool) -> Vec<Parts> {
 }
 
 #[test]
-fn a_torn_last_record_is_left_out_whichever_of_its_sectors_are_missing() {
-    for records in [wide(false), wide(true)] {
+fn torn_last_record_is_skipped() {
+    for records in [multi_sector_records(false), multi_sector_records(true)] {
         let last = offsets(&records)[2]..offsets(&records)[3];
         let sectors: Vec<_> = (last.start / 512..last.end.div_ceil(512)).collect();
         for missing in 1..1_u32 << sectors.len() {
@@ -176,8 +176,8 @@ fn a_torn_last_record_is_left_out_whichever_of_its_sectors_are_missing() {
 }
 
 #[test]
-fn a_last_record_that_is_all_there_and_broken_is_damage() {
-    let records = wide(false);
+fn complete_but_corrupt_last_record_is_damage() {
+    let records = multi_sector_records(false);
     let (header, end) = (offsets(&records)[2], offsets(&records)[3]);
     let payload = header + RECORD_HEADER_BYTES;
     for broken in (header..payload).chain((payload..end).step_by(97)) {
@@ -189,7 +189,7 @@ fn a_last_record_that_is_all_there_and_broken_is_damage() {
 }
 
 #[test]
-fn a_last_record_longer_than_the_zeros_ahead_may_be_torn_in_any_way() {
+fn torn_record_beyond_zero_fill_is_skipped() {
     let records = [vec![vec![1; 100]], vec![vec![2; 1 << 20]]];
     let (dir, _journal) = written(&records);
     // Simulates stale block contents, which some file systems expose after a crash.
@@ -198,20 +198,20 @@ fn a_last_record_longer_than_the_zeros_ahead_may_be_torn_in_any_way() {
 }
 
 #[test]
-fn a_broken_record_with_a_whole_one_behind_it_is_damage() {
+fn corrupt_record_before_intact_record_is_damage() {
     let records = numbered(4);
     let offsets = offsets(&records);
     for (number, at) in (1..=3).zip(&offsets) {
         let (dir, _journal) = written(&records);
         overwrite(&only_file(dir.path()), at + RECORD_HEADER_BYTES + 8, b"other");
         let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-        let expected = Damage::Record { broken: RecordNumber(number), whole: RecordNumber(number + 1) };
+        let expected = SegmentDamage::Record { broken: RecordNumber(number), whole: RecordNumber(number + 1) };
         assert!(matches!(&error, JournalError::Damaged { damage, .. } if *damage == expected), "{error}");
     }
 }
 
 #[test]
-fn zeros_in_place_of_records_are_damage_if_one_is_behind_them() {
+fn zeroed_records_before_intact_record_are_damage() {
     let records = numbered(4);
     let offsets = offsets(&records);
     let (dir, _journal) = written(&records);
@@ -221,14 +221,14 @@ fn zeros_in_place_of_records_are_damage_if_one_is_behind_them() {
 }
 
 #[test]
-fn a_file_that_is_missing_cut_or_anothers_is_refused() {
+fn missing_truncated_or_misnamed_segment_is_refused() {
     let records: Vec<Parts> = (1..=6).map(|number| vec![vec![number; 9 << 20]]).collect();
     for gone in 1..=6_u64 {
         let (dir, _journal) = written(&records);
         let file = path_of(dir.path(), RecordNumber(gone));
         OpenOptions::new().write(true).open(&file).unwrap().set_len(10 << 20).unwrap();
         let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-        assert!(matches!(error, JournalError::Damaged { damage: Damage::Cut { .. }, .. }), "{error}");
+        assert!(matches!(error, JournalError::Damaged { damage: SegmentDamage::Truncated { .. }, .. }), "{error}");
         fs::remove_file(file).unwrap();
         let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
         assert!(matches!(error, JournalError::Missing { number, .. } if number == RecordNumber(gone)), "{error}");
@@ -237,18 +237,18 @@ fn a_file_that_is_missing_cut_or_anothers_is_refused() {
     let (dir, _journal) = written(&long);
     OpenOptions::new().write(true).open(path_of(dir.path(), RecordNumber(1))).unwrap().set_len(18 << 20).unwrap();
     let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-    assert!(matches!(error, JournalError::Damaged { damage: Damage::Cut { .. }, .. }), "{error}");
+    assert!(matches!(error, JournalError::Damaged { damage: SegmentDamage::Truncated { .. }, .. }), "{error}");
 
     let (dir, _journal) = written(&records);
     let cut = path_of(dir.path(), RecordNumber(3));
     fs::copy(path_of(dir.path(), RecordNumber(2)), &cut).unwrap();
     let error = replayed(dir.path(), RecordNumber::NONE).unwrap_err();
-    assert!(matches!(error, JournalError::Damaged { damage: Damage::Header, .. }), "{error}");
+    assert!(matches!(error, JournalError::Damaged { damage: SegmentDamage::Header, .. }), "{error}");
     fs::remove_dir_all(dir.path()).unwrap();
     fs::create_dir(dir.path()).unwrap();
     let error = replayed(dir.path(), RecordNumber(4)).unwrap_err();
-    for told in ["record 5 of the journal in", "cairn master remove"] {
-        assert!(error.to_string().contains(told), "{told} is not in: {error}");
+    for expected_text in ["record 5 of the journal in", "cairn master remove"] {
+        assert!(error.to_string().contains(expected_text), "{expected_text} is not in: {error}");
     }
 }
 
@@ -269,7 +269,7 @@ fn record_forged_inside_a_payload_is_not_replayed() {
 }
 
 #[test]
-fn a_replay_ends_with_the_first_failure() {
+fn replay_stops_at_first_error() {
     let (dir, _journal) = written(&numbered(3));
     let mut seen = 0;
     let error = Journal::replay(dir.path(), RecordNumber::NONE, |_, _| {
@@ -287,7 +287,7 @@ fn records() -> impl Strategy<Value = Vec<Parts>> {
 
 proptest! {
     #[test]
-    fn no_flipped_bit_loses_or_changes_a_record_but_the_last(
+    fn bit_flip_is_detected_or_loses_only_last_record(
         (records, at) in records().prop_flat_map(|records| (Just(records), any::<proptest::sample::Index>())),
         bit in 0..u8::BITS,
     ) {

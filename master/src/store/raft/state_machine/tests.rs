@@ -15,8 +15,8 @@ use super::super::super::apply::{Applied, Overlay, Write, apply, encode_lease};
 use super::super::super::{CommandNumber, Epoch, Expected, LEASE_KEY, Operation, Outcome, Proposal, Versioned};
 use super::super::Entry;
 use super::super::convert::{log_id_from_wire, snapshot_meta_to_wire};
-use super::super::entry_convert::logged;
-use super::{AppliedMetadata, ApplyBatch, PUT_OFF_LIMIT_ENTRIES, StateMachine};
+use super::super::entry_convert::encode_proposal;
+use super::{AppliedMetadata, ApplyBatch, MAX_SNAPSHOT_DEFERRAL_ENTRIES, StateMachine};
 use crate::store::state::state_store::StateStore;
 
 const EPOCH: Epoch = Epoch(3);
@@ -41,7 +41,7 @@ fn append(sequence: u64, suffix: &'static str) -> Proposal {
 
 fn entry(index: u64, proposal: Proposal) -> Entry {
     let log_id = log_id_from_wire(&wire::LogId { term: 1, master: 1, index });
-    Entry { log_id, payload: EntryPayload::Normal(logged(proposal)) }
+    Entry { log_id, payload: EntryPayload::Normal(encode_proposal(proposal)) }
 }
 
 fn lease(epoch: Epoch) -> Bytes {
@@ -50,12 +50,12 @@ fn lease(epoch: Epoch) -> Bytes {
 }
 
 /// A test state in which the lease for [`EPOCH`] was written at index 1.
-struct Applying {
+struct Fixture {
     store: Arc<StateStore>,
     progress: AppliedMetadata,
 }
 
-impl Applying {
+impl Fixture {
     fn new(dir: &Path) -> Self {
         let store = Arc::new(StateStore::open(dir, true).unwrap());
         let progress = AppliedMetadata::read(&store).unwrap();
@@ -64,10 +64,10 @@ impl Applying {
             value: lease(EPOCH),
             expected: Expected::Absent,
         }];
-        let mut applying = Self { store, progress };
-        let taken = applying.apply(1, vec![Proposal { number: None, ..proposal(1, operations) }]);
+        let mut fixture = Self { store, progress };
+        let taken = fixture.apply(1, vec![Proposal { number: None, ..proposal(1, operations) }]);
         assert_eq!(taken, [Outcome::Applied { index: 1 }]);
-        applying
+        fixture
     }
 
     /// Applies the proposals as one batch, starting at log index `index`.
@@ -89,52 +89,52 @@ impl Applying {
 }
 
 #[test]
-fn a_refused_command_leaves_the_others_of_its_write_alone() {
+fn refused_command_does_not_affect_its_batch() {
     let dir = tempfile::tempdir().unwrap();
-    let mut applying = Applying::new(dir.path());
+    let mut fixture = Fixture::new(dir.path());
     let put = Operation::Put { key: key(1), value: key(1) };
     let refused = proposal(2, vec![put.clone(), Operation::If { key: key(2), expected: Expected::Present }]);
     let deposed = Proposal { epoch: Epoch(EPOCH.0 - 1), ..proposal(3, vec![put]) };
-    let outcomes = applying.apply(2, vec![append(1, "a"), refused, deposed, append(4, "b")]);
-    let due = [
+    let outcomes = fixture.apply(2, vec![append(1, "a"), refused, deposed, append(4, "b")]);
+    let expected = [
         Outcome::Applied { index: 2 },
         Outcome::ConditionFailed { operation: 1 },
         Outcome::Deposed,
         Outcome::Applied { index: 5 },
     ];
-    assert_eq!(outcomes, due);
-    assert_eq!((applying.value(0).unwrap(), applying.value(1)), (Bytes::from("ab"), None));
+    assert_eq!(outcomes, expected);
+    assert_eq!((fixture.value(0).unwrap(), fixture.value(1)), (Bytes::from("ab"), None));
 }
 
 #[test]
-fn a_command_that_comes_again_in_the_same_write_or_a_later_one_applies_once() {
+fn duplicate_applies_once_within_and_across_batches() {
     let dir = tempfile::tempdir().unwrap();
-    let mut applying = Applying::new(dir.path());
-    let first = applying.apply(2, vec![append(1, "a"), append(1, "a"), append(2, "b")]);
-    let again = applying.apply(5, vec![append(3, "c"), append(2, "b")]);
+    let mut fixture = Fixture::new(dir.path());
+    let first = fixture.apply(2, vec![append(1, "a"), append(1, "a"), append(2, "b")]);
+    let again = fixture.apply(5, vec![append(3, "c"), append(2, "b")]);
     let applied = |index| Outcome::Applied { index };
     assert_eq!(first, [applied(2), applied(2), applied(4)]);
     assert_eq!(again, [applied(5), applied(4)]);
-    assert_eq!(applying.value(0).unwrap(), "abc");
+    assert_eq!(fixture.value(0).unwrap(), "abc");
 }
 
 #[test]
-fn a_lease_that_changes_hands_in_a_write_refuses_the_commands_behind_it() {
+fn lease_change_deposes_later_commands_in_batch() {
     let dir = tempfile::tempdir().unwrap();
-    let mut applying = Applying::new(dir.path());
+    let mut fixture = Fixture::new(dir.path());
     let operations = vec![Operation::PutIf {
         key: Bytes::from_static(LEASE_KEY),
         value: lease(Epoch(EPOCH.0 + 1)),
         expected: Expected::Version(1),
     }];
     let taken = Proposal { number: None, epoch: Epoch(0), ..proposal(9, operations) };
-    let outcomes = applying.apply(2, vec![append(1, "a"), taken, append(2, "b")]);
+    let outcomes = fixture.apply(2, vec![append(1, "a"), taken, append(2, "b")]);
     assert_eq!(outcomes, [Outcome::Applied { index: 2 }, Outcome::Applied { index: 3 }, Outcome::Deposed]);
-    assert_eq!(applying.value(0).unwrap(), "a");
+    assert_eq!(fixture.value(0).unwrap(), "a");
 }
 
 #[tokio::test]
-async fn no_snapshot_follows_one_that_is_being_sent_for_as_long_as_the_log_may_grow() {
+async fn snapshot_is_deferred_during_transfer() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(StateStore::open(dir.path(), true).unwrap());
     let snapshots = tempfile::tempdir().unwrap();
@@ -145,7 +145,7 @@ async fn no_snapshot_follows_one_that_is_being_sent_for_as_long_as_the_log_may_g
     let transfer = sent.send();
     assert!(machine.try_create_snapshot_builder(false).await.is_none());
     assert!(machine.try_create_snapshot_builder(true).await.is_some(), "a forced snapshot must not be deferred");
-    let far = wire::LogId { term: 1, master: 1, index: PUT_OFF_LIMIT_ENTRIES };
+    let far = wire::LogId { term: 1, master: 1, index: MAX_SNAPSHOT_DEFERRAL_ENTRIES };
     machine.progress.position.last_log_id = Some(log_id_from_wire(&far));
     assert!(machine.try_create_snapshot_builder(false).await.is_some(), "the deferral must be bounded");
     machine.progress.position.last_log_id = None;
@@ -222,32 +222,32 @@ fn writes() -> impl Strategy<Value = Vec<Vec<(u64, Vec<Operation>)>>> {
 
 proptest! {
     #[test]
-    fn commands_that_share_writes_do_what_they_do_one_by_one(writes in writes()) {
+    fn batched_apply_matches_sequential_apply(writes in writes()) {
         let dir = tempfile::tempdir().unwrap();
-        let mut applying = Applying::new(dir.path());
+        let mut fixture = Fixture::new(dir.path());
         let mut model = Model::default();
-        let lease = applying.store.view().unwrap().get(LEASE_KEY).unwrap().unwrap();
+        let lease = fixture.store.view().unwrap().get(LEASE_KEY).unwrap().unwrap();
         model.state.insert(Bytes::from_static(LEASE_KEY), lease);
         let mut index = 2;
         for commands in writes {
             let numbered = (index..).zip(&commands);
-            let due: Vec<_> = numbered.map(|(index, (number, steps))| model.run(*number, steps, index)).collect();
+            let expected: Vec<_> = numbered.map(|(index, (number, steps))| model.run(*number, steps, index)).collect();
             let proposals: Vec<_> =
                 commands.into_iter().map(|(number, operations)| proposal(number, operations)).collect();
             let count = proposals.len() as u64;
-            let before = applying.store.view().unwrap();
+            let before = fixture.store.view().unwrap();
             let shown = before.scan(b"", b"z", 100).unwrap();
-            prop_assert_eq!(applying.apply(index, proposals), due);
+            prop_assert_eq!(fixture.apply(index, proposals), expected);
             index += count;
-            let view = applying.store.view().unwrap();
+            let view = fixture.store.view().unwrap();
             let state: BTreeMap<_, _> = view.scan(b"", b"z", 100).unwrap().into_iter().collect();
             prop_assert_eq!(&state, &model.state);
             for name in 0..4 {
                 let found = view.get(&key(name)).unwrap();
                 prop_assert_eq!(found.as_ref(), model.state.get(&key(name)));
                 let found = before.get(&key(name)).unwrap();
-                let due = shown.iter().find(|(shown, _)| *shown == key(name)).map(|(_, found)| found);
-                prop_assert_eq!(found.as_ref(), due);
+                let expected = shown.iter().find(|(shown, _)| *shown == key(name)).map(|(_, found)| found);
+                prop_assert_eq!(found.as_ref(), expected);
             }
         }
     }

@@ -39,6 +39,6 @@ pub fn fuzz_journal(input: &[u8]) {
 }
 
 #[test]
-fn the_fuzz_target_reads_back_an_undamaged_segment() {
+fn fuzz_target_reads_undamaged_segment() {
     fuzz_journal(b"\0\0\xfffirst\xffsecond");
 }

@@ -23,7 +23,7 @@ fn append(elected: &ReplicatedStore, epoch: Epoch, sequence: u64) -> wire::Comma
 }
 
 /// Proposes a command, retrying until the target accepts it, and returns the outcome.
-async fn taken(cluster: &Cluster, from: usize, to: usize, command: &wire::Command) -> Option<Outcome> {
+async fn propose_until_accepted(cluster: &Cluster, from: usize, to: usize, command: &wire::Command) -> Option<Outcome> {
     loop {
         match cluster.propose(to, cluster.header(from, to), command.clone()).await.unwrap().outcome {
             Some(Outcome::NotTaken(_)) => tokio::task::yield_now().await,
@@ -37,16 +37,16 @@ fn value(store: &ReplicatedStore) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_comes_again_applies_once_also_by_way_of_another_leader_and_its_snapshot() {
+async fn retried_command_applies_once_across_snapshot_and_leader_change() {
     let mut cluster = Cluster::start_with(3, FEW_ENTRIES, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let leader = cluster.number_of(&elected);
     let absent = (leader + 1) % 3;
     cluster.kill(absent).await;
     let command = append(&elected, epoch, 900);
-    let first = taken(&cluster, leader, leader, &command).await;
+    let first = propose_until_accepted(&cluster, leader, leader, &command).await;
     assert!(matches!(first, Some(Outcome::Applied(_))), "{first:?}");
-    assert_eq!(taken(&cluster, leader, leader, &command).await, first);
+    assert_eq!(propose_until_accepted(&cluster, leader, leader, &command).await, first);
     let mut index = 0;
     for number in 0.. {
         index = elected.commit(epoch, put(&format!("key/b{number}"), "1")).await.unwrap().index;
@@ -55,21 +55,21 @@ async fn a_command_that_comes_again_applies_once_also_by_way_of_another_leader_a
         }
     }
     cluster.restart(absent).await;
-    cluster.without_elections();
+    cluster.disable_elections();
     cluster.store(absent).wait_applied(index).await;
-    assert!(cluster.states(absent) > 1, "caught up without a snapshot");
+    assert!(cluster.state_generation(absent) > 1, "caught up without a snapshot");
 
     let refused = cluster.propose(absent, cluster.header(leader, absent), command.clone()).await.unwrap().outcome;
     assert!(matches!(refused, Some(Outcome::NotTaken(_))), "{refused:?}");
-    cluster.lead_raft(absent).await;
-    assert_eq!(taken(&cluster, leader, absent, &command).await, first);
+    cluster.transfer_raft_leadership(absent).await;
+    assert_eq!(propose_until_accepted(&cluster, leader, absent, &command).await, first);
     assert_eq!(value(&cluster.store(absent)), b"x");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_command_that_is_malformed_or_of_another_epoch_is_refused() {
     let cluster = Cluster::start(1, LogOptions::default()).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let header = cluster.header(0, 0);
     let good = append(&elected, epoch, 1);
     for bad in [

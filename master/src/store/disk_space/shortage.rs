@@ -4,11 +4,11 @@ use cairn_proto::wire::DiskRoom;
 use super::super::{MemberRole, MemberState, MemberStatus};
 
 /// Divisor of the floor for the extra free space needed to accept growth again. The margin prevents flapping.
-const RETURN_PART: u64 = 8;
+const HYSTERESIS_DIVISOR: u64 = 8;
 
 /// The local inputs to the shortage decision.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Standpoint {
+pub(super) struct ShortageContext {
     /// This master's Raft id.
     pub(super) me: u64,
     /// Whether this master has been leader long enough for every live member to have responded.
@@ -19,7 +19,7 @@ pub(super) struct Standpoint {
 
 /// Returns the reason to refuse commands that grow the state: this master's disk is full, or no quorum remains without
 /// the full masters. A master that has not reported its disk counts as having space.
-pub(super) fn shortage(from: Standpoint, members: &[MemberStatus]) -> Option<String> {
+pub(super) fn shortage(from: ShortageContext, members: &[MemberStatus]) -> Option<String> {
     let full = |member: &&MemberStatus| member.room.as_ref().is_some_and(|room| is_full(room, from.refusing));
     let voters: Vec<&MemberStatus> = members.iter().filter(|member| member.role == MemberRole::Voter).collect();
     let all_full: Vec<&MemberStatus> = voters.iter().copied().filter(full).collect();
@@ -30,16 +30,16 @@ pub(super) fn shortage(from: Standpoint, members: &[MemberStatus]) -> Option<Str
 }
 
 fn is_full(room: &DiskRoom, refusing: bool) -> bool {
-    let more = if refusing { room.floor_bytes / RETURN_PART } else { 0 };
+    let more = if refusing { room.floor_bytes / HYSTERESIS_DIVISOR } else { 0 };
     room.free_bytes < room.floor_bytes.saturating_add(more)
 }
 
 fn describe(full: &MemberStatus) -> String {
     let room = full.room.clone().unwrap_or_default();
     let size = |bytes: u64| ByteSize::b(bytes).display().iec();
-    let where_it_is = if room.free_bytes < room.floor_bytes { "below" } else { "just above" };
+    let relation = if room.free_bytes < room.floor_bytes { "below" } else { "just above" };
     let (free, floor) = (size(room.free_bytes), size(room.floor_bytes));
-    format!("{} has {free} free on {}, {where_it_is} the minimum of {floor}", full.member.name, room.dir)
+    format!("{} has {free} free on {}, {relation} the minimum of {floor}", full.member.name, room.dir)
 }
 
 #[cfg(test)]
@@ -48,9 +48,9 @@ pub(super) mod tests {
     use cairn_proto::wire::DiskRoom;
 
     use super::super::super::{Member, MemberRole, MemberState, MemberStatus};
-    use super::{Standpoint, shortage};
+    use super::{ShortageContext, shortage};
 
-    const FROM: Standpoint = Standpoint { me: 1, settled: true, refusing: false };
+    const CONTEXT: ShortageContext = ShortageContext { me: 1, settled: true, refusing: false };
 
     /// Returns an active voter with the given free space and a floor of 64 MiB.
     pub(crate) fn master(id: u64, free_mib: u64) -> MemberStatus {
@@ -75,47 +75,47 @@ pub(super) mod tests {
         }
     }
 
-    fn silent(member: MemberStatus) -> MemberStatus {
+    fn unreachable(member: MemberStatus) -> MemberStatus {
         MemberStatus { state: MemberState::Unreachable, ..member }
     }
 
     #[test]
-    fn the_disk_of_the_master_that_decides_is_enough() {
-        assert_eq!(shortage(FROM, &[master(1, 64), master(2, 64), master(3, 64)]), None);
-        let why = shortage(FROM, &[master(1, 12), master(2, 99), master(3, 99)]).unwrap();
+    fn full_local_disk_causes_shortage() {
+        assert_eq!(shortage(CONTEXT, &[master(1, 64), master(2, 64), master(3, 64)]), None);
+        let why = shortage(CONTEXT, &[master(1, 12), master(2, 99), master(3, 99)]).unwrap();
         assert_eq!(why, "master-1 has 12.0 MiB free on /data/1, below the minimum of 64.0 MiB");
-        assert!(shortage(FROM, &[master(1, 12)]).is_some());
+        assert!(shortage(CONTEXT, &[master(1, 12)]).is_some());
     }
 
     #[test]
-    fn one_full_follower_stops_nobody_and_a_majority_does() {
-        assert_eq!(shortage(FROM, &[master(1, 99), master(2, 0), master(3, 99)]), None);
-        let why = shortage(FROM, &[master(1, 99), master(2, 0), master(3, 1)]).unwrap();
+    fn full_followers_cause_shortage_only_as_majority() {
+        assert_eq!(shortage(CONTEXT, &[master(1, 99), master(2, 0), master(3, 99)]), None);
+        let why = shortage(CONTEXT, &[master(1, 99), master(2, 0), master(3, 1)]).unwrap();
         assert!(why.contains("master-2") && why.contains("master-3") && !why.contains("master-1"), "{why}");
     }
 
     #[test]
-    fn a_full_follower_counts_where_the_majority_needs_it() {
-        let needed = [master(1, 99), master(2, 0), silent(master(3, 99))];
-        assert!(shortage(FROM, &needed).unwrap().contains("master-2"));
+    fn full_follower_causes_shortage_if_needed_for_quorum() {
+        let needed = [master(1, 99), master(2, 0), unreachable(master(3, 99))];
+        assert!(shortage(CONTEXT, &needed).unwrap().contains("master-2"));
         // A new leader has no responses yet.
-        assert_eq!(shortage(Standpoint { settled: false, ..FROM }, &needed), None);
-        assert_eq!(shortage(FROM, &[master(1, 99), silent(master(2, 99)), silent(master(3, 99))]), None);
+        assert_eq!(shortage(ShortageContext { settled: false, ..CONTEXT }, &needed), None);
+        assert_eq!(shortage(CONTEXT, &[master(1, 99), unreachable(master(2, 99)), unreachable(master(3, 99))]), None);
     }
 
     #[test]
     fn learners_and_members_without_disk_report_cause_no_shortage() {
         let learner = |id| MemberStatus { role: MemberRole::Learner, ..master(id, 0) };
-        assert_eq!(shortage(FROM, &[master(1, 99), learner(2), learner(3)]), None);
+        assert_eq!(shortage(CONTEXT, &[master(1, 99), learner(2), learner(3)]), None);
         let older = |id| MemberStatus { room: None, ..master(id, 0) };
-        assert_eq!(shortage(FROM, &[master(1, 99), older(2), older(3)]), None);
+        assert_eq!(shortage(CONTEXT, &[master(1, 99), older(2), older(3)]), None);
     }
 
     #[test]
-    fn more_is_taken_again_once_there_is_clearly_room() {
-        let refusing = Standpoint { refusing: true, ..FROM };
+    fn shortage_ends_with_hysteresis() {
+        let refusing = ShortageContext { refusing: true, ..CONTEXT };
         assert!(shortage(refusing, &[master(1, 70)]).unwrap().contains("just above"));
         assert_eq!(shortage(refusing, &[master(1, 72)]), None);
-        assert_eq!(shortage(FROM, &[master(1, 70)]), None);
+        assert_eq!(shortage(CONTEXT, &[master(1, 70)]), None);
     }
 }

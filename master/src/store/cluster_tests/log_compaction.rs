@@ -24,7 +24,7 @@ const COMMANDS: u32 = 10_000;
 const COMMANDS_AT_FULL_SIZE: u32 = 100_000;
 /// Commands per batch while other masters catch up.
 const BATCH: u32 = 500;
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 fn commands() -> u32 {
     let is_full = std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1");
@@ -59,8 +59,8 @@ fn snapshots(dir: &Path) -> (u64, usize) {
 }
 
 /// Waits until the log is within its limit, since the last snapshot may still be in progress.
-async fn log_is_short(store: &ReplicatedStore) {
-    let short = tokio::time::timeout(PATIENCE, async {
+async fn wait_for_compaction(store: &ReplicatedStore) {
+    let short = tokio::time::timeout(TIMEOUT, async {
         while store.group().log_entries() > LOG_LIMIT_ENTRIES {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -69,14 +69,14 @@ async fn log_is_short(store: &ReplicatedStore) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_many_puts_on_ten_keys_log_and_snapshot_are_small() {
+async fn log_and_snapshot_sizes_stay_bounded() {
     let cluster = Cluster::start_with(1, SMALL_LOG, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let half = commands() / 2;
     for (more, puts) in [(half, half), (half, 2 * half)] {
         let index = write(&elected, epoch, more).await;
         assert!(index >= u64::from(puts));
-        log_is_short(&elected).await;
+        wait_for_compaction(&elected).await;
         let (largest, count) = snapshots(&cluster.dir(0));
         println!("{puts} puts: {} entries in the log, snapshot of {largest} bytes", elected.group().log_entries());
         assert!(count > 0 && largest > 0, "no snapshot was taken");
@@ -85,16 +85,16 @@ async fn after_many_puts_on_ten_keys_log_and_snapshot_are_small() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_was_away_and_one_with_an_empty_disk_catch_up_by_snapshot_while_writes_go_on() {
+async fn lagging_and_new_masters_catch_up_by_snapshot_under_load() {
     let mut cluster = Cluster::start_with(3, SMALL_LOG, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let leader = cluster.number_of(&elected);
     let absent = (leader + 1) % 3;
     cluster.kill(absent).await;
     let index = write(&elected, epoch, commands()).await;
-    log_is_short(&elected).await;
+    wait_for_compaction(&elected).await;
     let (caught_up, until) = watch::channel(false);
-    let going_on = tokio::spawn({
+    let background_writes = tokio::spawn({
         let elected = Arc::clone(&elected);
         async move {
             let mut last = index;
@@ -106,26 +106,26 @@ async fn a_master_that_was_away_and_one_with_an_empty_disk_catch_up_by_snapshot_
     });
     cluster.restart(absent).await;
     let new = cluster.add().await;
-    cluster.without_elections();
+    cluster.disable_elections();
     for number in [absent, new] {
-        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(index)).await.expect("the master must catch up");
-        assert!(cluster.states(number) > 1, "{number} caught up without a snapshot");
+        tokio::time::timeout(TIMEOUT, cluster.store(number).wait_applied(index)).await.expect("the master must catch up");
+        assert!(cluster.state_generation(number) > 1, "{number} caught up without a snapshot");
     }
     caught_up.send_replace(true);
-    let last = going_on.await.unwrap();
+    let last = background_writes.await.unwrap();
     for number in [absent, new] {
-        tokio::time::timeout(PATIENCE, cluster.store(number).wait_applied(last)).await.expect("the master must keep up");
+        tokio::time::timeout(TIMEOUT, cluster.store(number).wait_applied(last)).await.expect("the master must keep up");
     }
     let value = |store: &ReplicatedStore| store.view().unwrap().get(b"key/3").unwrap();
     assert_eq!(value(&cluster.store(absent)), value(&elected));
     assert_eq!(value(&cluster.store(new)), value(&elected));
-    cluster.voters(leader, 4).await;
+    cluster.wait_for_voters(leader, 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transfer_that_breaks_off_leaves_nothing_and_the_next_one_succeeds() {
+async fn interrupted_snapshot_transfer_is_cleaned_up_and_retried() {
     let mut cluster = Cluster::start_with(3, SMALL_LOG, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let leader = cluster.number_of(&elected);
     let absent = (leader + 1) % 3;
     cluster.kill(absent).await;
@@ -133,7 +133,7 @@ async fn a_transfer_that_breaks_off_leaves_nothing_and_the_next_one_succeeds() {
     let (pieces, stream) = mpsc::channel(4);
     let files = vec![wire::SnapshotFile { name: "half".to_owned(), size_bytes: 2 << 20, crc32c: 0 }];
     cluster.restart(absent).await;
-    cluster.without_elections();
+    cluster.disable_elections();
     let header = wire::SnapshotHeader { header: Some(cluster.header(leader, absent)), files, ..Default::default() };
     for piece in [Piece::Header(header), Piece::Data(vec![0; 1 << 20].into())] {
         pieces.send(wire::SnapshotPiece { piece: Some(piece) }).await.unwrap();
@@ -143,7 +143,7 @@ async fn a_transfer_that_breaks_off_leaves_nothing_and_the_next_one_succeeds() {
     drop(pieces);
     let broken = broken.await.unwrap().unwrap_err();
     assert!(matches!(broken.code(), tonic::Code::InvalidArgument | tonic::Code::Unavailable), "{broken}");
-    tokio::time::timeout(PATIENCE, cluster.store(absent).wait_applied(index)).await.expect("the master must catch up");
+    tokio::time::timeout(TIMEOUT, cluster.store(absent).wait_applied(index)).await.expect("the master must catch up");
     let left = || std::fs::read_dir(cluster.dir(absent).join("incoming")).unwrap().map(|entry| entry.unwrap().path());
     assert!(left().all(|path| !path.join("the interrupted transfer left files behind").exists()), "the broken transfer left its files");
 }

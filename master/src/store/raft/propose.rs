@@ -13,11 +13,11 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::timeout;
 use tonic::async_trait;
 
-use super::super::apply::takes_lease;
+use super::super::apply::is_conditional_lease_write;
 use super::super::{COMMAND_LIMIT_BYTES, Command, CommitError, Committed, Epoch, Operation, Proposal};
-use super::entry_convert::{logged, proposal_from_wire, proposal_to_wire};
+use super::entry_convert::{encode_proposal, proposal_from_wire, proposal_to_wire};
 use super::group::Group;
-use super::peers::Lane;
+use super::peers::TrafficClass;
 use super::{InvalidMessage, LoggedCommand, RequestError};
 use crate::lease::keeper::LeaseStore;
 
@@ -29,7 +29,7 @@ impl LeaseStore for Group {
             let leader = self.leader().wait_for(Option::is_some).await.ok().and_then(|leader| *leader);
             match leader {
                 Some(leader) if leader != self.me => self.forward(leader, &proposal).await,
-                _ => self.write(logged(proposal)).await.map(drop),
+                _ => self.write(encode_proposal(proposal)).await.map(drop),
             }
         });
         written.await.unwrap_or_else(|_| Err(unknown("the lease write timed out".to_owned())))
@@ -40,7 +40,7 @@ impl Group {
     /// Appends a command to the log and waits until it is applied locally. Fails unless this master is the Raft leader.
     /// Concurrent commands share log writes.
     pub(crate) async fn propose(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
-        self.write(logged(self.proposal(epoch, command))).await
+        self.write(encode_proposal(self.proposal(epoch, command))).await
     }
 
     /// Wraps a command in a proposal from this master.
@@ -57,7 +57,7 @@ impl Group {
 
     async fn write(&self, command: LoggedCommand) -> Result<Committed, CommitError> {
         match self.raft.client_write(command).await {
-            Ok(answer) => answer.data.into_result(),
+            Ok(response) => response.data.into_result(),
             Err(RaftError::APIError(error)) => match error {
                 ClientWriteError::LogEntryDiscarded(_) => Err(CommitError::OutcomeUnknown { why: error.to_string() }),
                 ClientWriteError::ForwardToLeader(_)
@@ -73,15 +73,15 @@ impl Group {
     async fn forward(&self, leader: u64, proposal: &Proposal) -> Result<(), CommitError> {
         let peer = self.raft.server_metrics().borrow_watched().membership_config.get_node(&leader).cloned();
         let peer = peer.ok_or_else(|| unknown(format!("the Raft leader, master {leader}, is not a known member")))?;
-        let client = self.peers.client(leader, &peer.address, Lane::Control);
+        let client = self.peers.client(leader, &peer.address, TrafficClass::Control);
         let header = Some(self.peers.header(leader, peer.disk));
         let request = wire::ProposeRequest { header, command: Some(proposal_to_wire(proposal)) };
-        let answer = client.map_err(|error| unknown(error.to_string()))?.propose(request).await;
-        let answer = answer.map_err(|status| {
-            self.peers.note(leader, &status);
+        let response = client.map_err(|error| unknown(error.to_string()))?.propose(request).await;
+        let response = response.map_err(|status| {
+            self.peers.check_for_expulsion(leader, &status);
             unknown(format!("master {leader}: {status}"))
         })?;
-        let Some(WireOutcome::Applied(index)) = answer.into_inner().outcome else {
+        let Some(WireOutcome::Applied(index)) = response.into_inner().outcome else {
             return Err(unknown(format!("master {leader} did not apply the lease write")));
         };
         let applied = self.raft.wait(None).applied_index_at_least(Some(index), "the lease is released").await;
@@ -99,14 +99,14 @@ impl Group {
             return Err(InvalidMessage::new("the forwarded command was not proposed by its sender").into());
         }
         check(&proposal)?;
-        let outcome = outcome_to_wire(self.write(logged(proposal)).await);
+        let outcome = outcome_to_wire(self.write(encode_proposal(proposal)).await);
         Ok(wire::ProposeResponse { outcome: Some(outcome) })
     }
 }
 
 /// Fails unless a forwarded command is numbered or a lease write, and is within the size limit.
 fn check(proposal: &Proposal) -> Result<(), InvalidMessage> {
-    if proposal.number.is_none() && !takes_lease(&proposal.operations) {
+    if proposal.number.is_none() && !is_conditional_lease_write(&proposal.operations) {
         return Err(InvalidMessage::new("a forwarded command must be numbered or write the lease"));
     }
     let size_bytes: usize = proposal.operations.iter().map(Operation::size_bytes).sum();

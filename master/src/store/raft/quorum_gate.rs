@@ -10,9 +10,9 @@ use super::settings::{ELECTION_TIMEOUT_MAX_MS, QUORUM_LOSS_PROBE_INTERVAL_MS};
 use super::{Raft, Types};
 
 /// Time after a leader's last message during which followers refuse to vote for another.
-const FOLLOWERS_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
+const FOLLOWER_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MAX_MS);
 /// Length of each alternating pause and probe phase after quorum loss.
-const TURN: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
+const PHASE: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
 
 /// A gate that pauses replication while the leader gets no responses from a quorum.
 ///
@@ -20,7 +20,7 @@ const TURN: Duration = Duration::from_millis(QUORUM_LOSS_PROBE_INTERVAL_MS);
 /// would block the group. openraft pauses heartbeats on the same schedule, but retransmits unacknowledged entries
 /// indefinitely.
 #[derive(Default)]
-pub(crate) struct Silence {
+pub(crate) struct QuorumLossGate {
     metrics: OnceLock<Metrics>,
 }
 
@@ -29,7 +29,7 @@ struct Metrics {
     server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
 }
 
-impl Silence {
+impl QuorumLossGate {
     /// Connects the gate to the metrics of a started Raft instance.
     pub(super) fn follow(&self, raft: &Raft) {
         // Called once per group; later calls have no effect.
@@ -37,55 +37,55 @@ impl Silence {
     }
 
     /// Returns true if this master may send entries and heartbeats now.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn may_send(&self) -> bool {
         let Some(metrics) = self.metrics.get() else { return true };
-        let heard_at = metrics.data.borrow_watched().last_quorum_acked;
-        heard_at.is_none_or(|heard_at| may_speak(heard_at.elapsed())) || metrics.is_majority()
+        let acked_at = metrics.data.borrow_watched().last_quorum_acked;
+        acked_at.is_none_or(|acked_at| may_send_after(acked_at.elapsed())) || metrics.is_sole_voter()
     }
 }
 
 impl Metrics {
     /// Returns true if this master is the only voter, and so forms a quorum by itself.
-    fn is_majority(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         let server = self.server.borrow_watched();
         server.membership_config.voter_ids().eq([server.id])
     }
 }
 
 /// Returns true if a leader may send, given the time since its last quorum acknowledgement.
-fn may_speak(since: Duration) -> bool {
-    let Some(over) = since.checked_sub(FOLLOWERS_LEASE) else { return true };
-    (over.as_nanos() / TURN.as_nanos()) % 2 == 1
+fn may_send_after(since: Duration) -> bool {
+    let Some(over) = since.checked_sub(FOLLOWER_LEASE) else { return true };
+    (over.as_nanos() / PHASE.as_nanos()) % 2 == 1
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::{FOLLOWERS_LEASE, TURN, may_speak};
+    use super::{FOLLOWER_LEASE, PHASE, may_send_after};
 
-    const MOMENT: Duration = Duration::from_millis(1);
+    const MILLISECOND: Duration = Duration::from_millis(1);
     /// One millisecond before the first pause.
-    const LAST_MOMENT: Duration = Duration::from_millis(super::ELECTION_TIMEOUT_MAX_MS - 1);
+    const BEFORE_PAUSE: Duration = Duration::from_millis(super::ELECTION_TIMEOUT_MAX_MS - 1);
 
     #[test]
     fn leader_with_a_recent_quorum_ack_may_send() {
-        assert!(may_speak(Duration::ZERO));
-        assert!(may_speak(LAST_MOMENT));
+        assert!(may_send_after(Duration::ZERO));
+        assert!(may_send_after(BEFORE_PAUSE));
     }
 
     #[test]
     fn leader_without_quorum_alternates_between_silence_and_sending() {
-        assert!(!may_speak(FOLLOWERS_LEASE));
-        assert!(!may_speak(LAST_MOMENT + TURN));
-        assert!(may_speak(LAST_MOMENT + MOMENT + TURN));
-        assert!(!may_speak(FOLLOWERS_LEASE + 2 * TURN));
+        assert!(!may_send_after(FOLLOWER_LEASE));
+        assert!(!may_send_after(BEFORE_PAUSE + PHASE));
+        assert!(may_send_after(BEFORE_PAUSE + MILLISECOND + PHASE));
+        assert!(!may_send_after(FOLLOWER_LEASE + 2 * PHASE));
     }
 
     #[test]
-    fn a_turn_of_silence_is_long_enough_for_an_election() {
+    fn pause_is_long_enough_for_election() {
         // The pause must cover the followers' leader lease, the longest election timeout, and the vote.
         let votes = Duration::from_millis(200);
-        assert!(TURN >= FOLLOWERS_LEASE + FOLLOWERS_LEASE + votes);
+        assert!(PHASE >= FOLLOWER_LEASE + FOLLOWER_LEASE + votes);
     }
 }

@@ -4,36 +4,36 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Life, SeenLease};
+use super::{Incarnation, AppliedLease};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
 /// Lease state of one master process.
 #[derive(Debug, Clone)]
-pub(crate) struct Lease {
-    me: Life,
+pub(crate) struct LeaseStateMachine {
+    me: Incarnation,
     options: LeaseOptions,
-    seen: Option<SeenLease>,
+    seen: Option<AppliedLease>,
     /// The lease that this process holds, or last held if it expired and was not replaced. Expiry ends the epoch: the
     /// loss has been published, and a late extension must not revive it.
-    held: Option<Held>,
+    held: Option<HeldLease>,
     /// Epoch and first proposal time of an acquisition whose outcome is unknown.
     attempt: Option<(Epoch, Instant)>,
     /// Earliest time for the next proposal: a backoff after a failure, or the time of the next extension.
-    quiet_until: Instant,
+    next_proposal_at: Instant,
     /// Whether this master is the Raft leader. Only the Raft leader acquires and holds the lease.
     leads: bool,
     stopping: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct HeldLease {
     epoch: Epoch,
     /// Expiry time, measured from just before the lease was proposed.
     until: Instant,
 }
 
-impl Held {
-    fn is_over(&self, now: Instant) -> bool {
+impl HeldLease {
+    fn is_expired(&self, now: Instant) -> bool {
         now >= self.until
     }
 }
@@ -52,7 +52,7 @@ pub(crate) struct Step {
 /// A lease write, conditional on the last observed version of the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseProposal {
-    pub(crate) purpose: Purpose,
+    pub(crate) action: LeaseAction,
     pub(crate) epoch: Epoch,
     /// Log index of the lease record to replace, or `None` if there is no record.
     pub(crate) replaces: Option<u64>,
@@ -62,7 +62,7 @@ pub(crate) struct LeaseProposal {
 
 /// The kind of a lease write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum LeaseAction {
     /// Acquires the lease in a new epoch.
     Acquire,
     /// Extends the lease by another period.
@@ -82,25 +82,25 @@ pub(crate) enum ProposalResult {
     Unknown,
 }
 
-impl Lease {
+impl LeaseStateMachine {
     /// Creates the state for a process that starts at `now` and finds the lease `seen` in its store.
-    pub(crate) fn new(me: Life, options: LeaseOptions, seen: Option<SeenLease>, now: Instant) -> Self {
-        let seen = seen.map(|seen| SeenLease { seen_at: now, ..seen });
-        Self { me, options, seen, held: None, attempt: None, quiet_until: now, leads: false, stopping: false }
+    pub(crate) fn new(me: Incarnation, options: LeaseOptions, seen: Option<AppliedLease>, now: Instant) -> Self {
+        let seen = seen.map(|seen| AppliedLease { seen_at: now, ..seen });
+        Self { me, options, seen, held: None, attempt: None, next_proposal_at: now, leads: false, stopping: false }
     }
 
     /// Records whether this master is the Raft leader. Losing Raft leadership ends the held lease immediately.
-    pub(crate) fn lead(&mut self, leads: bool, now: Instant) {
+    pub(crate) fn set_raft_leader(&mut self, leads: bool, now: Instant) {
         if self.leads && !leads {
             self.end(now);
-            self.quiet_until = now;
+            self.next_proposal_at = now;
         }
         self.leads = leads;
     }
 
     /// Records a change of the lease in the applied state.
-    pub(crate) fn saw(&mut self, seen: Option<SeenLease>) {
-        let mine = seen.as_ref().filter(|seen| seen.record.is_of(self.me) && !seen.record.is_released());
+    pub(crate) fn observe(&mut self, seen: Option<AppliedLease>) {
+        let mine = seen.as_ref().filter(|seen| seen.record.is_held_by(self.me) && !seen.record.is_released());
         let epoch = mine.map(|seen| seen.record.epoch);
         if let Some((attempted, proposed_at)) = self.attempt {
             if epoch == Some(attempted) {
@@ -121,32 +121,32 @@ impl Lease {
     }
 
     /// Records the outcome of a proposal. If the write applied, the caller must call `observe` first.
-    pub(crate) fn finished(&mut self, proposal: LeaseProposal, result: ProposalResult, now: Instant) {
-        match (proposal.purpose, result) {
-            (Purpose::Acquire | Purpose::Extend, ProposalResult::Applied) => {
-                let in_time = proposal.purpose == Purpose::Acquire || self.held.is_some_and(|held| !held.is_over(now));
-                if in_time && self.is_on_record(proposal.epoch) {
+    pub(crate) fn record_result(&mut self, proposal: LeaseProposal, result: ProposalResult, now: Instant) {
+        match (proposal.action, result) {
+            (LeaseAction::Acquire | LeaseAction::Extend, ProposalResult::Applied) => {
+                let in_time = proposal.action == LeaseAction::Acquire || self.held.is_some_and(|held| !held.is_expired(now));
+                if in_time && self.is_stored_holder(proposal.epoch) {
                     self.hold(proposal.epoch, proposal.proposed_at);
                 }
-                let serves = self.held.is_some_and(|held| !held.is_over(now));
-                self.quiet_until = if serves { proposal.proposed_at + self.options.extension } else { now };
+                let serves = self.held.is_some_and(|held| !held.is_expired(now));
+                self.next_proposal_at = if serves { proposal.proposed_at + self.options.extension } else { now };
             }
-            (Purpose::Release, ProposalResult::Applied) => {
+            (LeaseAction::Release, ProposalResult::Applied) => {
                 self.held = None;
                 self.attempt = None;
             }
-            (Purpose::Acquire, ProposalResult::Unknown) => {
+            (LeaseAction::Acquire, ProposalResult::Unknown) => {
                 // If an earlier proposal may have acquired this epoch, the period starts at that proposal.
                 let taken = self.held.is_some_and(|held| held.epoch == proposal.epoch);
                 let tried = self.attempt.is_some_and(|(epoch, _)| epoch == proposal.epoch);
                 if !taken && !tried {
                     self.attempt = Some((proposal.epoch, proposal.proposed_at));
                 }
-                self.quiet_until = now + self.options.buffer;
-                self.saw(self.seen.clone());
+                self.next_proposal_at = now + self.options.buffer;
+                self.observe(self.seen.clone());
             }
-            (_, ProposalResult::Refused) | (Purpose::Extend | Purpose::Release, ProposalResult::Unknown) => {
-                self.quiet_until = now + self.options.buffer;
+            (_, ProposalResult::Refused) | (LeaseAction::Extend | LeaseAction::Release, ProposalResult::Unknown) => {
+                self.next_proposal_at = now + self.options.buffer;
             }
         }
     }
@@ -172,13 +172,13 @@ impl Lease {
         self.end(now);
         let held = self.held?;
         let replaces = self.seen.as_ref().map(|seen| seen.version);
-        Some(LeaseProposal { purpose: Purpose::Release, epoch: held.epoch, replaces, proposed_at: now })
+        Some(LeaseProposal { action: LeaseAction::Release, epoch: held.epoch, replaces, proposed_at: now })
     }
 
     /// Returns whether this master is elected at `now`.
     pub(crate) fn leader_status(&self, now: Instant) -> LeaderStatus {
         match self.held {
-            Some(held) if self.leads && !self.stopping && !held.is_over(now) => {
+            Some(held) if self.leads && !self.stopping && !held.is_expired(now) => {
                 LeaderStatus::Elected { epoch: held.epoch, serve_until: held.until }
             }
             _ => LeaderStatus::Following { elected: self.other_holder(now) },
@@ -186,10 +186,10 @@ impl Lease {
     }
 
     /// Returns true if the stored lease belongs to this process and `epoch`, and is not released.
-    fn is_on_record(&self, epoch: Epoch) -> bool {
+    fn is_stored_holder(&self, epoch: Epoch) -> bool {
         self.seen
             .as_ref()
-            .is_some_and(|seen| seen.record.is_of(self.me) && seen.record.epoch == epoch && !seen.record.is_released())
+            .is_some_and(|seen| seen.record.is_held_by(self.me) && seen.record.epoch == epoch && !seen.record.is_released())
     }
 
     /// Expires the held lease at `now`.
@@ -203,7 +203,7 @@ impl Lease {
     fn hold(&mut self, epoch: Epoch, proposed_at: Instant) {
         let until = if self.leads { proposed_at + self.options.period } else { proposed_at };
         let until = self.held.filter(|held| held.epoch == epoch).map_or(until, |held| held.until.max(until));
-        self.held = Some(Held { epoch, until });
+        self.held = Some(HeldLease { epoch, until });
         self.attempt = None;
     }
 
@@ -215,11 +215,11 @@ impl Lease {
     }
 
     /// Returns the period of an observed lease. The holder's configuration applies, not this master's.
-    fn period_of(&self, seen: &SeenLease) -> Duration {
+    fn period_of(&self, seen: &AppliedLease) -> Duration {
         if seen.record.period.is_zero() { self.options.period } else { seen.record.period }
     }
 
-    fn contender_wait(&self, seen: &SeenLease) -> Duration {
+    fn contender_wait(&self, seen: &AppliedLease) -> Duration {
         self.period_of(seen) + self.options.buffer
     }
 
@@ -228,25 +228,25 @@ impl Lease {
         if self.stopping {
             return None;
         }
-        let (at, purpose, epoch) = match (&self.held, &self.seen) {
+        let (at, action, epoch) = match (&self.held, &self.seen) {
             // Release, so that the new Raft leader need not wait for expiry.
-            (Some(held), _) if !self.leads => (self.quiet_until, Purpose::Release, held.epoch),
+            (Some(held), _) if !self.leads => (self.next_proposal_at, LeaseAction::Release, held.epoch),
             _ if !self.leads => return None,
             // This process's own lease has expired, so no master is serving and there is no need to wait.
-            (Some(held), _) if held.is_over(now) => (self.quiet_until, Purpose::Acquire, Epoch(held.epoch.0 + 1)),
-            (Some(held), _) => (self.quiet_until, Purpose::Extend, held.epoch),
-            (None, None) => (self.quiet_until, Purpose::Acquire, Epoch(1)),
+            (Some(held), _) if held.is_expired(now) => (self.next_proposal_at, LeaseAction::Acquire, Epoch(held.epoch.0 + 1)),
+            (Some(held), _) => (self.next_proposal_at, LeaseAction::Extend, held.epoch),
+            (None, None) => (self.next_proposal_at, LeaseAction::Acquire, Epoch(1)),
             (None, Some(seen)) => {
-                let free_at = self.free_at(seen).max(self.quiet_until);
-                (free_at, Purpose::Acquire, Epoch(seen.record.epoch.0 + 1))
+                let acquirable_at = self.acquirable_at(seen).max(self.next_proposal_at);
+                (acquirable_at, LeaseAction::Acquire, Epoch(seen.record.epoch.0 + 1))
             }
         };
         let replaces = self.seen.as_ref().map(|seen| seen.version);
-        Some((at, LeaseProposal { purpose, epoch, replaces, proposed_at: at }))
+        Some((at, LeaseProposal { action, epoch, replaces, proposed_at: at }))
     }
 
     /// Returns the earliest time at which this process may acquire a lease that it does not hold.
-    fn free_at(&self, seen: &SeenLease) -> Instant {
+    fn acquirable_at(&self, seen: &AppliedLease) -> Instant {
         if seen.record.is_released() {
             seen.seen_at
         } else if seen.record.leader == self.me.master {

@@ -21,34 +21,34 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 /// Eviction approximates LRU: a hit moves the entry to the young generation, and when that is full, the old generation
 /// is dropped.
 #[derive(Debug)]
-pub(super) struct RecentValues {
+pub(super) struct ValueCache {
     generations: Mutex<Generations>,
 }
 
 #[derive(Debug)]
 struct Generations {
-    young: HashMap<Bytes, Recent>,
-    old: HashMap<Bytes, Recent>,
+    young: HashMap<Bytes, CacheEntry>,
+    old: HashMap<Bytes, CacheEntry>,
     young_bytes: usize,
     limit_bytes: usize,
 }
 
 /// The cached state of one key.
 #[derive(Debug, Clone)]
-struct Recent {
+struct CacheEntry {
     /// Log index from which the entry is valid.
     since: u64,
     /// The value, or `None` if the key was deleted.
     value: Option<Bytes>,
 }
 
-impl Default for RecentValues {
+impl Default for ValueCache {
     fn default() -> Self {
         Self::with_limit(GENERATION_LIMIT_BYTES)
     }
 }
 
-impl RecentValues {
+impl ValueCache {
     fn with_limit(limit_bytes: usize) -> Self {
         let (young, old) = (HashMap::new(), HashMap::new());
         Self { generations: Mutex::new(Generations { young, old, young_bytes: 0, limit_bytes }) }
@@ -61,29 +61,29 @@ impl RecentValues {
         index: u64,
         look_up: impl FnOnce() -> Result<Option<Versioned>, E>,
     ) -> Result<Option<Versioned>, E> {
-        let recent = self.generations.lock().used(key);
+        let recent = self.generations.lock().get_and_promote(key);
         match recent.filter(|recent| recent.since <= index) {
-            Some(Recent { since, value }) => Ok(value.map(|value| Versioned { version: since, value })),
+            Some(CacheEntry { since, value }) => Ok(value.map(|value| Versioned { version: since, value })),
             None => look_up(),
         }
     }
 
     /// Caches the writes that advance the state to `index`. Must be called before they are written to the database.
-    pub(super) fn note(&self, writes: &[Write], index: u64) {
+    pub(super) fn record_writes(&self, writes: &[Write], index: u64) {
         let mut generations = self.generations.lock();
         for (key, written) in writes {
             match written {
                 Some(written) => generations.set(key, written),
-                None => generations.insert(key, Recent { since: index, value: None }),
+                None => generations.insert(key, CacheEntry { since: index, value: None }),
             }
         }
     }
 
     /// Caches a value read from the database, unless the key is already cached. Only the writer may call this, because
     /// another reader's value could be stale.
-    pub(super) fn keep(&self, key: &[u8], found: &Versioned) {
+    pub(super) fn cache_read(&self, key: &[u8], found: &Versioned) {
         let mut generations = self.generations.lock();
-        if generations.used(key).is_none() {
+        if generations.get_and_promote(key).is_none() {
             generations.set(key, found);
         }
     }
@@ -91,7 +91,7 @@ impl RecentValues {
 
 impl Generations {
     /// Looks up a key and promotes its entry to the young generation.
-    fn used(&mut self, key: &[u8]) -> Option<Recent> {
+    fn get_and_promote(&mut self, key: &[u8]) -> Option<CacheEntry> {
         if let Some(recent) = self.young.get(key) {
             return Some(recent.clone());
         }
@@ -104,15 +104,15 @@ impl Generations {
     /// is too large.
     fn set(&mut self, key: &[u8], written: &Versioned) {
         if written.value.len() > VALUE_LIMIT_BYTES {
-            return self.forget(key);
+            return self.evict(key);
         }
         let value = Some(Bytes::copy_from_slice(&written.value));
-        self.insert(key, Recent { since: written.version, value });
+        self.insert(key, CacheEntry { since: written.version, value });
     }
 
     /// Inserts into the young generation. A stale entry in the old generation is harmless: this entry shadows it, and
     /// it is dropped first.
-    fn insert(&mut self, key: &[u8], recent: Recent) {
+    fn insert(&mut self, key: &[u8], recent: CacheEntry) {
         let size_bytes = weight_bytes(key, &recent);
         if self.young_bytes + size_bytes > self.limit_bytes {
             self.old = std::mem::take(&mut self.young);
@@ -127,7 +127,7 @@ impl Generations {
         }
     }
 
-    fn forget(&mut self, key: &[u8]) {
+    fn evict(&mut self, key: &[u8]) {
         if let Some(recent) = self.young.remove(key) {
             self.young_bytes -= weight_bytes(key, &recent);
         }
@@ -135,7 +135,7 @@ impl Generations {
     }
 }
 
-fn weight_bytes(key: &[u8], recent: &Recent) -> usize {
+fn weight_bytes(key: &[u8], recent: &CacheEntry) -> usize {
     key.len() + recent.value.as_ref().map_or(0, Bytes::len) + ENTRY_OVERHEAD_BYTES
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{ENTRY_OVERHEAD_BYTES, RecentValues, VALUE_LIMIT_BYTES, Versioned};
+    use super::{ENTRY_OVERHEAD_BYTES, ValueCache, VALUE_LIMIT_BYTES, Versioned};
 
     fn versioned(version: u64, length: usize) -> Versioned {
         Versioned { version, value: Bytes::from(vec![u8::try_from(version % 251).unwrap(); length]) }
@@ -154,50 +154,50 @@ mod tests {
 
     /// Marker for a cache miss.
     #[derive(Debug, PartialEq, Eq)]
-    struct Unknown;
+    struct CacheMiss;
 
-    fn get(recent: &RecentValues, key: &[u8], index: u64) -> Result<Option<Versioned>, Unknown> {
-        recent.get_or_else(key, index, || Err(Unknown))
+    fn get(recent: &ValueCache, key: &[u8], index: u64) -> Result<Option<Versioned>, CacheMiss> {
+        recent.get_or_else(key, index, || Err(CacheMiss))
     }
 
     #[test]
-    fn a_view_from_before_a_write_does_not_find_it() {
-        let recent = RecentValues::default();
+    fn older_view_misses_newer_write() {
+        let recent = ValueCache::default();
         let written = versioned(7, 3);
-        recent.note(&[(Bytes::from("a"), Some(written.clone()))], 8);
-        assert_eq!(get(&recent, b"a", 6), Err(Unknown));
+        recent.record_writes(&[(Bytes::from("a"), Some(written.clone()))], 8);
+        assert_eq!(get(&recent, b"a", 6), Err(CacheMiss));
         assert_eq!(get(&recent, b"a", 8), Ok(Some(written)));
-        recent.note(&[(Bytes::from("a"), None)], 9);
-        assert_eq!(get(&recent, b"a", 8), Err(Unknown));
+        recent.record_writes(&[(Bytes::from("a"), None)], 9);
+        assert_eq!(get(&recent, b"a", 8), Err(CacheMiss));
         assert_eq!(get(&recent, b"a", 9), Ok(None));
     }
 
     #[test]
-    fn a_long_value_is_not_kept_and_not_what_it_replaced() {
-        let recent = RecentValues::default();
+    fn large_value_evicts_cached_entry() {
+        let recent = ValueCache::default();
         let key = Bytes::from("a");
-        recent.note(&[(key.clone(), Some(versioned(1, 3)))], 1);
-        recent.note(&[(key.clone(), Some(versioned(2, VALUE_LIMIT_BYTES + 1)))], 2);
-        assert_eq!(get(&recent, b"a", 2), Err(Unknown));
+        recent.record_writes(&[(key.clone(), Some(versioned(1, 3)))], 1);
+        recent.record_writes(&[(key.clone(), Some(versioned(2, VALUE_LIMIT_BYTES + 1)))], 2);
+        assert_eq!(get(&recent, b"a", 2), Err(CacheMiss));
     }
 
     #[test]
     fn cached_write_is_not_replaced_by_an_older_lookup_result() {
-        let recent = RecentValues::default();
-        recent.note(&[(Bytes::from("a"), Some(versioned(5, 3)))], 5);
-        recent.keep(b"a", &versioned(4, 3));
-        recent.keep(b"b", &versioned(4, 3));
+        let recent = ValueCache::default();
+        recent.record_writes(&[(Bytes::from("a"), Some(versioned(5, 3)))], 5);
+        recent.cache_read(b"a", &versioned(4, 3));
+        recent.cache_read(b"b", &versioned(4, 3));
         assert_eq!(get(&recent, b"a", 5), Ok(Some(versioned(5, 3))));
         assert_eq!(get(&recent, b"b", 5), Ok(Some(versioned(4, 3))));
     }
 
     #[test]
     fn cache_stays_bounded_and_keeps_recently_used_entries() {
-        let recent = RecentValues::with_limit(8 * (ENTRY_OVERHEAD_BYTES + 2));
-        recent.note(&[(Bytes::from("a"), Some(versioned(1, 1)))], 1);
+        let recent = ValueCache::with_limit(8 * (ENTRY_OVERHEAD_BYTES + 2));
+        recent.record_writes(&[(Bytes::from("a"), Some(versioned(1, 1)))], 1);
         for index in 2..100_u64 {
             let key = Bytes::copy_from_slice(&[u8::try_from(index).unwrap()]);
-            recent.note(&[(key, Some(versioned(index, 1)))], index);
+            recent.record_writes(&[(key, Some(versioned(index, 1)))], index);
             assert!(get(&recent, b"the key was evicted at index {index} despite constant use", index).is_ok(), "it was used at every index before {index}");
         }
         let kept = recent.generations.lock();
@@ -217,7 +217,7 @@ mod tests {
             batches in batches(),
             lookups in proptest::collection::vec((any::<u8>(), any::<u8>()), 60),
         ) {
-            let recent = RecentValues::with_limit(6 * ENTRY_OVERHEAD_BYTES);
+            let recent = ValueCache::with_limit(6 * ENTRY_OVERHEAD_BYTES);
             let mut states = vec![BTreeMap::<u8, Versioned>::new()];
             for (batch, (back, key)) in batches.into_iter().zip(lookups) {
                 let index = states.len() as u64;
@@ -231,14 +231,14 @@ mod tests {
                     };
                     writes.insert(Bytes::copy_from_slice(&[key]), written);
                 }
-                recent.note(&writes.into_iter().collect::<Vec<_>>(), index);
+                recent.record_writes(&writes.into_iter().collect::<Vec<_>>(), index);
                 states.push(state);
                 let key = key % 12;
                 let at = states.len() - 1 - usize::from(back) % states.len().min(4);
                 let found = get(&recent, &[key], at as u64);
                 prop_assert!(found.is_err() || found.ok().flatten().as_ref() == states[at].get(&key));
                 if let Some(stored) = states.last().unwrap().get(&key) {
-                    recent.keep(&[key], stored);
+                    recent.cache_read(&[key], stored);
                     prop_assert_eq!(get(&recent, &[key], index), Ok(Some(stored.clone())));
                 }
             }

@@ -21,8 +21,8 @@ pub(super) struct StartReserve {
 
 #[derive(Debug, PartialEq, Eq)]
 enum ReserveChange {
-    Take(u64),
-    GiveBack,
+    Allocate(u64),
+    Release,
 }
 
 /// Deletes the reserve file, so that startup can use its space.
@@ -37,11 +37,11 @@ impl StartReserve {
     }
 
     /// Allocates or releases the reserve according to the free space. Returns true if it did either.
-    pub(super) fn follow(&mut self, room: &DiskRoom) -> io::Result<bool> {
+    pub(super) fn update(&mut self, room: &DiskRoom) -> io::Result<bool> {
         match change(self.held, room) {
             None => return Ok(false),
-            Some(ReserveChange::Take(bytes)) => take(&self.path, bytes)?,
-            Some(ReserveChange::GiveBack) => remove_if_present(&self.path)?,
+            Some(ReserveChange::Allocate(bytes)) => allocate(&self.path, bytes)?,
+            Some(ReserveChange::Release) => remove_if_present(&self.path)?,
         }
         self.held = !self.held;
         Ok(true)
@@ -55,13 +55,13 @@ fn change(held: bool, room: &DiskRoom) -> Option<ReserveChange> {
     let comes_near = room.free_bytes < room.warning_bytes.saturating_add(bytes);
     let fits = room.free_bytes >= bytes.saturating_add(room.floor_bytes / 2);
     if held {
-        (room.free_bytes >= room.warning_bytes).then_some(ReserveChange::GiveBack)
+        (room.free_bytes >= room.warning_bytes).then_some(ReserveChange::Release)
     } else {
-        (comes_near && fits).then_some(ReserveChange::Take(bytes))
+        (comes_near && fits).then_some(ReserveChange::Allocate(bytes))
     }
 }
 
-fn take(path: &Path, bytes: u64) -> io::Result<()> {
+fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes).map_err(io::Error::other)?;
     let taken = fallocate(File::create(path)?, FallocateFlags::empty(), 0, length);
     taken.map_err(|error| remove_if_present(path).err().unwrap_or_else(|| error.into()))
@@ -80,23 +80,23 @@ mod tests {
     }
 
     #[test]
-    fn a_start_has_its_room_while_the_disk_is_nearly_full_and_only_then() {
+    fn reserve_is_held_only_while_disk_is_nearly_full() {
         assert_eq!(change(false, &room(128 + 48)), None);
-        assert_eq!(change(false, &room(127 + 48)), Some(ReserveChange::Take(START_BYTES)));
-        assert_eq!(change(false, &room(80)), Some(ReserveChange::Take(START_BYTES)));
+        assert_eq!(change(false, &room(127 + 48)), Some(ReserveChange::Allocate(START_BYTES)));
+        assert_eq!(change(false, &room(80)), Some(ReserveChange::Allocate(START_BYTES)));
         assert_eq!(change(false, &room(79)), None);
         assert_eq!(change(true, &room(127)), None);
-        assert_eq!(change(true, &room(128)), Some(ReserveChange::GiveBack));
+        assert_eq!(change(true, &room(128)), Some(ReserveChange::Release));
     }
 
     #[test]
-    fn the_reserve_takes_blocks_of_the_disk_until_a_start() {
+    fn reserve_allocates_blocks_until_released() {
         use std::os::unix::fs::MetadataExt;
 
         let dir = tempfile::tempdir().unwrap();
         let mut reserve = StartReserve::new(dir.path());
-        assert!(reserve.follow(&room(100)).unwrap());
-        assert!(!reserve.follow(&room(100)).unwrap());
+        assert!(reserve.update(&room(100)).unwrap());
+        assert!(!reserve.update(&room(100)).unwrap());
         let file = fs::metadata(dir.path().join("reserve")).unwrap();
         assert!(file.blocks() * 512 >= START_BYTES);
         release_start_reserve(dir.path()).unwrap();

@@ -38,8 +38,8 @@ pub(super) fn watch_expulsion(
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
         let refused = async {
-            let told = expelled.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
-            match told {
+            let reported = expelled.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
+            match reported {
                 Some(why) => why,
                 None => std::future::pending().await,
             }
@@ -75,7 +75,7 @@ pub(super) fn watch_group(group: Group, failure: watch::Sender<Option<FatalError
 
 /// Writes the cluster id to `identity.toml` once it is known, so that a state from another cluster is detected at
 /// startup.
-pub(super) fn remember_cluster(
+pub(super) fn persist_cluster_id(
     mut identity: Identity,
     mut cluster: watch::Receiver<Option<ClusterId>>,
     root: PathBuf,
@@ -104,7 +104,7 @@ mod tests {
     use super::watch_keeper;
 
     #[tokio::test]
-    async fn a_keeper_that_dies_is_fatal_and_one_that_was_told_to_stop_is_not() {
+    async fn only_unexpected_keeper_exit_is_fatal() {
         let (failure, mut seen) = watch::channel(None);
         watch_keeper(tokio::spawn(async { true }), failure.clone()).await.unwrap();
         assert_eq!(*seen.borrow_and_update(), None);

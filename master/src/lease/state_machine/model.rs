@@ -9,8 +9,8 @@ use cairn_proto::ids::BootId;
 use proptest::prelude::{Strategy, prop_oneof, proptest};
 use tokio::time::Instant;
 
-use super::tests::{OPTIONS, life, ms, seen};
-use super::{Epoch, Lease, LeaseProposal, Life, ProposalResult, Purpose, SeenLease};
+use super::tests::{OPTIONS, incarnation, ms, seen};
+use super::{Epoch, LeaseStateMachine, LeaseProposal, Incarnation, ProposalResult, LeaseAction, AppliedLease};
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
@@ -31,7 +31,7 @@ enum Event {
         master: usize,
     },
     /// A master receives the outcome of its proposal, or times out.
-    Answer {
+    Respond {
         master: usize,
     },
     Restart {
@@ -50,18 +50,18 @@ fn events() -> impl Strategy<Value = Event> {
         8 => (0_usize..4).prop_map(|proposal| Event::Log { proposal }),
         1 => (0_usize..4).prop_map(|proposal| Event::Lose { proposal }),
         4 => (0_usize..2).prop_map(|master| Event::Apply { master }),
-        8 => (0_usize..2).prop_map(|master| Event::Answer { master }),
+        8 => (0_usize..2).prop_map(|master| Event::Respond { master }),
         1 => (0_usize..2).prop_map(|master| Event::Restart { master }),
         2 => (0_usize..2).prop_map(|master| Event::Lead { master }),
     ]
 }
 
 struct Master {
-    life: Life,
+    incarnation: Incarnation,
     leads: bool,
-    lease: Lease,
-    applied: Option<SeenLease>,
-    under_way: Option<(LeaseProposal, ProposalResult)>,
+    lease: LeaseStateMachine,
+    applied: Option<AppliedLease>,
+    in_flight: Option<(LeaseProposal, ProposalResult)>,
     serves: Option<Epoch>,
 }
 
@@ -69,22 +69,22 @@ struct World {
     now: Instant,
     masters: [Master; 2],
     /// Proposals that are neither committed nor lost.
-    on_their_way: Vec<(usize, Life, LeaseProposal)>,
-    committed: Option<SeenLease>,
+    pending: Vec<(usize, Incarnation, LeaseProposal)>,
+    committed: Option<AppliedLease>,
     index: u64,
     over: BTreeSet<u64>,
 }
 
 impl Master {
-    fn new(life: Life, applied: Option<SeenLease>, now: Instant) -> Self {
-        let mut lease = Lease::new(life, OPTIONS, applied.clone(), now);
-        lease.lead(true, now);
-        Self { life, leads: true, lease, applied, under_way: None, serves: None }
+    fn new(incarnation: Incarnation, applied: Option<AppliedLease>, now: Instant) -> Self {
+        let mut lease = LeaseStateMachine::new(incarnation, OPTIONS, applied.clone(), now);
+        lease.set_raft_leader(true, now);
+        Self { incarnation, leads: true, lease, applied, in_flight: None, serves: None }
     }
 
-    fn apply(&mut self, committed: Option<&SeenLease>, now: Instant) {
+    fn apply(&mut self, committed: Option<&AppliedLease>, now: Instant) {
         if self.applied.as_ref().map(|seen| seen.version) != committed.map(|seen| seen.version) {
-            self.applied = committed.map(|seen| SeenLease { seen_at: now, ..seen.clone() });
+            self.applied = committed.map(|seen| AppliedLease { seen_at: now, ..seen.clone() });
         }
     }
 }
@@ -92,8 +92,8 @@ impl Master {
 impl World {
     fn new() -> Self {
         let now = Instant::now();
-        let masters = [life(), life()].map(|life| Master::new(life, None, now));
-        Self { now, masters, on_their_way: Vec::new(), committed: None, index: 0, over: BTreeSet::new() }
+        let masters = [incarnation(), incarnation()].map(|incarnation| Master::new(incarnation, None, now));
+        Self { now, masters, pending: Vec::new(), committed: None, index: 0, over: BTreeSet::new() }
     }
 
     fn run(&mut self, event: Event) {
@@ -103,17 +103,17 @@ impl World {
             Event::Log { proposal } => self.log(proposal),
             Event::Lose { proposal } => drop(self.take(proposal)),
             Event::Apply { master } => self.masters[master].apply(self.committed.as_ref(), self.now),
-            Event::Answer { master } => self.answer(master),
+            Event::Respond { master } => self.answer(master),
             Event::Restart { master } => {
                 let before = &self.masters[master];
                 self.over.extend(before.serves.map(|epoch| epoch.0));
-                let life = Life { boot: BootId::generate(), ..before.life };
-                self.masters[master] = Master::new(life, before.applied.clone(), self.now);
+                let incarnation = Incarnation { boot: BootId::generate(), ..before.incarnation };
+                self.masters[master] = Master::new(incarnation, before.applied.clone(), self.now);
             }
             Event::Lead { master } => {
                 let master = &mut self.masters[master];
                 master.leads = !master.leads;
-                master.lease.lead(master.leads, self.now);
+                master.lease.set_raft_leader(master.leads, self.now);
             }
         }
         self.check();
@@ -134,37 +134,37 @@ impl World {
 
     fn step(&mut self, number: usize) {
         let master = &mut self.masters[number];
-        if master.under_way.is_some() {
+        if master.in_flight.is_some() {
             return;
         }
-        master.lease.saw(master.applied.clone());
+        master.lease.observe(master.applied.clone());
         if let Some(proposal) = master.lease.step(self.now).proposal {
-            master.under_way = Some((proposal, ProposalResult::Unknown));
-            self.on_their_way.push((number, master.life, proposal));
+            master.in_flight = Some((proposal, ProposalResult::Unknown));
+            self.pending.push((number, master.incarnation, proposal));
         }
     }
 
-    fn take(&mut self, proposal: usize) -> Option<(usize, Life, LeaseProposal)> {
-        (proposal < self.on_their_way.len()).then(|| self.on_their_way.remove(proposal))
+    fn take(&mut self, proposal: usize) -> Option<(usize, Incarnation, LeaseProposal)> {
+        (proposal < self.pending.len()).then(|| self.pending.remove(proposal))
     }
 
     fn log(&mut self, proposal: usize) {
-        let Some((number, life, proposal)) = self.take(proposal) else { return };
+        let Some((number, incarnation, proposal)) = self.take(proposal) else { return };
         let current = self.committed.as_ref().map(|seen| (seen.version, seen.record.epoch.0));
         let applies = proposal.replaces == current.map(|(version, _)| version);
         if applies {
-            let taken = u64::from(proposal.purpose == Purpose::Acquire);
+            let taken = u64::from(proposal.action == LeaseAction::Acquire);
             assert_eq!(proposal.epoch.0, current.map_or(0, |(_, epoch)| epoch) + taken);
             self.index += 1;
-            let mut written = seen(life, proposal.epoch.0, self.index, self.now);
-            if proposal.purpose == Purpose::Release {
+            let mut written = seen(incarnation, proposal.epoch.0, self.index, self.now);
+            if proposal.action == LeaseAction::Release {
                 written.record.end_at_ms = written.record.start_at_ms;
             }
             self.committed = Some(written);
         }
         let master = &mut self.masters[number];
-        if let Some((waited_for, result)) = &mut master.under_way
-            && (master.life, *waited_for) == (life, proposal)
+        if let Some((waited_for, result)) = &mut master.in_flight
+            && (master.incarnation, *waited_for) == (incarnation, proposal)
         {
             *result = if applies { ProposalResult::Applied } else { ProposalResult::Refused };
         }
@@ -172,18 +172,18 @@ impl World {
 
     fn answer(&mut self, number: usize) {
         let master = &mut self.masters[number];
-        let Some((proposal, result)) = master.under_way.take() else { return };
+        let Some((proposal, result)) = master.in_flight.take() else { return };
         if result == ProposalResult::Applied {
             master.apply(self.committed.as_ref(), self.now);
         }
-        master.lease.saw(master.applied.clone());
-        master.lease.finished(proposal, result, self.now);
+        master.lease.observe(master.applied.clone());
+        master.lease.record_result(proposal, result, self.now);
     }
 }
 
 proptest! {
     #[test]
-    fn never_two_elected_and_no_epoch_is_served_again_once_it_is_over(
+    fn at_most_one_master_is_elected_and_epochs_are_not_reused(
         script in proptest::collection::vec(events(), 0..200),
     ) {
         let mut world = World::new();

@@ -6,16 +6,16 @@ use cairn_proto::wire::DiskRoom;
 use crate::store::disk::durable_files::disk_bytes;
 
 /// Divisor of the disk size for the default free space floor. Storage nodes use the same fraction.
-const FLOOR_PART: u64 = 20;
+const FLOOR_DIVISOR: u64 = 20;
 /// Lower bound of the default floor: enough for both databases to flush a memtable, each with its log.
-const FLOOR_LEAST_BYTES: u64 = 64 << 20;
+const MIN_FLOOR_BYTES: u64 = 64 << 20;
 /// Upper bound of the default floor: enough to compact the upper levels of a large state, whatever the disk size. Nodes
 /// reserve twice as much, so they fill up first on a shared disk.
-const FLOOR_MOST_BYTES: u64 = 512 << 20;
+const MAX_FLOOR_BYTES: u64 = 512 << 20;
 /// Divisor that caps the default floor at a quarter of a small disk.
-const FLOOR_LARGEST_PART: u64 = 4;
+const SMALL_DISK_DIVISOR: u64 = 4;
 /// Divisor of the floor for the threshold below which writes may block. `EXHAUSTED_LIMIT_BYTES` caps the threshold.
-const EXHAUSTED_PART: u64 = 16;
+const EXHAUSTED_DIVISOR: u64 = 16;
 const EXHAUSTED_LIMIT_BYTES: u64 = 4 << 20;
 /// The warning threshold, as a multiple of the floor.
 const WARNING_FACTOR: u64 = 2;
@@ -34,11 +34,11 @@ pub(super) fn measure(dir: &Path, min_free_bytes: Option<u64>) -> io::Result<Dis
 
 /// Returns true if so little space is free that writes may block.
 pub(super) fn is_exhausted(room: &DiskRoom) -> bool {
-    room.free_bytes < (room.floor_bytes / EXHAUSTED_PART).min(EXHAUSTED_LIMIT_BYTES)
+    room.free_bytes < (room.floor_bytes / EXHAUSTED_DIVISOR).min(EXHAUSTED_LIMIT_BYTES)
 }
 
 fn default_floor(disk_bytes: u64) -> u64 {
-    (disk_bytes / FLOOR_PART).clamp(FLOOR_LEAST_BYTES, FLOOR_MOST_BYTES).min(disk_bytes / FLOOR_LARGEST_PART)
+    (disk_bytes / FLOOR_DIVISOR).clamp(MIN_FLOOR_BYTES, MAX_FLOOR_BYTES).min(disk_bytes / SMALL_DISK_DIVISOR)
 }
 
 #[cfg(test)]
@@ -46,7 +46,7 @@ mod tests {
     use super::{default_floor, measure};
 
     #[test]
-    fn the_floor_fits_the_disk() {
+    fn default_floor_scales_with_disk_size() {
         let mib = |mib: u64| mib << 20;
         for (disk, floor) in [(0, 0), (160, 40), (1024, 64), (4000, 200), (1 << 20, 512)] {
             assert_eq!(default_floor(mib(disk)), mib(floor), "disk of {disk} MiB");
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configured_floor_counts_before_the_default() {
+    fn configured_floor_overrides_default() {
         let dir = tempfile::tempdir().unwrap();
         let room = measure(dir.path(), Some(7)).unwrap();
         assert_eq!((room.floor_bytes, room.warning_bytes), (7, 14));

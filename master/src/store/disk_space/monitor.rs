@@ -8,55 +8,55 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::super::raft::{FullDisk, LogTables};
+use super::super::raft::{DiskFullRetry, LogTables};
 use super::super::{Group, LeaderStatus};
-use super::disk_room::{is_exhausted, measure};
+use super::thresholds::{is_exhausted, measure};
 use super::reserve::StartReserve;
-use super::shortage::{Standpoint, shortage};
+use super::shortage::{ShortageContext, shortage};
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_store::StateStore;
 
 /// Interval between free space measurements. The data written in one interval must be small compared with the floor.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum pause between reclamation passes.
-const LEAST_PAUSE: Duration = Duration::from_millis(500);
+const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a reclamation pass, as a multiple of the pass's duration.
 const PAUSE_FACTOR: u32 = 4;
-const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// If a pass frees less than this, the next pass waits for a state change.
-const WORTHWHILE_BYTES: u64 = 1 << 20;
+const MIN_RECLAIMED_BYTES: u64 = 1 << 20;
 
 /// The task that monitors the data disk and reclaims space when it runs low, by purging the log and compacting tables.
-pub(crate) struct RoomKeeper {
+pub(crate) struct DiskSpaceMonitor {
     pub(crate) dir: PathBuf,
     pub(crate) min_free_bytes: Option<u64>,
     pub(crate) group: Group,
     pub(crate) state: Arc<StateStore>,
     pub(crate) log: LogTables,
     /// Updated when the disk is so full that writes may block.
-    pub(crate) full_disk: FullDisk,
+    pub(crate) full_disk: DiskFullRetry,
     pub(crate) leader_status: watch::Receiver<LeaderStatus>,
     /// Time within which a member must have responded to count as active.
-    pub(crate) fresh: Duration,
+    pub(crate) active_window: Duration,
     /// Publishes the reason, if any, for refusing commands that grow the state.
     pub(crate) shortage: watch::Sender<Option<String>>,
 }
 
-impl RoomKeeper {
+impl DiskSpaceMonitor {
     /// Monitors and reclaims space until the future is dropped.
     pub(crate) async fn run(self) {
         let room = watch::Sender::new(DiskRoom::default());
-        tokio::join!(self.watch(&room), self.make_room(room.subscribe()));
+        tokio::join!(self.watch(&room), self.run_reclamation(room.subscribe()));
     }
 
     async fn watch(&self, latest: &watch::Sender<DiskRoom>) {
         let (mut leads_since, mut warned, mut unreadable) = (None, false, false);
         let mut reserve = StartReserve::new(&self.dir);
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
-            let room = match self.look(&mut reserve) {
+            ticks.tick().await;
+            let room = match self.measure_and_update_reserve(&mut reserve) {
                 Ok(room) => room,
                 Err(error) => {
                     if !std::mem::replace(&mut unreadable, true) {
@@ -68,17 +68,17 @@ impl RoomKeeper {
             unreadable = false;
             warned = warn(&room, warned);
             self.full_disk.set(is_exhausted(&room));
-            self.group.note_room(room.clone());
+            self.group.record_disk_space(room.clone());
             latest.send_replace(room);
             let leads = *self.group.leads().borrow();
             leads_since = leads.then(|| leads_since.unwrap_or_else(Instant::now));
-            self.decide(leads_since.is_some_and(|since| since.elapsed() > self.fresh));
+            self.update_shortage(leads_since.is_some_and(|since| since.elapsed() > self.active_window));
         }
     }
 
-    fn look(&self, reserve: &mut StartReserve) -> io::Result<DiskRoom> {
+    fn measure_and_update_reserve(&self, reserve: &mut StartReserve) -> io::Result<DiskRoom> {
         let room = measure(&self.dir, self.min_free_bytes)?;
-        match reserve.follow(&room) {
+        match reserve.update(&room) {
             Ok(false) => Ok(room),
             Ok(true) => measure(&self.dir, self.min_free_bytes),
             Err(error) => {
@@ -88,10 +88,10 @@ impl RoomKeeper {
         }
     }
 
-    fn decide(&self, settled: bool) {
+    fn update_shortage(&self, settled: bool) {
         let refusing = self.shortage.borrow().is_some();
-        let from = Standpoint { me: self.group.me(), settled, refusing };
-        let found = shortage(from, &self.group.members(self.fresh));
+        let from = ShortageContext { me: self.group.me(), settled, refusing };
+        let found = shortage(from, &self.group.members(self.active_window));
         if found.is_some() != refusing && matches!(*self.leader_status.borrow(), LeaderStatus::Elected { .. }) {
             if let Some(why) = &found {
                 tracing::warn!("{why}; refusing requests that add metadata until space is freed");
@@ -102,72 +102,72 @@ impl RoomKeeper {
         self.shortage.send_if_modified(|known| std::mem::replace(known, found.clone()) != found);
     }
 
-    async fn make_room(&self, mut room: watch::Receiver<DiskRoom>) {
+    async fn run_reclamation(&self, mut room: watch::Receiver<DiskRoom>) {
         // Wait for the first measurement.
         let mut watched = room.changed().await.is_ok();
         while watched {
-            if !self.is_tight(&room.borrow()) {
-                self.merge_unasked(true).await;
-                watched = room.wait_for(|room| self.is_tight(room)).await.is_ok();
-                self.merge_unasked(false).await;
+            if !self.is_low_on_space(&room.borrow()) {
+                self.set_auto_compaction(true).await;
+                watched = room.wait_for(|room| self.is_low_on_space(room)).await.is_ok();
+                self.set_auto_compaction(false).await;
             }
             watched &= room.wait_for(|room| !is_exhausted(room)).await.is_ok();
-            self.make_some_room(&mut room).await;
+            self.reclaim_once(&mut room).await;
         }
     }
 
     /// Runs one reclamation pass, then waits until another may be useful.
-    async fn make_some_room(&self, room: &mut watch::Receiver<DiskRoom>) {
+    async fn reclaim_once(&self, room: &mut watch::Receiver<DiskRoom>) {
         let (begun, free_before, change) = (Instant::now(), self.free_bytes(), self.state.last_change());
-        let (log, state, spare) = (self.log.clone(), self.state.current(), self.spare(&room.borrow()));
-        let merge = move || {
+        let (log, state, compaction_budget) = (self.log.clone(), self.state.current(), self.compaction_budget(&room.borrow()));
+        let compact_state = move || {
             // Flush the log first, because the compaction may use nearly all remaining space.
             log.flush()?;
-            state.merge_tables(|| spare.bytes()).map_err(|error| error.to_string())
+            state.compact(|| compaction_budget.bytes()).map_err(|error| error.to_string())
         };
-        told(spawn_blocking(merge).await);
+        log_compaction_error(spawn_blocking(compact_state).await);
         // The new snapshot replaces the old one, whose hard links still pin the compacted tables.
-        if let Err(why) = self.group.trim_log(self.fresh).await {
+        if let Err(why) = self.group.compact_log(self.active_window).await {
             tracing::warn!(why, "cannot compact the Raft log to free disk space");
         }
-        let (log, spare) = (self.log.clone(), self.spare(&room.borrow()));
-        told(spawn_blocking(move || log.drop_purged(|| spare.bytes())).await);
+        let (log, compaction_budget) = (self.log.clone(), self.compaction_budget(&room.borrow()));
+        log_compaction_error(spawn_blocking(move || log.drop_purged(|| compaction_budget.bytes())).await);
         let took = begun.elapsed();
-        sleep((took * PAUSE_FACTOR).clamp(LEAST_PAUSE, LONGEST_PAUSE)).await;
+        sleep((took * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         let gained = self.free_bytes().saturating_sub(free_before);
         tracing::debug!(gained, ?took, "reclaimed disk space");
-        if gained < WORTHWHILE_BYTES {
+        if gained < MIN_RECLAIMED_BYTES {
             let mut applied = self.state.applied();
             let changed = async { applied.wait_for(|_| self.state.last_change() != change).await.is_ok() };
-            let has_room = async { room.wait_for(|room| !self.is_tight(room)).await.is_ok() };
+            let has_space = async { room.wait_for(|room| !self.is_low_on_space(room)).await.is_ok() };
             tokio::select! {
                 _ = changed => {}
-                _ = has_room => {}
+                _ = has_space => {}
             }
         }
     }
 
     /// Returns true if free space is below the warning threshold, or if a compaction plus as much new data could take
     /// it below the floor.
-    fn is_tight(&self, room: &DiskRoom) -> bool {
-        let merge_bytes = match (self.state.current().merge_bytes(), self.log.merge_bytes()) {
+    fn is_low_on_space(&self, room: &DiskRoom) -> bool {
+        let compaction_bytes = match (self.state.current().compaction_bytes(), self.log.compaction_bytes()) {
             (Ok(state), Ok(log)) => state.saturating_add(log),
             _ => u64::MAX,
         };
-        room.free_bytes < room.warning_bytes.max(room.floor_bytes.saturating_add(merge_bytes.saturating_mul(2)))
+        room.free_bytes < room.warning_bytes.max(room.floor_bytes.saturating_add(compaction_bytes.saturating_mul(2)))
     }
 
-    async fn merge_unasked(&self, allowed: bool) {
+    async fn set_auto_compaction(&self, allowed: bool) {
         let (state, log) = (Arc::clone(&self.state), self.log.clone());
         let set = move || {
-            log.merge_unasked(allowed)?;
-            state.merge_unasked(allowed).map_err(|error| error.to_string())
+            log.set_auto_compaction(allowed)?;
+            state.set_auto_compaction(allowed).map_err(|error| error.to_string())
         };
-        told(spawn_blocking(set).await);
+        log_compaction_error(spawn_blocking(set).await);
     }
 
-    fn spare(&self, room: &DiskRoom) -> Spare {
-        Spare { dir: self.dir.clone(), floor_bytes: room.floor_bytes, grows: self.shortage.borrow().is_none() }
+    fn compaction_budget(&self, room: &DiskRoom) -> CompactionBudget {
+        CompactionBudget { dir: self.dir.clone(), floor_bytes: room.floor_bytes, grows: self.shortage.borrow().is_none() }
     }
 
     /// Returns the current free space, or 0 if it cannot be measured.
@@ -177,14 +177,14 @@ impl RoomKeeper {
 }
 
 /// The temporary disk space that a compaction may use.
-struct Spare {
+struct CompactionBudget {
     dir: PathBuf,
     floor_bytes: u64,
     /// Whether commands that grow the state are still accepted.
     grows: bool,
 }
 
-impl Spare {
+impl CompactionBudget {
     /// Returns half of the free space above the floor, leaving the rest for new data. While growth is refused, returns
     /// all free space above half the floor.
     fn bytes(&self) -> u64 {
@@ -197,9 +197,9 @@ impl Spare {
     }
 }
 
-fn told(merged: Result<Result<(), String>, tokio::task::JoinError>) {
-    let merged = merged.map_err(|error| error.to_string()).flatten();
-    if let Err(why) = merged {
+fn log_compaction_error(compacted: Result<Result<(), String>, tokio::task::JoinError>) {
+    let compacted = compacted.map_err(|error| error.to_string()).flatten();
+    if let Err(why) = compacted {
         tracing::warn!(why, "cannot compact tables or change the compaction setting");
     }
 }
@@ -216,7 +216,7 @@ fn warn(room: &DiskRoom, warned: bool) -> bool {
     is_short
 }
 
-impl Drop for RoomKeeper {
+impl Drop for DiskSpaceMonitor {
     fn drop(&mut self) {
         self.full_disk.stop_waiting();
     }
@@ -229,7 +229,7 @@ mod tests {
     use super::warn;
 
     #[test]
-    fn a_disk_is_short_until_it_clearly_is_not() {
+    fn low_space_warning_has_hysteresis() {
         let room = |free_bytes| DiskRoom { dir: "/d".to_owned(), free_bytes, floor_bytes: 100, warning_bytes: 200 };
         assert!(!warn(&room(200), false));
         assert!(warn(&room(199), false));

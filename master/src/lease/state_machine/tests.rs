@@ -3,8 +3,8 @@ use std::time::Duration;
 use cairn_proto::ids::{BootId, MasterId};
 use tokio::time::Instant;
 
-use super::{Lease, LeaseProposal, ProposalResult, Purpose};
-use crate::lease::{LeaseRecord, Life, SeenLease};
+use super::{LeaseStateMachine, LeaseProposal, ProposalResult, LeaseAction};
+use crate::lease::{LeaseRecord, Incarnation, AppliedLease};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
 pub(super) const OPTIONS: LeaseOptions = LeaseOptions {
@@ -13,11 +13,11 @@ pub(super) const OPTIONS: LeaseOptions = LeaseOptions {
     buffer: Duration::from_millis(300),
 };
 
-pub(super) fn life() -> Life {
-    Life { master: MasterId::generate(), boot: BootId::generate() }
+pub(super) fn incarnation() -> Incarnation {
+    Incarnation { master: MasterId::generate(), boot: BootId::generate() }
 }
 
-pub(super) fn seen(holder: Life, epoch: u64, version: u64, seen_at: Instant) -> SeenLease {
+pub(super) fn seen(holder: Incarnation, epoch: u64, version: u64, seen_at: Instant) -> AppliedLease {
     let record = LeaseRecord {
         leader: holder.master,
         boot: holder.boot,
@@ -29,7 +29,7 @@ pub(super) fn seen(holder: Life, epoch: u64, version: u64, seen_at: Instant) -> 
         address: "there:1".to_owned(),
         period: OPTIONS.period,
     };
-    SeenLease { record, version, seen_at }
+    AppliedLease { record, version, seen_at }
 }
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
@@ -37,77 +37,77 @@ pub(super) fn ms(milliseconds: u64) -> Duration {
 }
 
 /// Returns the lease state of a Raft leader.
-fn leading(me: Life, options: LeaseOptions, seen: Option<SeenLease>, now: Instant) -> Lease {
-    let mut lease = Lease::new(me, options, seen, now);
-    lease.lead(true, now);
+fn leading(me: Incarnation, options: LeaseOptions, seen: Option<AppliedLease>, now: Instant) -> LeaseStateMachine {
+    let mut lease = LeaseStateMachine::new(me, options, seen, now);
+    lease.set_raft_leader(true, now);
     lease
 }
 
 /// Returns the lease state of a Raft leader that acquired epoch 1 at `now`, at log index 7.
-fn elected(me: Life, now: Instant) -> Lease {
+fn elected(me: Incarnation, now: Instant) -> LeaseStateMachine {
     let mut lease = leading(me, OPTIONS, None, now);
     let proposal = acquire(&mut lease, now);
-    lease.saw(Some(seen(me, 1, 7, now)));
-    lease.finished(proposal, ProposalResult::Applied, now);
+    lease.observe(Some(seen(me, 1, 7, now)));
+    lease.record_result(proposal, ProposalResult::Applied, now);
     lease
 }
 
-fn acquire(lease: &mut Lease, now: Instant) -> LeaseProposal {
+fn acquire(lease: &mut LeaseStateMachine, now: Instant) -> LeaseProposal {
     let proposal = lease.step(now).proposal.unwrap();
-    assert_eq!(proposal.purpose, Purpose::Acquire);
+    assert_eq!(proposal.action, LeaseAction::Acquire);
     proposal
 }
 
 #[test]
-fn a_fresh_cluster_is_led_at_once_and_the_holder_counts_from_before_it_proposed() {
-    let (me, start) = (life(), Instant::now());
+fn first_lease_is_acquired_immediately_and_starts_at_proposal() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let proposal = acquire(&mut lease, start + ms(5));
     assert_eq!((proposal.epoch, proposal.replaces), (Epoch(1), None));
-    lease.saw(Some(seen(me, 1, 7, start + ms(90))));
-    lease.finished(proposal, ProposalResult::Applied, start + ms(95));
+    lease.observe(Some(seen(me, 1, 7, start + ms(90))));
+    lease.record_result(proposal, ProposalResult::Applied, start + ms(95));
     let serve_until = start + ms(2005);
     assert_eq!(lease.leader_status(start + ms(95)), LeaderStatus::Elected { epoch: Epoch(1), serve_until });
     assert_eq!(lease.leader_status(serve_until), LeaderStatus::Following { elected: None });
 }
 
 #[test]
-fn an_extension_comes_every_interval_and_keeps_the_epoch() {
-    let (me, start) = (life(), Instant::now());
+fn lease_is_extended_periodically_in_same_epoch() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = elected(me, start);
     let step = lease.step(start + ms(100));
     assert_eq!((step.proposal, step.wake_at), (None, Some(start + ms(500))));
     let extension = lease.step(start + ms(500)).proposal.unwrap();
-    assert_eq!((extension.purpose, extension.epoch, extension.replaces), (Purpose::Extend, Epoch(1), Some(7)));
-    lease.saw(Some(seen(me, 1, 9, start + ms(501))));
-    lease.finished(extension, ProposalResult::Applied, start + ms(501));
+    assert_eq!((extension.action, extension.epoch, extension.replaces), (LeaseAction::Extend, Epoch(1), Some(7)));
+    lease.observe(Some(seen(me, 1, 9, start + ms(501))));
+    lease.record_result(extension, ProposalResult::Applied, start + ms(501));
     let serve_until = start + ms(2500);
     assert_eq!(lease.leader_status(start + ms(2400)), LeaderStatus::Elected { epoch: Epoch(1), serve_until });
 }
 
 #[test]
-fn a_lease_that_ran_out_is_taken_again_at_once_in_the_next_epoch_and_a_late_extension_revives_nothing() {
-    let (me, start) = (life(), Instant::now());
+fn expired_lease_is_reacquired_in_next_epoch_despite_late_extension() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = elected(me, start);
     let late = lease.step(start + ms(1900)).proposal.unwrap();
-    assert_eq!(late.purpose, Purpose::Extend);
+    assert_eq!(late.action, LeaseAction::Extend);
     assert_eq!(lease.leader_status(start + ms(2000)), LeaderStatus::Following { elected: None });
-    lease.saw(Some(seen(me, 1, 8, start + ms(2100))));
-    lease.finished(late, ProposalResult::Applied, start + ms(2100));
+    lease.observe(Some(seen(me, 1, 8, start + ms(2100))));
+    lease.record_result(late, ProposalResult::Applied, start + ms(2100));
     assert_eq!(lease.leader_status(start + ms(2100)), LeaderStatus::Following { elected: None });
     let again = lease.step(start + ms(2100)).proposal.unwrap();
-    assert_eq!((again.purpose, again.epoch, again.replaces), (Purpose::Acquire, Epoch(2), Some(8)));
-    lease.saw(Some(seen(me, 2, 9, start + ms(2110))));
-    lease.finished(again, ProposalResult::Applied, start + ms(2110));
+    assert_eq!((again.action, again.epoch, again.replaces), (LeaseAction::Acquire, Epoch(2), Some(8)));
+    lease.observe(Some(seen(me, 2, 9, start + ms(2110))));
+    lease.record_result(again, ProposalResult::Applied, start + ms(2110));
     let serve_until = start + ms(4100);
     assert_eq!(lease.leader_status(start + ms(2110)), LeaderStatus::Elected { epoch: Epoch(2), serve_until });
 }
 
 #[test]
-fn a_contender_waits_a_period_and_the_buffer_from_the_last_version_it_applied() {
-    let (me, other, start) = (life(), life(), Instant::now());
+fn contender_waits_period_plus_buffer_after_last_update() {
+    let (me, other, start) = (incarnation(), incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, Some(seen(other, 4, 7, start)), start);
-    lease.saw(Some(seen(other, 4, 8, start + ms(1000))));
+    lease.observe(Some(seen(other, 4, 8, start + ms(1000))));
     let step = lease.step(start + ms(3299));
     assert_eq!((step.proposal, step.wake_at), (None, Some(start + ms(3300))));
     assert_eq!(step.leader_status, LeaderStatus::Following { elected: Some("there:1".to_owned()) });
@@ -117,32 +117,32 @@ fn a_contender_waits_a_period_and_the_buffer_from_the_last_version_it_applied() 
 }
 
 #[test]
-fn a_contender_waits_as_long_as_the_holder_serves_whatever_its_own_period_is() {
-    let (me, other, start) = (life(), life(), Instant::now());
+fn contender_uses_lease_period_of_holder() {
+    let (me, other, start) = (incarnation(), incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let mut found = seen(other, 4, 7, start);
     found.record.period = ms(9000);
-    lease.saw(Some(found.clone()));
+    lease.observe(Some(found.clone()));
     assert_eq!(lease.step(start + ms(9299)).proposal, None);
     assert_eq!(acquire(&mut lease, start + ms(9300)).epoch, Epoch(5));
     found.record.period = Duration::ZERO;
-    lease.saw(Some(found));
+    lease.observe(Some(found));
     assert_eq!(lease.step(start + ms(2299)).proposal, None, "a record without a period uses the local one");
     assert_eq!(acquire(&mut lease, start + ms(2300)).epoch, Epoch(5));
 }
 
 #[test]
-fn a_restarted_master_waits_a_period_and_takes_its_own_lease_in_a_new_epoch() {
-    let (me, start) = (life(), Instant::now());
-    let earlier = Life { boot: BootId::generate(), ..me };
+fn restarted_holder_waits_one_period_before_reacquiring() {
+    let (me, start) = (incarnation(), Instant::now());
+    let earlier = Incarnation { boot: BootId::generate(), ..me };
     let mut lease = leading(me, OPTIONS, Some(seen(earlier, 4, 7, start)), start);
     assert_eq!(lease.step(start + ms(1999)).proposal, None);
     assert_eq!(acquire(&mut lease, start + ms(2000)).epoch, Epoch(5));
 }
 
 #[test]
-fn a_released_lease_is_taken_at_once() {
-    let (me, other, start) = (life(), life(), Instant::now());
+fn released_lease_is_acquired_immediately() {
+    let (me, other, start) = (incarnation(), incarnation(), Instant::now());
     let mut released = seen(other, 4, 7, start);
     released.record.end_at_ms = released.record.start_at_ms;
     let mut lease = leading(me, OPTIONS, Some(released), start);
@@ -151,126 +151,126 @@ fn a_released_lease_is_taken_at_once() {
 }
 
 #[test]
-fn losing_the_lease_to_another_ends_the_lead_at_once() {
-    let (me, other, start) = (life(), life(), Instant::now());
+fn master_stops_serving_when_another_acquires_lease() {
+    let (me, other, start) = (incarnation(), incarnation(), Instant::now());
     let mut lease = elected(me, start);
-    lease.saw(Some(seen(other, 2, 8, start + ms(10))));
+    lease.observe(Some(seen(other, 2, 8, start + ms(10))));
     assert_eq!(lease.leader_status(start + ms(10)), LeaderStatus::Following { elected: Some("there:1".to_owned()) });
 }
 
 #[test]
-fn an_acquisition_of_unknown_outcome_counts_from_its_proposal_when_it_shows() {
-    let (me, other, start) = (life(), life(), Instant::now());
+fn lease_with_unknown_outcome_starts_at_first_proposal() {
+    let (me, other, start) = (incarnation(), incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let first = acquire(&mut lease, start);
-    lease.finished(first, ProposalResult::Unknown, start + ms(900));
+    lease.record_result(first, ProposalResult::Unknown, start + ms(900));
     assert_eq!(lease.leader_status(start + ms(900)), LeaderStatus::Following { elected: None });
     let second = acquire(&mut lease, start + ms(1200));
     assert_eq!(second.epoch, first.epoch);
-    lease.saw(Some(seen(me, 1, 7, start + ms(1300))));
+    lease.observe(Some(seen(me, 1, 7, start + ms(1300))));
     let serve_until = start + ms(2000);
     assert_eq!(lease.leader_status(start + ms(1300)), LeaderStatus::Elected { epoch: Epoch(1), serve_until });
-    lease.finished(second, ProposalResult::Refused, start + ms(1310));
+    lease.record_result(second, ProposalResult::Refused, start + ms(1310));
     assert_eq!(lease.leader_status(start + ms(1310)), LeaderStatus::Elected { epoch: Epoch(1), serve_until });
-    lease.saw(Some(seen(other, 2, 8, start + ms(1400))));
+    lease.observe(Some(seen(other, 2, 8, start + ms(1400))));
     assert!(matches!(lease.leader_status(start + ms(1400)), LeaderStatus::Following { .. }));
 }
 
 #[test]
-fn an_epoch_counts_from_the_proposal_that_took_it_though_a_later_one_has_no_answer() {
-    let (me, start) = (life(), Instant::now());
+fn timed_out_retry_does_not_extend_lease() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let first = acquire(&mut lease, start);
-    lease.finished(first, ProposalResult::Unknown, start + ms(900));
+    lease.record_result(first, ProposalResult::Unknown, start + ms(900));
     let second = acquire(&mut lease, start + ms(1200));
-    lease.saw(Some(seen(me, 1, 7, start + ms(1300))));
-    lease.finished(second, ProposalResult::Unknown, start + ms(1300));
+    lease.observe(Some(seen(me, 1, 7, start + ms(1300))));
+    lease.record_result(second, ProposalResult::Unknown, start + ms(1300));
     let serve_until = start + ms(2000);
     assert_eq!(lease.leader_status(start + ms(1300)), LeaderStatus::Elected { epoch: Epoch(1), serve_until });
 }
 
 #[test]
-fn a_refused_proposal_is_not_repeated_at_once() {
-    let (me, start) = (life(), Instant::now());
+fn refused_proposal_is_retried_after_backoff() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let proposal = acquire(&mut lease, start);
-    lease.finished(proposal, ProposalResult::Refused, start);
+    lease.record_result(proposal, ProposalResult::Refused, start);
     let step = lease.step(start);
     assert_eq!((step.proposal, step.wake_at), (None, Some(start + OPTIONS.buffer)));
 }
 
 #[test]
-fn a_stopping_master_takes_nothing_and_releases_what_it_holds() {
-    let (me, start) = (life(), Instant::now());
+fn stopping_master_releases_lease_and_does_not_reacquire() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     assert_eq!(lease.release(start), None);
     let proposal = acquire(&mut lease, start);
-    lease.saw(Some(seen(me, 1, 7, start)));
-    lease.finished(proposal, ProposalResult::Applied, start);
+    lease.observe(Some(seen(me, 1, 7, start)));
+    lease.record_result(proposal, ProposalResult::Applied, start);
     lease.stop();
     assert_eq!(lease.step(start + ms(600)).proposal, None);
     assert!(matches!(lease.leader_status(start), LeaderStatus::Following { .. }));
     let release = lease.release(start).unwrap();
-    assert_eq!((release.purpose, release.replaces), (Purpose::Release, Some(7)));
+    assert_eq!((release.action, release.replaces), (LeaseAction::Release, Some(7)));
 }
 
 #[test]
-fn only_the_raft_leader_takes_a_lease() {
+fn only_raft_leader_acquires_lease() {
     let start = Instant::now();
-    let mut lease = Lease::new(life(), OPTIONS, None, start);
+    let mut lease = LeaseStateMachine::new(incarnation(), OPTIONS, None, start);
     assert_eq!(lease.step(start + ms(60_000)).proposal, None);
-    lease.lead(true, start + ms(60_000));
+    lease.set_raft_leader(true, start + ms(60_000));
     acquire(&mut lease, start + ms(60_000));
 }
 
 #[test]
 fn master_that_loses_raft_leadership_stops_serving_and_releases_lease() {
-    let (me, start) = (life(), Instant::now());
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = elected(me, start);
-    lease.lead(false, start + ms(100));
+    lease.set_raft_leader(false, start + ms(100));
     let step = lease.step(start + ms(100));
     assert_eq!(step.leader_status, LeaderStatus::Following { elected: None });
     let release = step.proposal.unwrap();
-    assert_eq!((release.purpose, release.epoch, release.replaces), (Purpose::Release, Epoch(1), Some(7)));
-    lease.finished(release, ProposalResult::Unknown, start + ms(200));
-    assert_eq!(lease.step(start + ms(500)).proposal.unwrap().purpose, Purpose::Release);
+    assert_eq!((release.action, release.epoch, release.replaces), (LeaseAction::Release, Epoch(1), Some(7)));
+    lease.record_result(release, ProposalResult::Unknown, start + ms(200));
+    assert_eq!(lease.step(start + ms(500)).proposal.unwrap().action, LeaseAction::Release);
     let mut released = seen(me, 1, 8, start + ms(600));
     released.record.end_at_ms = released.record.start_at_ms;
-    lease.saw(Some(released));
+    lease.observe(Some(released));
     assert_eq!(lease.step(start + ms(60_000)).proposal, None);
 }
 
 #[test]
-fn master_that_regains_raft_leadership_acquires_a_new_epoch_at_once() {
-    let (me, start) = (life(), Instant::now());
+fn regained_raft_leadership_starts_new_epoch() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = elected(me, start);
-    lease.lead(false, start + ms(100));
-    lease.lead(true, start + ms(110));
+    lease.set_raft_leader(false, start + ms(100));
+    lease.set_raft_leader(true, start + ms(110));
     assert_eq!(lease.leader_status(start + ms(110)), LeaderStatus::Following { elected: None });
     assert_eq!(acquire(&mut lease, start + ms(110)).epoch, Epoch(2));
 }
 
 #[test]
-fn a_lease_that_is_taken_just_when_the_lead_is_lost_is_not_served_on() {
-    let (me, start) = (life(), Instant::now());
+fn lease_acquired_after_losing_leadership_is_released() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let proposal = acquire(&mut lease, start);
-    lease.lead(false, start + ms(10));
-    lease.saw(Some(seen(me, 1, 7, start + ms(20))));
-    lease.finished(proposal, ProposalResult::Applied, start + ms(20));
-    assert_eq!(lease.step(start + ms(20)).proposal.unwrap().purpose, Purpose::Release);
-    lease.lead(true, start + ms(30));
+    lease.set_raft_leader(false, start + ms(10));
+    lease.observe(Some(seen(me, 1, 7, start + ms(20))));
+    lease.record_result(proposal, ProposalResult::Applied, start + ms(20));
+    assert_eq!(lease.step(start + ms(20)).proposal.unwrap().action, LeaseAction::Release);
+    lease.set_raft_leader(true, start + ms(30));
     assert_eq!(lease.leader_status(start + ms(30)), LeaderStatus::Following { elected: None });
 }
 
 #[test]
-fn a_lease_of_an_earlier_life_is_not_held_even_if_this_life_tried_for_the_same_epoch() {
-    let (me, start) = (life(), Instant::now());
+fn lease_of_previous_process_is_not_adopted() {
+    let (me, start) = (incarnation(), Instant::now());
     let mut lease = leading(me, OPTIONS, None, start);
     let proposal = acquire(&mut lease, start);
-    lease.finished(proposal, ProposalResult::Unknown, start + ms(10));
-    let earlier = Life { boot: BootId::generate(), ..me };
-    lease.saw(Some(seen(earlier, 1, 7, start + ms(20))));
+    lease.record_result(proposal, ProposalResult::Unknown, start + ms(10));
+    let earlier = Incarnation { boot: BootId::generate(), ..me };
+    lease.observe(Some(seen(earlier, 1, 7, start + ms(20))));
     assert_eq!(lease.leader_status(start + ms(20)), LeaderStatus::Following { elected: None });
     assert_eq!(acquire(&mut lease, start + ms(2020)).epoch, Epoch(2));
 }

@@ -1,18 +1,18 @@
 use std::collections::VecDeque;
 
-use super::claims::Mode;
+use super::claims::LockMode;
 
 /// The lock on one key: its current holders and a FIFO queue of waiters.
 #[derive(Debug, Default)]
-pub(super) struct Line {
+pub(super) struct KeyLock {
     /// Lock mode and number of the current holders.
-    running: Option<(Mode, usize)>,
-    waiting: VecDeque<(u64, Mode)>,
+    running: Option<(LockMode, usize)>,
+    waiting: VecDeque<(u64, LockMode)>,
 }
 
-impl Line {
+impl KeyLock {
     /// Requests the lock. Returns true if it is granted immediately.
-    pub(super) fn enter(&mut self, ticket: u64, mode: Mode) -> bool {
+    pub(super) fn enter(&mut self, ticket: u64, mode: LockMode) -> bool {
         let admitted = self.waiting.is_empty() && self.admit(mode);
         if !admitted {
             self.waiting.push_back((ticket, mode));
@@ -42,10 +42,10 @@ impl Line {
         self.running.is_none() && self.waiting.is_empty()
     }
 
-    fn admit(&mut self, mode: Mode) -> bool {
+    fn admit(&mut self, mode: LockMode) -> bool {
         let count = match self.running {
             None => 0,
-            Some((running, count)) if running.shares_with(mode) => count,
+            Some((running, count)) if running.is_compatible_with(mode) => count,
             Some(_) => return false,
         };
         self.running = Some((mode, count + 1));

@@ -27,23 +27,23 @@ use super::snapshot::SnapshotFiles;
 use super::{LogStore, Peer, Types, Vote};
 
 /// Maximum wait for the survivor to be elected by the simulated peers.
-const ELECTION_LIMIT: Duration = Duration::from_secs(15);
+const ELECTION_DEADLINE: Duration = Duration::from_secs(15);
 
 /// A Raft network that simulates the lost masters. They grant every vote and acknowledge every entry.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct StandIn;
+pub(crate) struct SimulatedPeers;
 
 /// Durably sets the term of an empty log to that of a restored state, so that new entries get a higher term.
-pub(crate) async fn first_vote(log: &mut LogStore, term: u64, master: u64) -> io::Result<()> {
+pub(crate) async fn initialize_vote(log: &mut LogStore, term: u64, master: u64) -> io::Result<()> {
     log.save_vote(&vote_from_wire(&wire::RaftVote { term, master, committed: false })).await
 }
 
 impl Group {
     /// Permanently removes all other members. This commits every entry in this master's log.
-    pub(crate) async fn leave_others(&self) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + ELECTION_LIMIT;
-        self.elected_until(deadline).await?;
-        let _one_at_a_time = self.changing.lock().await;
+    pub(crate) async fn remove_other_members(&self) -> Result<(), ChangeError> {
+        let deadline = Instant::now() + ELECTION_DEADLINE;
+        self.wait_for_leadership(deadline).await?;
+        let _one_at_a_time = self.change_lock.lock().await;
         loop {
             let membership = self.membership();
             let others: BTreeSet<u64> = membership.nodes().map(|(id, _)| *id).filter(|id| *id != self.me).collect();
@@ -55,13 +55,13 @@ impl Group {
             };
             match self.change(change, false, &membership).await {
                 // A stall can cost the leadership; the simulated peers then re-elect this master.
-                Err(ChangeError::NotLeading { .. }) => self.elected_until(deadline).await?,
+                Err(ChangeError::NotLeading { .. }) => self.wait_for_leadership(deadline).await?,
                 changed => changed?,
             }
         }
     }
 
-    async fn elected_until(&self, deadline: Instant) -> Result<(), ChangeError> {
+    async fn wait_for_leadership(&self, deadline: Instant) -> Result<(), ChangeError> {
         // A non-voter never starts an election.
         if !matches!(timeout_at(deadline, self.leads().wait_for(|leads| *leads)).await, Ok(Ok(_))) {
             let why = "this master is not a voter (it never joined a group, or was still a learner): recover another master";
@@ -71,7 +71,7 @@ impl Group {
     }
 }
 
-impl RaftNetworkFactory<Types> for StandIn {
+impl RaftNetworkFactory<Types> for SimulatedPeers {
     type Network = Self;
 
     async fn new_client(&mut self, _target: u64, _node: &Peer) -> Self {
@@ -79,7 +79,7 @@ impl RaftNetworkFactory<Types> for StandIn {
     }
 }
 
-impl RaftNetworkV2<Types> for StandIn {
+impl RaftNetworkV2<Types> for SimulatedPeers {
     type SnapshotData = Arc<SnapshotFiles>;
 
     async fn append_entries(

@@ -14,9 +14,9 @@ async fn changes(store: &ReplicatedStore, after: u64, through: u64) -> Vec<Arc<C
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_master_keeps_the_same_changes_in_the_order_of_the_log() {
+async fn change_history_is_identical_on_all_masters() {
     let cluster = Cluster::start_with(3, LogOptions::default(), LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let begin = elected.commit(epoch, put("other/a", "1")).await.unwrap().index;
     let mut command = Command::new();
     command.put("key/b", "1").put("key/a", "1").put("segment/a", "1");
@@ -43,7 +43,7 @@ async fn every_master_keeps_the_same_changes_in_the_order_of_the_log() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_history_of_a_follower_starts_after_its_installed_snapshot() {
     let mut cluster = Cluster::start_with(3, FEW_ENTRIES, LONG_LEASE).await;
-    let (elected, epoch) = cluster.steady().await;
+    let (elected, epoch) = cluster.stable_leader().await;
     let absent = (cluster.number_of(&elected) + 1) % 3;
     cluster.kill(absent).await;
     let first = elected.commit(epoch, put("key/first", "1")).await.unwrap().index;
@@ -52,7 +52,7 @@ async fn watch_history_of_a_follower_starts_after_its_installed_snapshot() {
         last = elected.commit(epoch, put("key/again", "1")).await.unwrap().index;
     }
     cluster.restart(absent).await;
-    cluster.without_elections();
+    cluster.disable_elections();
     let follower = cluster.store(absent);
     follower.wait_applied(last).await;
     let HistoryLost { lost } = follower.changes().after(first - 1, ALL).unwrap_err();
