@@ -2,8 +2,8 @@
 //!
 //! [`state_machine`] implements the rules without I/O; [`keeper`] drives it with the store and the clock.
 
-pub(crate) mod state_machine;
 pub(crate) mod keeper;
 mod record;
+pub(crate) mod state_machine;
 
-pub(crate) use record::{LeaseRecord, Incarnation, AppliedLease};
+pub(crate) use record::{AppliedLease, Incarnation, LeaseRecord};

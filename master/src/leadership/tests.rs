@@ -16,8 +16,8 @@ use crate::clock::SystemClock;
 use crate::failure::Failure;
 use crate::fakes::{FakeNodes, settings};
 use crate::leader_state::{Dependencies, LeaderState};
-use crate::lease::keeper::{LeaseHolder, LeaseKeeper, LeaseStore, LeaseInputs};
-use crate::lease::{LeaseRecord, Incarnation, AppliedLease};
+use crate::lease::keeper::{LeaseHolder, LeaseInputs, LeaseKeeper, LeaseStore};
+use crate::lease::{AppliedLease, Incarnation, LeaseRecord};
 use crate::state::State;
 use crate::store::{
     ChangeHistory, Command, CommitError, Committed, Epoch, LEASE_KEY, LeaderStatus, LeaseOptions, MemoryStore,

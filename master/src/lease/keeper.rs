@@ -6,8 +6,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tonic::async_trait;
 
-use super::state_machine::{LeaseStateMachine, LeaseProposal, ProposalResult, LeaseAction};
-use super::{LeaseRecord, Incarnation, AppliedLease};
+use super::state_machine::{LeaseAction, LeaseProposal, LeaseStateMachine, ProposalResult};
+use super::{AppliedLease, Incarnation, LeaseRecord};
 use crate::clock::WallClock;
 use crate::store::{
     CLUSTER_KEY, Command, CommitError, Epoch, Expected, LEASE_KEY, LeaderStatus, LeaseOptions, encode_cluster,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Incarnation, AppliedLease};
+use super::{AppliedLease, Incarnation};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
 /// Lease state of one master process.
@@ -124,7 +124,8 @@ impl LeaseStateMachine {
     pub(crate) fn record_result(&mut self, proposal: LeaseProposal, result: ProposalResult, now: Instant) {
         match (proposal.action, result) {
             (LeaseAction::Acquire | LeaseAction::Extend, ProposalResult::Applied) => {
-                let in_time = proposal.action == LeaseAction::Acquire || self.held.is_some_and(|held| !held.is_expired(now));
+                let in_time =
+                    proposal.action == LeaseAction::Acquire || self.held.is_some_and(|held| !held.is_expired(now));
                 if in_time && self.is_stored_holder(proposal.epoch) {
                     self.hold(proposal.epoch, proposal.proposed_at);
                 }
@@ -187,9 +188,9 @@ impl LeaseStateMachine {
 
     /// Returns true if the stored lease belongs to this process and `epoch`, and is not released.
     fn is_stored_holder(&self, epoch: Epoch) -> bool {
-        self.seen
-            .as_ref()
-            .is_some_and(|seen| seen.record.is_held_by(self.me) && seen.record.epoch == epoch && !seen.record.is_released())
+        self.seen.as_ref().is_some_and(|seen| {
+            seen.record.is_held_by(self.me) && seen.record.epoch == epoch && !seen.record.is_released()
+        })
     }
 
     /// Expires the held lease at `now`.
@@ -233,7 +234,9 @@ impl LeaseStateMachine {
             (Some(held), _) if !self.leads => (self.next_proposal_at, LeaseAction::Release, held.epoch),
             _ if !self.leads => return None,
             // This process's own lease has expired, so no master is serving and there is no need to wait.
-            (Some(held), _) if held.is_expired(now) => (self.next_proposal_at, LeaseAction::Acquire, Epoch(held.epoch.0 + 1)),
+            (Some(held), _) if held.is_expired(now) => {
+                (self.next_proposal_at, LeaseAction::Acquire, Epoch(held.epoch.0 + 1))
+            }
             (Some(held), _) => (self.next_proposal_at, LeaseAction::Extend, held.epoch),
             (None, None) => (self.next_proposal_at, LeaseAction::Acquire, Epoch(1)),
             (None, Some(seen)) => {

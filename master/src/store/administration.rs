@@ -76,8 +76,7 @@ impl ReplicatedStore {
         if elected && id != self.group().me() {
             // Removing the lease holder now would leave no master elected until its lease expires.
             let me = self.group().me();
-            let why =
-                format!("master {id} is still elected; retry, or run `cairn master transfer-leader {me}` first");
+            let why = format!("master {id} is still elected; retry, or run `cairn master transfer-leader {me}` first");
             return Err(ChangeError::Unfinished { why }.into());
         }
         let highest = self.state().masters().borrow().highest();

@@ -2,13 +2,13 @@
 //! together with its tasks and connections.
 
 mod append_stream;
-mod log_compaction;
+mod change_history;
 mod forwarded_commands;
 mod harness;
+mod log_compaction;
 mod membership;
 mod read_index;
 mod unreachable;
-mod change_history;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -222,7 +222,11 @@ async fn follower_catches_up_by_snapshot_after_log_purge() {
 }
 
 /// Measures the latency of one command, and the total time for `commands` concurrent commands.
-async fn time_single_and_concurrent_commits(elected: &Arc<ReplicatedStore>, epoch: Epoch, commands: u32) -> (Duration, Duration) {
+async fn time_single_and_concurrent_commits(
+    elected: &Arc<ReplicatedStore>,
+    epoch: Epoch,
+    commands: u32,
+) -> (Duration, Duration) {
     let one = Instant::now();
     elected.commit(epoch, put("key/a", "1")).await.unwrap();
     let one = one.elapsed();

@@ -1,12 +1,13 @@
 //! Opening, bootstrapping, recovering and restoring a store, and detection of fatal errors.
 
-mod fatal_errors;
-mod cluster_check;
 mod bootstrap;
+mod cluster_check;
+mod fatal_errors;
 pub(super) mod open;
 #[cfg(test)]
 mod open_tests;
 pub(super) mod recover;
+pub(super) mod recover_error;
 pub(super) mod recovery_plan;
 mod removal;
 pub(super) mod restore;

@@ -155,7 +155,11 @@ impl ReplicatedStore {
         if timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!(dir = %dir.display(), "stopping although the Raft log is still in use");
         } else if let Err(error) = Identity::lower_format(dir) {
-            tracing::warn!(%error, dir = %dir.display(), "cannot lower the directory format; versions that support only format 1 will refuse this directory");
+            tracing::warn!(
+                %error,
+                dir = %dir.display(),
+                "cannot lower the directory format; versions that support only format 1 will refuse this directory"
+            );
         }
     }
 
@@ -201,7 +205,8 @@ impl Store for ReplicatedStore {
     async fn commit(&self, epoch: Epoch, command: Command) -> Result<Committed, CommitError> {
         let size_bytes: usize = command.operations().iter().map(Operation::size_bytes).sum();
         if size_bytes > COMMAND_LIMIT_BYTES {
-            let why = format!("the command's size ({size_bytes} bytes) exceeds the limit of {COMMAND_LIMIT_BYTES} bytes");
+            let why =
+                format!("the command's size ({size_bytes} bytes) exceeds the limit of {COMMAND_LIMIT_BYTES} bytes");
             return Err(CommitError::Unavailable { why });
         }
         let committing = async {

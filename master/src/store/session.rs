@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::apply::joined;
+use super::apply::concat;
 use super::{Command, Expected, ReadError, Versioned, View};
 
 /// Placeholder version of a value that the session has written but not committed.
@@ -66,8 +66,8 @@ impl StoreSession {
         let (key, suffix) = (key.into(), suffix.into());
         let write = match self.writes.remove(&key) {
             None => Write::Append(suffix),
-            Some(Write::Append(before)) => Write::Append(joined(&before, &suffix)),
-            Some(Write::Put(before)) => Write::Put(joined(&before, &suffix)),
+            Some(Write::Append(before)) => Write::Append(concat(&before, &suffix)),
+            Some(Write::Put(before)) => Write::Put(concat(&before, &suffix)),
             Some(Write::Delete) => Write::Put(suffix),
         };
         self.writes.insert(key, write);
@@ -196,5 +196,5 @@ fn uncommitted(value: Bytes) -> Versioned {
 }
 
 fn appended(before: Option<Versioned>, suffix: &[u8]) -> Versioned {
-    uncommitted(joined(&before.map(|before| before.value).unwrap_or_default(), suffix))
+    uncommitted(concat(&before.map(|before| before.value).unwrap_or_default(), suffix))
 }

@@ -3,9 +3,9 @@
 pub(super) mod change;
 pub(super) mod change_history;
 pub(super) mod known_masters;
-mod value_cache;
 pub(super) mod state_database;
 pub(super) mod state_directory;
 pub(super) mod state_store;
 mod state_view;
+mod value_cache;
 pub(super) mod verification;

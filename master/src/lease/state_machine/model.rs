@@ -10,7 +10,7 @@ use proptest::prelude::{Strategy, prop_oneof, proptest};
 use tokio::time::Instant;
 
 use super::tests::{OPTIONS, incarnation, ms, seen};
-use super::{Epoch, LeaseStateMachine, LeaseProposal, Incarnation, ProposalResult, LeaseAction, AppliedLease};
+use super::{AppliedLease, Epoch, Incarnation, LeaseAction, LeaseProposal, LeaseStateMachine, ProposalResult};
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
@@ -103,7 +103,7 @@ impl World {
             Event::Log { proposal } => self.log(proposal),
             Event::Lose { proposal } => drop(self.take(proposal)),
             Event::Apply { master } => self.masters[master].apply(self.committed.as_ref(), self.now),
-            Event::Respond { master } => self.answer(master),
+            Event::Respond { master } => self.respond(master),
             Event::Restart { master } => {
                 let before = &self.masters[master];
                 self.over.extend(before.serves.map(|epoch| epoch.0));
@@ -126,7 +126,10 @@ impl World {
                 self.over.extend(master.serves.map(|epoch| epoch.0));
                 master.serves = serves;
             }
-            assert!(serves.is_none_or(|epoch| !self.over.contains(&epoch.0)), "epoch {serves:?} is served after it ended");
+            assert!(
+                serves.is_none_or(|epoch| !self.over.contains(&epoch.0)),
+                "epoch {serves:?} is served after it ended"
+            );
             assert!(serves.is_none() || master.leads, "elected without being the Raft leader");
         }
         assert!(self.masters.iter().any(|master| master.serves.is_none()), "two elected masters");
@@ -170,7 +173,7 @@ impl World {
         }
     }
 
-    fn answer(&mut self, number: usize) {
+    fn respond(&mut self, number: usize) {
         let master = &mut self.masters[number];
         let Some((proposal, result)) = master.in_flight.take() else { return };
         if result == ProposalResult::Applied {

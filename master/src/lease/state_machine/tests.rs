@@ -3,8 +3,8 @@ use std::time::Duration;
 use cairn_proto::ids::{BootId, MasterId};
 use tokio::time::Instant;
 
-use super::{LeaseStateMachine, LeaseProposal, ProposalResult, LeaseAction};
-use crate::lease::{LeaseRecord, Incarnation, AppliedLease};
+use super::{LeaseAction, LeaseProposal, LeaseStateMachine, ProposalResult};
+use crate::lease::{AppliedLease, Incarnation, LeaseRecord};
 use crate::store::{Epoch, LeaderStatus, LeaseOptions};
 
 pub(super) const OPTIONS: LeaseOptions = LeaseOptions {

@@ -40,7 +40,8 @@ async fn append_stream_ends_on_shutdown() {
     cluster.stable_leader().await;
     let (requests, mut answers) = cluster.stream_appends(0).await;
     cluster.store(0).shutdown().await;
-    let end = timeout(TIMEOUT, answers.message()).await.expect("the stream must end even though the sender keeps it open");
+    let end =
+        timeout(TIMEOUT, answers.message()).await.expect("the stream must end even though the sender keeps it open");
     assert!(matches!(end, Ok(None)), "{end:?}");
     drop(requests);
 }

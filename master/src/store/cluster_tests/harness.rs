@@ -104,7 +104,11 @@ impl Cluster {
             master: member.id,
             name: member.name.clone(),
             address: member.address.clone(),
-            members: if number < self.initial_members { self.members[..self.initial_members].to_vec() } else { Vec::new() },
+            members: if number < self.initial_members {
+                self.members[..self.initial_members].to_vec()
+            } else {
+                Vec::new()
+            },
             join: if number < self.initial_members { Vec::new() } else { vec![self.members[0].address.clone()] },
             lease: self.lease,
             connector: Arc::new(TcpConnector),
@@ -198,7 +202,9 @@ impl Cluster {
                 let (elected, epoch) = self.elected().await;
                 match elected.commit(epoch, command.clone()).await {
                     Ok(committed) => return committed.index,
-                    Err(CommitError::ConditionFailed { operation }) => panic!("the condition of operation {operation} failed"),
+                    Err(CommitError::ConditionFailed { operation }) => {
+                        panic!("the condition of operation {operation} failed")
+                    }
                     Err(error) => println!("retrying: {error}"),
                 }
             }
@@ -220,7 +226,8 @@ impl Cluster {
                 (store, epoch)
             })
         });
-        let (first, _, _) = timeout(TIMEOUT, futures_util::future::select_all(waits)).await.expect("no master was elected");
+        let (first, _, _) =
+            timeout(TIMEOUT, futures_util::future::select_all(waits)).await.expect("no master was elected");
         first
     }
     /// Returns the number of a master's current state directory, which increases with each installed snapshot.
@@ -273,7 +280,9 @@ impl Master {
         let waiting = Builder::new_current_thread().enable_time().build().unwrap();
         waiting.block_on(async {
             for mut closed in closed {
-                timeout(TIMEOUT, async { while closed.changed().await.is_ok() {} }).await.expect("a database is still open");
+                timeout(TIMEOUT, async { while closed.changed().await.is_ok() {} })
+                    .await
+                    .expect("a database is still open");
             }
         });
     }

@@ -108,7 +108,9 @@ async fn lagging_and_new_masters_catch_up_by_snapshot_under_load() {
     let new = cluster.add().await;
     cluster.disable_elections();
     for number in [absent, new] {
-        tokio::time::timeout(TIMEOUT, cluster.store(number).wait_applied(index)).await.expect("the master must catch up");
+        tokio::time::timeout(TIMEOUT, cluster.store(number).wait_applied(index))
+            .await
+            .expect("the master must catch up");
         assert!(cluster.state_generation(number) > 1, "{number} caught up without a snapshot");
     }
     caught_up.send_replace(true);
@@ -145,5 +147,8 @@ async fn interrupted_snapshot_transfer_is_cleaned_up_and_retried() {
     assert!(matches!(broken.code(), tonic::Code::InvalidArgument | tonic::Code::Unavailable), "{broken}");
     tokio::time::timeout(TIMEOUT, cluster.store(absent).wait_applied(index)).await.expect("the master must catch up");
     let left = || std::fs::read_dir(cluster.dir(absent).join("incoming")).unwrap().map(|entry| entry.unwrap().path());
-    assert!(left().all(|path| !path.join("the interrupted transfer left files behind").exists()), "the broken transfer left its files");
+    assert!(
+        left().all(|path| !path.join("the interrupted transfer left files behind").exists()),
+        "the broken transfer left its files"
+    );
 }

@@ -138,14 +138,19 @@ async fn wiped_master_cannot_reuse_its_id() {
     cluster.kill(wiped).await;
     cluster.wipe(wiped);
     cluster.restart(wiped).await;
-    let fatal = timeout(TIMEOUT, cluster.store(wiped).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal =
+        timeout(TIMEOUT, cluster.store(wiped).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("another disk"), "{fatal}");
     let refused = cluster.request_vote(wiped, {
         let header = cluster.header(cluster.number_of(&elected), wiped);
         let known = elected.members_status().into_iter().find(|status| status.member.id == wiped as u64 + 1).unwrap();
         cairn_proto::wire::RaftHeader { target_disk: known.disk.to_wire(), ..header }
     });
-    assert_eq!(refused.await.unwrap_err().code(), tonic::Code::FailedPrecondition, "the wiped master voted on behalf of its old disk");
+    assert_eq!(
+        refused.await.unwrap_err().code(),
+        tonic::Code::FailedPrecondition,
+        "the wiped master voted on behalf of its old disk"
+    );
     elected.commit(epoch, put("key/a", "2")).await.unwrap();
     assert_eq!(cluster.store(wiped).group().term(), 0, "the wiped master started an election");
     assert_eq!(cluster.store(wiped).view().unwrap().applied_index(), 0, "the wiped master applied log entries");
@@ -165,12 +170,16 @@ async fn master_with_directory_of_another_cluster_is_refused() {
         std::fs::rename(other.dir(0), cluster.dir(0)).unwrap();
         cluster.restart(0).await;
 
-        let fatal = timeout(TIMEOUT, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
+        let fatal =
+            timeout(TIMEOUT, cluster.store(0).fatal()).await.expect("the master must stop with a fatal error").why;
         let theirs = cluster.store(1).cluster().unwrap().to_string();
         assert!(fatal.contains("the directory of master 1") && fatal.contains(&theirs), "{fatal}");
         cluster.kill(0).await;
         assert!(cluster.commit(put("key/a", "2")).await > before);
-        assert!(cluster.store(1).view().unwrap().get(b"data of the other cluster was replicated").unwrap().is_none(), "the clusters mix");
+        assert!(
+            cluster.store(1).view().unwrap().get(b"data of the other cluster was replicated").unwrap().is_none(),
+            "the clusters mix"
+        );
     }
 }
 
@@ -215,9 +224,14 @@ async fn reused_ids_and_invalid_changes_are_refused() {
     let address = cluster.address(number);
     let refused = refusal(elected.add_master(&address).await);
     assert!(refused.contains("id 3"), "{refused}");
-    let fatal = timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal =
+        timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("used before"), "{fatal}");
-    assert_eq!(elected.add_master(&cluster.address(0)).await.unwrap(), 1, "adding an existing member must be idempotent");
+    assert_eq!(
+        elected.add_master(&cluster.address(0)).await.unwrap(),
+        1,
+        "adding an existing member must be idempotent"
+    );
     let nobody = elected.add_master("127.0.0.1:1").await;
     assert!(matches!(nobody, Err(AdministrationError::NoMaster { .. })), "{nobody:?}");
     assert!(refusal(elected.remove_master(1).await).contains("only voter"));

@@ -45,6 +45,7 @@ async fn removed_learner_stops_after_restart() {
     cluster.kill(number).await;
     cluster.change(|store| async move { store.remove_master(id).await }).await.unwrap();
     cluster.restart(number).await;
-    let fatal = timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
+    let fatal =
+        timeout(TIMEOUT, cluster.store(number).fatal()).await.expect("the master must stop with a fatal error").why;
     assert!(fatal.contains("was removed"), "{fatal}");
 }

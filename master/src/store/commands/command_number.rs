@@ -43,7 +43,7 @@ impl CommandNumber {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_COMMANDS_IN_FLIGHT, CommandNumber};
+    use super::{CommandNumber, MAX_COMMANDS_IN_FLIGHT};
 
     #[test]
     fn sequence_outside_window_is_refused() {

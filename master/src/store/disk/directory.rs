@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use super::durable_files::{create_dir, create_dirs, empty_dir};
 
 /// Advice appended to errors about a missing or damaged part of the data directory.
-pub(crate) const IF_LOST: &str = "If it is lost, remove this master (`cairn master remove`) and add a replacement with a new id and an empty \
- directory";
+pub(crate) const IF_LOST: &str = "If it is lost, remove this master (`cairn master remove`) and add a replacement \
+                                  with a new id and an empty directory";
 
 /// A master's data directory, locked against other processes.
 ///

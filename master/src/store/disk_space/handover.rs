@@ -20,7 +20,9 @@ pub(crate) async fn hand_over_on_low_space(store: Weak<ReplicatedStore>) {
         let Some(successor) = successor(&store.members_status()) else { continue };
         match store.transfer_to(successor).await {
             Ok(()) => tracing::info!(successor, "transferred leadership because this master's disk is nearly full"),
-            Err(error) => tracing::debug!(%error, successor, "cannot transfer leadership to a master with more free space"),
+            Err(error) => {
+                tracing::debug!(%error, successor, "cannot transfer leadership to a master with more free space");
+            }
         }
     }
 }

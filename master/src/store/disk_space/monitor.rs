@@ -10,9 +10,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::super::raft::{DiskFullRetry, LogTables};
 use super::super::{Group, LeaderStatus};
-use super::thresholds::{is_exhausted, measure};
 use super::reserve::StartReserve;
 use super::shortage::{ShortageContext, shortage};
+use super::thresholds::{is_exhausted, measure};
 use crate::store::disk::durable_files::free_bytes;
 use crate::store::state::state_store::StateStore;
 
@@ -66,7 +66,7 @@ impl DiskSpaceMonitor {
                 }
             };
             unreadable = false;
-            warned = warn(&room, warned);
+            warned = log_space_transition(&room, warned);
             self.full_disk.set(is_exhausted(&room));
             self.group.record_disk_space(room.clone());
             latest.send_replace(room);
@@ -119,7 +119,8 @@ impl DiskSpaceMonitor {
     /// Runs one reclamation pass, then waits until another may be useful.
     async fn reclaim_once(&self, room: &mut watch::Receiver<DiskRoom>) {
         let (begun, free_before, change) = (Instant::now(), self.free_bytes(), self.state.last_change());
-        let (log, state, compaction_budget) = (self.log.clone(), self.state.current(), self.compaction_budget(&room.borrow()));
+        let (log, state, compaction_budget) =
+            (self.log.clone(), self.state.current(), self.compaction_budget(&room.borrow()));
         let compact_state = move || {
             // Flush the log first, because the compaction may use nearly all remaining space.
             log.flush()?;
@@ -167,7 +168,11 @@ impl DiskSpaceMonitor {
     }
 
     fn compaction_budget(&self, room: &DiskRoom) -> CompactionBudget {
-        CompactionBudget { dir: self.dir.clone(), floor_bytes: room.floor_bytes, grows: self.shortage.borrow().is_none() }
+        CompactionBudget {
+            dir: self.dir.clone(),
+            floor_bytes: room.floor_bytes,
+            grows: self.shortage.borrow().is_none(),
+        }
     }
 
     /// Returns the current free space, or 0 if it cannot be measured.
@@ -205,7 +210,7 @@ fn log_compaction_error(compacted: Result<Result<(), String>, tokio::task::JoinE
 }
 
 /// Logs when free space becomes low or recovers, with hysteresis. Returns true while it is low.
-fn warn(room: &DiskRoom, warned: bool) -> bool {
+fn log_space_transition(room: &DiskRoom, warned: bool) -> bool {
     let DiskRoom { dir, free_bytes, floor_bytes, warning_bytes } = room;
     let is_short = *free_bytes < warning_bytes.saturating_add(if warned { floor_bytes / 4 } else { 0 });
     match (warned, is_short) {
@@ -226,14 +231,14 @@ impl Drop for DiskSpaceMonitor {
 mod tests {
     use cairn_proto::wire::DiskRoom;
 
-    use super::warn;
+    use super::log_space_transition;
 
     #[test]
     fn low_space_warning_has_hysteresis() {
         let room = |free_bytes| DiskRoom { dir: "/d".to_owned(), free_bytes, floor_bytes: 100, warning_bytes: 200 };
-        assert!(!warn(&room(200), false));
-        assert!(warn(&room(199), false));
-        assert!(warn(&room(224), true));
-        assert!(!warn(&room(225), true));
+        assert!(!log_space_transition(&room(200), false));
+        assert!(log_space_transition(&room(199), false));
+        assert!(log_space_transition(&room(224), true));
+        assert!(!log_space_transition(&room(225), true));
     }
 }

@@ -38,7 +38,7 @@ impl StartReserve {
 
     /// Allocates or releases the reserve according to the free space. Returns true if it did either.
     pub(super) fn update(&mut self, room: &DiskRoom) -> io::Result<bool> {
-        match change(self.held, room) {
+        match reserve_change(self.held, room) {
             None => return Ok(false),
             Some(ReserveChange::Allocate(bytes)) => allocate(&self.path, bytes)?,
             Some(ReserveChange::Release) => remove_if_present(&self.path)?,
@@ -50,7 +50,7 @@ impl StartReserve {
 
 /// Decides whether to allocate or release the reserve. It is allocated just before the warning threshold, while space
 /// is still available, and only if half of the floor stays free.
-fn change(held: bool, room: &DiskRoom) -> Option<ReserveChange> {
+fn reserve_change(held: bool, room: &DiskRoom) -> Option<ReserveChange> {
     let bytes = START_BYTES.min(room.floor_bytes);
     let comes_near = room.free_bytes < room.warning_bytes.saturating_add(bytes);
     let fits = room.free_bytes >= bytes.saturating_add(room.floor_bytes / 2);
@@ -73,7 +73,7 @@ mod tests {
 
     use cairn_proto::wire::DiskRoom;
 
-    use super::{ReserveChange, START_BYTES, StartReserve, change, release_start_reserve};
+    use super::{ReserveChange, START_BYTES, StartReserve, release_start_reserve, reserve_change};
 
     fn room(free_mib: u64) -> DiskRoom {
         DiskRoom { dir: String::new(), free_bytes: free_mib << 20, floor_bytes: 64 << 20, warning_bytes: 128 << 20 }
@@ -81,12 +81,12 @@ mod tests {
 
     #[test]
     fn reserve_is_held_only_while_disk_is_nearly_full() {
-        assert_eq!(change(false, &room(128 + 48)), None);
-        assert_eq!(change(false, &room(127 + 48)), Some(ReserveChange::Allocate(START_BYTES)));
-        assert_eq!(change(false, &room(80)), Some(ReserveChange::Allocate(START_BYTES)));
-        assert_eq!(change(false, &room(79)), None);
-        assert_eq!(change(true, &room(127)), None);
-        assert_eq!(change(true, &room(128)), Some(ReserveChange::Release));
+        assert_eq!(reserve_change(false, &room(128 + 48)), None);
+        assert_eq!(reserve_change(false, &room(127 + 48)), Some(ReserveChange::Allocate(START_BYTES)));
+        assert_eq!(reserve_change(false, &room(80)), Some(ReserveChange::Allocate(START_BYTES)));
+        assert_eq!(reserve_change(false, &room(79)), None);
+        assert_eq!(reserve_change(true, &room(127)), None);
+        assert_eq!(reserve_change(true, &room(128)), Some(ReserveChange::Release));
     }
 
     #[test]

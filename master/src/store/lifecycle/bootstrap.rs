@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::store::introduction::{PeerResponse, Introduction};
+use crate::store::introduction::{Introduction, PeerResponse};
 use crate::store::raft::Peers;
 use crate::store::{Group, StartError};
 use decision::{BootstrapDecision, decide};

@@ -6,19 +6,19 @@ use cairn_proto::ids::{BootId, ClusterId};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::fatal_errors::{persist_cluster_id, watch_expulsion, watch_group, watch_keeper};
-use super::cluster_check::wait_for_cluster_mismatch;
 use super::bootstrap::Bootstrap;
+use super::cluster_check::wait_for_cluster_mismatch;
+use super::fatal_errors::{persist_cluster_id, watch_expulsion, watch_group, watch_keeper};
 use super::removal::wait_for_removal;
 use crate::lease::Incarnation;
-use crate::lease::keeper::{LeaseHolder, LeaseKeeper, LeaseInputs};
+use crate::lease::keeper::{LeaseHolder, LeaseInputs, LeaseKeeper};
 use crate::service::RaftService;
 use crate::store::disk::directory::{DirectoryError, StoreDirectory};
 use crate::store::disk::identity::{Identity, IdentityError};
 use crate::store::disk::marker::Marker;
+use crate::store::disk_space::{DiskSpaceMonitor, hand_over_on_low_space, release_start_reserve};
 use crate::store::raft::{LogLimits, LogStore, Peers, StartError, StateMachine};
 use crate::store::replicated::{FatalError, Parts, ReplicatedStore, RunningTasks};
-use crate::store::disk_space::{DiskSpaceMonitor, hand_over_on_low_space, release_start_reserve};
 use crate::store::state::state_store::{StateError, StateStore};
 use crate::store::{Admission, Group, Introduction, LeaderStatus, Member, ReadError, StoreOptions};
 
@@ -38,7 +38,9 @@ pub enum OpenError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The directory belongs to another master.
-    #[error("the directory belongs to master {found}, but this is master {expected}: give each master its own directory")]
+    #[error(
+        "the directory belongs to master {found}, but this is master {expected}: give each master its own directory"
+    )]
     OtherMaster {
         /// Raft id in the identity file.
         found: u64,
@@ -46,8 +48,10 @@ pub enum OpenError {
         expected: u64,
     },
     /// The identity file and the state belong to different clusters.
-    #[error("identity.toml belongs to cluster {identity}, but the state to cluster {state}: restore the complete \
-     directory")]
+    #[error(
+        "identity.toml belongs to cluster {identity}, but the state to cluster {state}: restore the complete \
+     directory"
+    )]
     OtherCluster {
         /// Cluster id in the identity file.
         identity: ClusterId,
@@ -188,8 +192,11 @@ pub(super) fn validate_options(options: &StoreOptions) -> Result<(), OpenError> 
         return refuse("the snapshot interval must be at least 1 entry".to_owned());
     }
     if lease.extension.is_zero() || lease.buffer.is_zero() || lease.extension * 2 > lease.period {
-        return refuse("the lease extension interval must be above 0 and at most half the lease period, and the lease buffer \
-         must be above 0".to_owned());
+        return refuse(
+            "the lease extension interval must be above 0 and at most half the lease period, and the lease buffer \
+         must be above 0"
+                .to_owned(),
+        );
     }
     Ok(())
 }

@@ -161,7 +161,9 @@ async fn restart_after_clean_stop_is_elected_immediately() {
     let dir = tempfile::tempdir().unwrap();
     use_once(dir.path()).await;
     let store = open(options(dir.path(), 1)).await.unwrap();
-    tokio::time::timeout(Duration::from_secs(20), wait_elected(&store)).await.expect("the master was not elected immediately");
+    tokio::time::timeout(Duration::from_secs(20), wait_elected(&store))
+        .await
+        .expect("the master was not elected immediately");
     assert_eq!(store.lease().unwrap().epoch, 2);
     store.shutdown().await;
 }

@@ -1,12 +1,11 @@
 //! Recovery from quorum loss: makes one surviving master the only member of its group.
 
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::open::{OpenedStore, validate_options, introduction, known_cluster};
+use super::open::{OpenedStore, introduction, known_cluster, validate_options};
+use super::recover_error::RecoverError;
 use super::recovery_plan::{RecoveryPlan, plan, probe};
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::identity::Identity;
@@ -14,81 +13,11 @@ use crate::store::disk::marker::Marker;
 use crate::store::raft::{Peers, SimulatedPeers, StoredGroup};
 use crate::store::state::state_database::StateDatabase;
 use crate::store::state::state_directory::StateDirectory;
-use crate::store::{
-    ChangeError, Command, CommitError, DirectoryError, Epoch, Group, IdentityError, LEASE_KEY, OpenError, ReadError,
-    StartError, StateError, StoreOptions, UnpackError, View,
-};
+use crate::store::{Command, Epoch, Group, LEASE_KEY, ReadError, StoreOptions, View};
 
 /// Number of log indexes to skip. The survivor may lack acknowledged entries, and ids derived from their indexes, such
 /// as session ids, must not be reused.
 const SKIPPED_INDEXES: u64 = 1 << 32;
-
-/// Error from `recover` or `restore`.
-#[derive(Debug, thiserror::Error)]
-pub enum RecoverError {
-    /// The store cannot be opened.
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// The other members cannot be removed.
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-    /// The command that records the recovery cannot be committed.
-    #[error("cannot write to the state: {0}")]
-    Commit(#[from] CommitError),
-    /// The backup cannot be restored.
-    #[error("{0}; nothing was restored, so you can retry in the same directory or use another backup")]
-    Backup(#[from] UnpackError),
-    /// The directory has no identity.
-    #[error("{} contains no master data: check `dir` in the configuration, or run cairn master restore", dir.display())]
-    Empty {
-        /// The directory.
-        dir: PathBuf,
-    },
-    /// This master is not a voter.
-    #[error("this master is not a voter (it never joined a group, or was still a learner): recover another master")]
-    NoVote,
-    /// A quorum is still available, so no recovery is needed.
-    #[error(
-        "this master and the running masters ({running}) form a majority: start this master instead. To \
-         exclude them anyway, stop them first"
-    )]
-    MajorityLeft {
-        /// Names of the running masters.
-        running: String,
-    },
-    /// A running master reports that this master was removed.
-    #[error(
-        "this master was removed from the group, according to {by}: empty its directory and add it under a new id"
-    )]
-    Superseded {
-        /// Names of the masters that reported the removal.
-        by: String,
-    },
-    /// The directory to restore into is not empty.
-    #[error("{} already contains master data: restore the backup into an empty directory", dir.display())]
-    Occupied {
-        /// The directory.
-        dir: PathBuf,
-    },
-}
-
-macro_rules! impl_from_open_error {
-    ($($error:ty),*) => {$(
-        impl From<$error> for RecoverError {
-            fn from(error: $error) -> Self {
-                Self::Open(error.into())
-            }
-        }
-    )*};
-}
-
-impl_from_open_error!(StartError, DirectoryError, IdentityError, StateError, ReadError);
-
-impl From<io::Error> for RecoverError {
-    fn from(error: io::Error) -> Self {
-        Self::Open(OpenError::Log(error))
-    }
-}
 
 /// Returns the plan that [`recover`] would follow, or the error that it would return. Does not change the log or the
 /// state.
@@ -167,7 +96,8 @@ pub(super) async fn run_as_sole_member(
     let OpenedStore { directory, log, state, state_machine, .. } = stored;
     let closed = [log.closed(), state.current().closed()];
     let state_machine = state_machine.with_disk_full_retry(log.full_disk());
-    let starting = Group::start_with_network(SimulatedPeers, options.master, options.log.into(), peers, log, state_machine);
+    let starting =
+        Group::start_with_network(SimulatedPeers, options.master, options.log.into(), peers, log, state_machine);
     let (group, watching) = starting.await?;
     let alone = remove_peers_and_commit(&group, &state, build_command).await;
     group.stop().await;

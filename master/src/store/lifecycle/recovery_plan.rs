@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_proto::wire::MemberStanding;
 use futures_util::future::join_all;
 
-use super::recover::RecoverError;
+use super::recover_error::RecoverError;
 use crate::store::raft::{Peers, StoredGroup};
 use crate::store::{Introduction, Member};
 

@@ -21,7 +21,9 @@ pub(super) async fn wait_for_removal(own: Introduction, group: Group, peers: Arc
                 && response.standing == MemberStanding::Removed
             {
                 let (id, who) = (own.member.id, response.introduction.member.name);
-                return format!("master {id} was removed from the group, according to {who}; empty its directory to reuse it");
+                return format!(
+                    "master {id} was removed from the group, according to {who}; empty its directory to reuse it"
+                );
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;

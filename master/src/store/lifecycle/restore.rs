@@ -7,7 +7,8 @@ use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 
 use super::open::{OpenedStore, validate_options};
-use super::recover::{RecoverError, run_as_sole_member, wait_closed};
+use super::recover::{run_as_sole_member, wait_closed};
+use super::recover_error::RecoverError;
 use crate::store::disk::directory::StoreDirectory;
 use crate::store::disk::durable_files::empty_dir;
 use crate::store::disk::identity::Identity;

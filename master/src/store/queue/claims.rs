@@ -81,9 +81,15 @@ mod tests {
     fn lock_mode_depends_on_operations() {
         let mut command = Command::new();
         command.require("a", Expected::Present).put("b", "1").put_if("c", "2", Expected::Version(3));
-        assert_eq!(modes(&command), [("a", LockMode::Condition), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]);
+        assert_eq!(
+            modes(&command),
+            [("a", LockMode::Condition), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]
+        );
         command.delete("a").append("b", "3");
-        assert_eq!(modes(&command), [("a", LockMode::Exclusive), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]);
+        assert_eq!(
+            modes(&command),
+            [("a", LockMode::Exclusive), ("b", LockMode::BlindWrite), ("c", LockMode::Exclusive)]
+        );
     }
 
     #[test]

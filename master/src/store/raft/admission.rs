@@ -26,7 +26,10 @@ impl Admission {
         let header = header.ok_or_else(|| invalid("the Raft header is missing".to_owned()))?;
         let me = self.group.me();
         if header.target != me {
-            return Err(invalid(format!("the request is addressed to master {}, but this is master {me}", header.target)));
+            return Err(invalid(format!(
+                "the request is addressed to master {}, but this is master {me}",
+                header.target
+            )));
         }
         self.check_cluster(ClusterId::from_wire_opt(&header.cluster)?)?;
         let meant = MasterId::from_wire(&header.target_disk)?;

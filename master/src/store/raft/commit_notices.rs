@@ -82,7 +82,8 @@ mod tests {
                 }
             }
         });
-        let sent = timeout(2 * COMMIT_NOTICE_DELAY, requests.next()).await.expect("further notices must not extend the delay");
+        let sent =
+            timeout(2 * COMMIT_NOTICE_DELAY, requests.next()).await.expect("further notices must not extend the delay");
         assert!(sent.unwrap().entries.is_empty());
         drop(requests);
         more.await.unwrap();

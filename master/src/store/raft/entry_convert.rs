@@ -163,7 +163,7 @@ mod tests {
 
     use super::super::super::{CommandNumber, Epoch, Expected, Operation, Proposal};
     use super::super::{Entry, Membership, Peer};
-    use super::{entry_from_wire, entry_to_wire, encode_proposal, proposal_to_wire};
+    use super::{encode_proposal, entry_from_wire, entry_to_wire, proposal_to_wire};
     use crate::store::raft::convert::log_id_from_wire;
 
     fn operations() -> Vec<Operation> {

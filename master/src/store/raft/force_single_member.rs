@@ -64,7 +64,8 @@ impl Group {
     async fn wait_for_leadership(&self, deadline: Instant) -> Result<(), ChangeError> {
         // A non-voter never starts an election.
         if !matches!(timeout_at(deadline, self.leads().wait_for(|leads| *leads)).await, Ok(Ok(_))) {
-            let why = "this master is not a voter (it never joined a group, or was still a learner): recover another master";
+            let why =
+                "this master is not a voter (it never joined a group, or was still a learner): recover another master";
             return Err(ChangeError::Refused { why: why.to_owned() });
         }
         Ok(())

@@ -12,13 +12,14 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::super::{Member, MemberRole, MemberState, MemberStatus};
-use super::convert::{
-    append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_from_wire,
-    vote_request_from_wire, vote_response_to_wire, vote_to_wire,
+use super::convert::{vote_from_wire, vote_to_wire};
+use super::rpc_convert::{
+    append_from_wire, append_response_to_wire, snapshot_meta_from_wire, transfer_from_wire, vote_request_from_wire,
+    vote_response_to_wire,
 };
 use super::settings::{LogLimits, config};
 use super::snapshot::SnapshotFiles;
-use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, Raft, QuorumLossGate, StateMachine, Types};
+use super::{InvalidMessage, LogStore, Network, NoFollowers, Peer, Peers, QuorumLossGate, Raft, StateMachine, Types};
 
 /// Maximum wait for the successor after a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -204,7 +205,9 @@ impl Group {
         let leader = metrics.current_leader;
         let heard = |id: u64| match &metrics.heartbeat {
             None => MemberState::Unknown,
-            Some(heard) if heard.get(&id).is_some_and(|since| since.is_some_and(|since| since.elapsed() < active_window)) => {
+            Some(heard)
+                if heard.get(&id).is_some_and(|since| since.is_some_and(|since| since.elapsed() < active_window)) =>
+            {
                 MemberState::Active
             }
             Some(_) => MemberState::Unreachable,

@@ -45,7 +45,12 @@ impl JournaledDatabase {
 
     /// Writes the batches in order, durably if `sync` is set. Blocks while the disk is full. After an error, the
     /// database must not be written again.
-    pub(super) fn write(&mut self, mut batches: Vec<WriteBatch>, sync: bool, full_disk: &DiskFullRetry) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        mut batches: Vec<WriteBatch>,
+        sync: bool,
+        full_disk: &DiskFullRetry,
+    ) -> io::Result<()> {
         let Some(last) = batches.last_mut() else { return Ok(()) };
         last.put(JOURNALED_KEY, self.journal.next().0.to_be_bytes());
         let started_segment = full_disk.retry(|| self.journal.append(batches.iter().map(WriteBatch::data)))?;
@@ -75,8 +80,9 @@ impl JournaledDatabase {
 fn create_first_journal(db: &DB, dir: &Path) -> io::Result<Journal> {
     if Journal::exists(dir)? {
         // An interrupted first start may leave a journal behind, but it must be empty.
-        let none =
-            |number, _: Vec<&[u8]>| Err(damaged(&format!("the journal has record {number}, but the database has no journal position")));
+        let none = |number, _: Vec<&[u8]>| {
+            Err(damaged(&format!("the journal has record {number}, but the database has no journal position")))
+        };
         Journal::replay(dir, RecordNumber::NONE, none).map_err(io::Error::other)?;
     }
     let journal = Journal::begin(dir, RecordNumber::NONE)?;

@@ -19,7 +19,7 @@ use super::log_records::{
 use super::log_tail::LogTail;
 use super::log_writer::{Completion, LogWrite, LogWriter};
 use super::no_followers::NoFollowers;
-use super::{Entry, DiskFullRetry, LogId, LogTables, Types, Vote};
+use super::{DiskFullRetry, Entry, LogId, LogTables, Types, Vote};
 
 /// Number of entries deleted per write during a purge.
 const PURGE_STEP_ENTRIES: u64 = 4096;
@@ -173,7 +173,9 @@ impl RaftLogStorage<Types> for LogStore {
             for entry in entries {
                 let index = entry.log_id.index;
                 if let Some(expected) = tail.next_index().filter(|expected| *expected != index) {
-                    return Err(io::Error::other(format!("cannot append entry {index} to the Raft log: expected entry {expected}")));
+                    return Err(io::Error::other(format!(
+                        "cannot append entry {index} to the Raft log: expected entry {expected}"
+                    )));
                 }
                 let value = encode_entry(&entry);
                 batch.put(entry_key(index), &value);

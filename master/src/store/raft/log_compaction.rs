@@ -29,10 +29,7 @@ impl Group {
         }
         self.raft.trigger().purge_log(upto).await.map_err(|error| error.to_string())?;
         let removed = self.raft.wait(Some(PURGE_TIMEOUT));
-        let removed = removed.metrics(
-            |metrics| metrics.purged.is_some_and(|purged| purged.index >= upto),
-            "log purge",
-        );
+        let removed = removed.metrics(|metrics| metrics.purged.is_some_and(|purged| purged.index >= upto), "log purge");
         removed.await.map(drop).map_err(|error| error.to_string())
     }
 }

@@ -60,13 +60,15 @@ pub(super) fn encode_log_id(log_id: &LogId) -> Vec<u8> {
 /// Reads the stored vote. A malformed vote is an error, and is never treated as absent.
 pub(super) fn read_vote(db: &DB) -> io::Result<Option<Vote>> {
     let Some(value) = db.get_pinned(VOTE_KEY).map_err(database)? else { return Ok(None) };
-    let vote = wire::RaftVote::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode the vote: {error}")))?;
+    let vote =
+        wire::RaftVote::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode the vote: {error}")))?;
     Ok(Some(vote_from_wire(&vote)))
 }
 
 pub(super) fn read_log_id(db: &DB, key: &[u8]) -> io::Result<Option<LogId>> {
     let Some(value) = db.get_pinned(key).map_err(database)? else { return Ok(None) };
-    let log_id = wire::LogId::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode a log id: {error}")))?;
+    let log_id =
+        wire::LogId::decode(&value[..]).map_err(|error| damaged(&format!("cannot decode a log id: {error}")))?;
     Ok(Some(log_id_from_wire(&log_id)))
 }
 

@@ -92,7 +92,10 @@ async fn crashed_log(entries: u64) -> TempDir {
 }
 
 fn refusal(dir: &Path) -> String {
-    LogStore::open(dir, false, LogWriting::Thread).map(drop).expect_err("a damaged or incomplete log was opened").to_string()
+    LogStore::open(dir, false, LogWriting::Thread)
+        .map(drop)
+        .expect_err("a damaged or incomplete log was opened")
+        .to_string()
 }
 
 fn journal_files(dir: &Path) -> Vec<PathBuf> {

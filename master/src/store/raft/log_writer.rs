@@ -78,7 +78,8 @@ impl LogWriter {
     ) -> io::Result<Self> {
         let synced = writing != LogWriting::Unsynced;
         let full = full_disk.clone();
-        let worker = Worker { log, tail, synced, full_disk: full, written: 0, last_latency: Duration::ZERO, failure: None };
+        let worker =
+            Worker { log, tail, synced, full_disk: full, written: 0, last_latency: Duration::ZERO, failure: None };
         let worker = Mutex::new(worker);
         if writing == LogWriting::Inline {
             return Ok(Self::Inline(worker));

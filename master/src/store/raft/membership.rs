@@ -99,7 +99,12 @@ impl Group {
 
     /// Fails unless a quorum of the voters other than `id` responds. Waits up to `active_window`, because a new leader
     /// has no responses yet.
-    async fn check_remaining_quorum(&self, voters: &BTreeSet<u64>, id: u64, active_window: Duration) -> Result<(), ChangeError> {
+    async fn check_remaining_quorum(
+        &self,
+        voters: &BTreeSet<u64>,
+        id: u64,
+        active_window: Duration,
+    ) -> Result<(), ChangeError> {
         check_removal(voters, id, voters)?;
         let enough = |active_members: &BTreeSet<u64>| check_removal(voters, id, active_members).is_ok();
         check_removal(voters, id, &self.wait_for_active_members(active_window, enough).await)
@@ -111,7 +116,11 @@ impl Group {
     }
 
     /// Returns the responding masters once they satisfy `enough`, or after `active_window`.
-    async fn wait_for_active_members(&self, active_window: Duration, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
+    async fn wait_for_active_members(
+        &self,
+        active_window: Duration,
+        enough: impl Fn(&BTreeSet<u64>) -> bool,
+    ) -> BTreeSet<u64> {
         let (mut metrics, deadline) = (self.raft.metrics(), tokio::time::Instant::now() + active_window);
         loop {
             let active_members = self.active_members(active_window);
@@ -225,7 +234,9 @@ impl Group {
                 Err(ChangeError::NotLeading { leader: self.leader_address() })
             }
             Ok(Err(error)) => Err(ChangeError::Unfinished { why: error.to_string() }),
-            Err(_) => Err(ChangeError::Unfinished { why: "a majority of the masters did not respond in time".to_owned() }),
+            Err(_) => {
+                Err(ChangeError::Unfinished { why: "a majority of the masters did not respond in time".to_owned() })
+            }
         }
     }
 }
@@ -252,7 +263,9 @@ fn check_new_member(members: &BTreeMap<u64, &Peer>, highest: u64, newcomer: &Int
     }
     let taken = |peer: &&Peer| peer.address == *address || peer.disk == newcomer.disk;
     match members.iter().find(|(_, peer)| taken(peer)) {
-        Some((other, _)) => refuse(format!("master {other} already has the address or disk of the master at {address}: remove master {other} first")),
+        Some((other, _)) => refuse(format!(
+            "master {other} already has the address or disk of the master at {address}: remove master {other} first"
+        )),
         None => Ok(()),
     }
 }

@@ -19,13 +19,14 @@ use tonic::{Code, Status};
 
 use super::append_stream::AppendStream;
 use super::commit_notices::coalesce_commit_notices;
-use super::convert::{
-    InvalidMessage, append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire,
-    transfer_to_wire, vote_request_to_wire, vote_response_from_wire, vote_to_wire,
+use super::convert::{InvalidMessage, vote_to_wire};
+use super::peers::{Peers, TrafficClass};
+use super::rpc_convert::{
+    append_response_from_wire, append_to_wire, snapshot_meta_to_wire, snapshot_response_from_wire, transfer_to_wire,
+    vote_request_to_wire, vote_response_from_wire,
 };
-use super::peers::{TrafficClass, Peers};
 use super::snapshot::SnapshotFiles;
-use super::snapshot_sender::{STALL_TIMEOUT, verify_and_list_files, pieces, wait_for_stall};
+use super::snapshot_sender::{STALL_TIMEOUT, pieces, verify_and_list_files, wait_for_stall};
 use super::{Peer, QuorumLossGate, Types, Vote};
 
 /// Base timeout for a follower to persist entries. It exceeds the heartbeat interval, so that a slow disk does not
@@ -156,7 +157,8 @@ impl PeerClient {
             let (response, stream) = stream.exchange(message).await?;
             Ok((append_response_from_wire(&response)?, stream))
         };
-        let (response, stream) = self.call((RPCTypes::AppendEntries, TrafficClass::Replication), deadline, exchange).await?;
+        let (response, stream) =
+            self.call((RPCTypes::AppendEntries, TrafficClass::Replication), deadline, exchange).await?;
         self.appends = Some(stream);
         Ok(response)
     }
@@ -300,7 +302,11 @@ impl RaftNetworkV2<Types> for PeerClient {
                 Ok(response.into_inner().accepted)
             })
             .await?;
-        if accepted { Ok(Ok(())) } else { Err(NetworkError::from_string("the peer refused the leadership transfer").into()) }
+        if accepted {
+            Ok(Ok(()))
+        } else {
+            Err(NetworkError::from_string("the peer refused the leadership transfer").into())
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::super::Member;
-use super::super::introduction::{PeerResponse, Introduction, InvalidIntroduction};
+use super::super::introduction::{Introduction, InvalidIntroduction, PeerResponse};
 
 /// Timeout of the `Introduce` RPC.
 const INTRODUCE_DEADLINE: Duration = Duration::from_secs(1);
@@ -31,8 +31,8 @@ pub(super) enum TrafficClass {
     Snapshot,
 }
 
-/// Connections to the other masters, and their reported status. One connection per master and [`TrafficClass`] is opened on
-/// first use and cached.
+/// Connections to the other masters, and their reported status. One connection per master and [`TrafficClass`] is
+/// opened on first use and cached.
 pub(crate) struct Peers {
     me: u64,
     disk: MasterId,
@@ -56,7 +56,8 @@ pub(crate) struct Peers {
 struct Cached {
     address: String,
     channel: Channel,
-    /// The address tried before, and its channel. Addresses alternate after each timeout, and connecting may take longer.
+    /// The previous address and its channel. Kept because addresses alternate after each timeout, and connecting may
+    /// take longer than that.
     previous: Option<(String, Channel)>,
 }
 
@@ -204,7 +205,8 @@ impl Peers {
     /// Returns the address to try next. After a move, either the log or the configuration may be stale, so the
     /// addresses alternate on failure.
     fn address(&self, target: u64, logged: &str) -> String {
-        let (moved, failed_addresses) = (self.moved.lock().get(&target).cloned(), self.failed_addresses.lock().get(&target).cloned());
+        let (moved, failed_addresses) =
+            (self.moved.lock().get(&target).cloned(), self.failed_addresses.lock().get(&target).cloned());
         let mut known = moved.into_iter().chain(self.configured.get(&target).cloned());
         known.find(|address| Some(address) != failed_addresses.as_ref()).unwrap_or_else(|| logged.to_owned())
     }
@@ -245,7 +247,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::super::super::Member;
-    use super::{TrafficClass, Peers};
+    use super::{Peers, TrafficClass};
 
     #[tokio::test]
     async fn address_alternates_between_configuration_and_log() {

@@ -51,7 +51,9 @@ impl SnapshotFiles {
             return verify_result.clone();
         }
         match verify_checkpoint(&self.dir, cancel) {
-            verify_result @ (Ok(_) | Err(ReadError::Damaged { .. })) => self.verify_result.get_or_init(|| verify_result).clone(),
+            verify_result @ (Ok(_) | Err(ReadError::Damaged { .. })) => {
+                self.verify_result.get_or_init(|| verify_result).clone()
+            }
             Err(error) => Err(error),
         }
     }
@@ -81,7 +83,8 @@ impl SnapshotFiles {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let unfit = |name: OsString| io::Error::other(format!("snapshot file name {} is not valid UTF-8", name.display()));
+        let unfit =
+            |name: OsString| io::Error::other(format!("snapshot file name {} is not valid UTF-8", name.display()));
         let names = fs::read_dir(&self.dir)?.map(|entry| entry?.file_name().into_string().map_err(unfit));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
         names.sort_unstable();
@@ -125,7 +128,11 @@ impl SnapshotFiles {
 impl Drop for SnapshotFiles {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.dir) {
-            tracing::warn!(%error, dir = %self.dir.display(), "cannot delete a snapshot; it will be deleted at the next start");
+            tracing::warn!(
+                %error,
+                dir = %self.dir.display(),
+                "cannot delete a snapshot; it will be deleted at the next start"
+            );
         }
     }
 }

@@ -81,7 +81,9 @@ impl SnapshotReceiver {
                 self.ended = true;
                 Ok(())
             }
-            Some(Piece::End(_)) => Err(ReceiveError::Invalid("the stream ended before the last file was complete".to_owned())),
+            Some(Piece::End(_)) => {
+                Err(ReceiveError::Invalid("the stream ended before the last file was complete".to_owned()))
+            }
             Some(Piece::Data(_) | Piece::Header(_)) | None => {
                 Err(ReceiveError::Invalid("unexpected message in the stream".to_owned()))
             }
@@ -102,7 +104,8 @@ impl SnapshotReceiver {
         if !self.ended {
             return Err(ReceiveError::Invalid("the stream is truncated".to_owned()));
         }
-        let dir = self.dir.take().ok_or_else(|| ReceiveError::Invalid("the snapshot was already finished".to_owned()))?;
+        let dir =
+            self.dir.take().ok_or_else(|| ReceiveError::Invalid("the snapshot was already finished".to_owned()))?;
         let snapshot = SnapshotFiles::received(dir, std::mem::take(&mut self.files));
         sync_dir(snapshot.dir())?;
         Ok(snapshot)
@@ -150,7 +153,11 @@ impl Drop for SnapshotReceiver {
         if let Some(dir) = self.dir.take()
             && let Err(error) = fs::remove_dir_all(&dir)
         {
-            tracing::warn!(%error, dir = %dir.display(), "cannot delete an incomplete snapshot; it will be deleted at the next start");
+            tracing::warn!(
+                %error,
+                dir = %dir.display(),
+                "cannot delete an incomplete snapshot; it will be deleted at the next start"
+            );
         }
     }
 }

@@ -136,7 +136,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::super::{ReceiveError, SnapshotReceiver};
-    use super::{SnapshotFiles, verify_and_list_files, pieces, wire};
+    use super::{SnapshotFiles, pieces, verify_and_list_files, wire};
     use crate::store::state::verification::tests::checkpoint;
 
     #[tokio::test]

@@ -13,9 +13,9 @@ use uuid::Uuid;
 
 use super::super::apply::{Applied, Overlay, apply};
 use super::super::{Change, KnownMasters, Outcome, Proposal, ReadError, RecentCommands};
-use super::convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
+use super::rpc_convert::{snapshot_meta_from_wire, snapshot_meta_to_wire};
 use super::snapshot::SnapshotFiles;
-use super::{Entry, DiskFullRetry, LogId, SnapshotMeta, StoredMembership, Types};
+use super::{DiskFullRetry, Entry, LogId, SnapshotMeta, StoredMembership, Types};
 use crate::store::state::state_database::position_of_checkpoint;
 use crate::store::state::state_store::{StateError, StateStore};
 
@@ -65,7 +65,13 @@ impl StateMachine {
     /// Creates a state machine over `store`. Snapshots are kept in the `snapshots` directory.
     pub(crate) fn new(store: Arc<StateStore>, snapshots: PathBuf) -> Result<Self, ReadError> {
         let progress = AppliedMetadata::read(&store)?;
-        Ok(Self { store, progress, snapshots, current: CurrentSnapshot::default(), full_disk: DiskFullRetry::default() })
+        Ok(Self {
+            store,
+            progress,
+            snapshots,
+            current: CurrentSnapshot::default(),
+            full_disk: DiskFullRetry::default(),
+        })
     }
 
     /// Makes writes retry on a full disk, and defers periodic snapshots while the disk is full.
@@ -135,7 +141,7 @@ impl AppliedMetadata {
         let outcome = match apply(&batch.overlay, proposal.epoch, &proposal.operations, index)? {
             Applied::Writes(writes) => {
                 batch.changes.extend(Change::of(&batch.overlay, &writes, index)?);
-                batch.overlay.absorb(writes);
+                batch.overlay.merge(writes);
                 Outcome::Applied { index }
             }
             Applied::ConditionFailed { operation } => {
@@ -252,7 +258,8 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let taken = self.taken.take().ok_or_else(|| io::Error::other("the snapshot was already built"))?;
         let dir = taken.map_err(io::Error::other)?;
-        let snapshot = Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::from_checkpoint(dir)) };
+        let snapshot =
+            Snapshot { meta: self.position.clone(), snapshot: Arc::new(SnapshotFiles::from_checkpoint(dir)) };
         let mut current = self.current.lock();
         if current.as_ref().is_none_or(|current| current.meta.last_log_id <= snapshot.meta.last_log_id) {
             *current = Some(snapshot.clone());

@@ -183,7 +183,11 @@ impl Drop for Directory {
         if self.retired.load(Ordering::Relaxed)
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
-            tracing::warn!(%error, path = %self.path.display(), "cannot delete a replaced state; it will be deleted at the next start");
+            tracing::warn!(
+                %error,
+                path = %self.path.display(),
+                "cannot delete a replaced state; it will be deleted at the next start"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
-use crate::lease::{LeaseRecord, AppliedLease};
+use crate::lease::{AppliedLease, LeaseRecord};
 use crate::store::apply::{AppliedState, Write, decode_lease};
 use crate::store::disk::durable_files::create_dir;
 use crate::store::{

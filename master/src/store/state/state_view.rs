@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use rocksdb::{DB, ReadOptions, SnapshotWithThreadMode};
 
-use super::state_database::{POSITION_KEY, StateDatabase, data_key, decode_position, database_error, index_of};
+use super::state_database::{POSITION_KEY, StateDatabase, data_key, database_error, decode_position, index_of};
 use crate::store::{ReadError, Versioned, View};
 
 /// A point-in-time view of the state. Clones share one RocksDB snapshot.

@@ -146,7 +146,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{ENTRY_OVERHEAD_BYTES, ValueCache, VALUE_LIMIT_BYTES, Versioned};
+    use super::{ENTRY_OVERHEAD_BYTES, VALUE_LIMIT_BYTES, ValueCache, Versioned};
 
     fn versioned(version: u64, length: usize) -> Versioned {
         Versioned { version, value: Bytes::from(vec![u8::try_from(version % 251).unwrap(); length]) }
@@ -198,7 +198,10 @@ mod tests {
         for index in 2..100_u64 {
             let key = Bytes::copy_from_slice(&[u8::try_from(index).unwrap()]);
             recent.record_writes(&[(key, Some(versioned(index, 1)))], index);
-            assert!(get(&recent, b"the key was evicted at index {index} despite constant use", index).is_ok(), "it was used at every index before {index}");
+            assert!(
+                get(&recent, b"the key was evicted at index {index} despite constant use", index).is_ok(),
+                "it was used at every index before {index}"
+            );
         }
         let kept = recent.generations.lock();
         assert!(kept.young.len() + kept.old.len() <= 16);

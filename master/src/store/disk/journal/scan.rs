@@ -53,7 +53,9 @@ pub(super) fn scan(bytes: &[u8], first: RecordNumber) -> Result<ScannedSegment<'
 
 /// Fails if the corrupt record at offset `at` cannot be the result of a torn write.
 fn check_end(bytes: &[u8], at: usize, salt: u64, number: RecordNumber) -> Result<(), SegmentDamage> {
-    let Some(following) = bytes.get(at..).filter(|following| following.len() >= RECORD_HEADER_BYTES) else { return Ok(()) };
+    let Some(following) = bytes.get(at..).filter(|following| following.len() >= RECORD_HEADER_BYTES) else {
+        return Ok(());
+    };
     let end = match RecordHeader::decode(following, salt) {
         Some(header) if header.length > following.len() - RECORD_HEADER_BYTES => {
             return Err(SegmentDamage::Truncated { size_bytes: bytes.len() });

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use cairn_proto::wire::MemberStanding;
 
-use crate::store::introduction::{PeerResponse, Introduction};
+use crate::store::introduction::{Introduction, PeerResponse};
 use crate::store::raft::Peer;
 
 /// The next action for a master that has no membership yet.
@@ -55,7 +55,9 @@ pub(super) fn decide(own: &Introduction, responses: &[PeerResponse]) -> Bootstra
         }
     }
     if own.founders.is_empty() {
-        return BootstrapDecision::Wait("waiting for a member of an existing group to respond at a `join` address".to_owned());
+        return BootstrapDecision::Wait(
+            "waiting for a member of an existing group to respond at a `join` address".to_owned(),
+        );
     }
     decide_create_group(own, responses)
 }
@@ -82,7 +84,10 @@ fn decide_create_group(own: &Introduction, responses: &[PeerResponse]) -> Bootst
         }
         let before = members.insert(response.member.id, peer(response));
         if before.is_some_and(|before| before.disk != response.disk) {
-            return BootstrapDecision::Wait(format!("cannot bootstrap: two masters are configured with id {}", response.member.id));
+            return BootstrapDecision::Wait(format!(
+                "cannot bootstrap: two masters are configured with id {}",
+                response.member.id
+            ));
         }
     }
     let missing: Vec<u64> = own.founders.iter().copied().filter(|id| !members.contains_key(id)).collect();
@@ -100,7 +105,7 @@ mod tests {
     use cairn_proto::ids::MasterId;
     use cairn_proto::wire::MemberStanding;
 
-    use super::{BootstrapDecision, PeerResponse, Introduction, decide};
+    use super::{BootstrapDecision, Introduction, PeerResponse, decide};
     use crate::store::Member;
 
     fn introduction(id: u64, founders: &[u64]) -> Introduction {
@@ -126,7 +131,9 @@ mod tests {
         };
         assert_eq!(members.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!((members[&1].disk, members[&2].disk), (own.disk, second.introduction.disk));
-        let BootstrapDecision::Wait(why) = decide(&own, &[second]) else { panic!("bootstrapped without the third member") };
+        let BootstrapDecision::Wait(why) = decide(&own, &[second]) else {
+            panic!("bootstrapped without the third member")
+        };
         assert!(why.contains("[3]"), "{why}");
     }
 

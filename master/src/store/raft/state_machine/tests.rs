@@ -14,8 +14,9 @@ use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptes
 use super::super::super::apply::{Applied, Overlay, Write, apply, encode_lease};
 use super::super::super::{CommandNumber, Epoch, Expected, LEASE_KEY, Operation, Outcome, Proposal, Versioned};
 use super::super::Entry;
-use super::super::convert::{log_id_from_wire, snapshot_meta_to_wire};
+use super::super::convert::log_id_from_wire;
 use super::super::entry_convert::encode_proposal;
+use super::super::rpc_convert::snapshot_meta_to_wire;
 use super::{AppliedMetadata, ApplyBatch, MAX_SNAPSHOT_DEFERRAL_ENTRIES, StateMachine};
 use crate::store::state::state_store::StateStore;
 
