@@ -221,7 +221,7 @@ impl Command {
 
     async fn run(self) -> Result<ExitStatus, Failure> {
         if !self.is_daemon() {
-            service::install_if_asked()?;
+            service::install_logging_from_env()?;
         }
         match self {
             Self::Dev(arguments) => arguments.run().await,

@@ -8,4 +8,4 @@ mod validity;
 pub use deletion_log::{RemovalCause, RemovedBlob, log_removals};
 pub use guard::AccessGuard;
 pub use keys::{AccessKeys, own_prefixes, rights};
-pub use validity::time_text;
+pub use validity::format_time;

@@ -24,7 +24,7 @@ use plan::{AdoptedFile, plan_adoption};
 use crate::blobs::{CommitContext, CommitPermissions};
 use crate::clock::Clock;
 use crate::failure::Failure;
-use crate::inventory::{ListedChunk, before, is_unknown};
+use crate::inventory::{ListedChunk, cursor_before, may_be_lost_commit};
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;
 use crate::serials::Serials;
@@ -60,20 +60,20 @@ impl Adoption {
 
     /// Lists one page of orphaned segments after `start_after`, in order of their ids.
     pub async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
-        self.nodes.first_round().await;
+        self.nodes.wait_for_first_round().await;
         let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
         let view = self.ledger.view()?;
         let mut orphans = Vec::new();
         for found in page.segments.values() {
             for (place, chunk) in found.chunks() {
-                if is_unknown(&State(view.as_ref()), &self.nodes, *place, chunk)? {
+                if may_be_lost_commit(&State(view.as_ref()), &self.nodes, *place, chunk)? {
                     orphans.push(found.describe());
                     break;
                 }
             }
         }
         let ids: HashSet<NodeId> = page.listed.iter().map(|node| node.id).collect();
-        let silent = self.nodes.expected().into_iter().filter(|node| !ids.contains(&node.id));
+        let silent = self.nodes.expected_nodes().into_iter().filter(|node| !ids.contains(&node.id));
         let silent_nodes = silent.map(|node| node.name).collect();
         let previous = if start_after.is_none() { self.last_listed.lock().replace(ids) } else { None };
         let is_new = |node: &&Node| previous.as_ref().is_some_and(|previous| !previous.contains(&node.id));
@@ -89,7 +89,7 @@ impl Adoption {
     /// Recovers a file by replaying the commit of its segment. If the key has a newer file, fails with `KeyExists`
     /// unless `keep_both` is set.
     pub async fn adopt(&self, segment: SegmentId, keep_both: bool) -> Result<wire::AdoptOrphanResponse, Failure> {
-        self.nodes.first_round().await;
+        self.nodes.wait_for_first_round().await;
         let (own, _) = self.find(segment).await?;
         let commit = own.commit()?;
         let mut earlier = Vec::new();
@@ -141,15 +141,15 @@ impl Adoption {
 
     /// Returns the chunks of one segment, and the nodes that responded.
     async fn find(&self, segment: SegmentId) -> Result<(FoundSegment, Vec<Node>), Failure> {
-        let mut page = self.inventory(before(segment), 1).await?;
+        let mut page = self.inventory(cursor_before(segment), 1).await?;
         Ok((page.segments.remove(&segment).unwrap_or_else(|| FoundSegment::new(segment)), page.listed))
     }
 
     /// Lists at most `limit` chunks from each responding node. The page ends at the lowest segment id at which a node's
     /// list was truncated.
     async fn inventory(&self, start_after: Option<SegmentId>, limit: u32) -> Result<InventoryPage, Failure> {
-        let nodes = self.nodes.answering();
-        let lists = nodes.iter().map(|node| self.nodes.orders().list_with_commits(node, start_after, limit));
+        let nodes = self.nodes.responsive_nodes();
+        let lists = nodes.iter().map(|node| self.nodes.commands().list_with_commits(node, start_after, limit));
         let lists = join_all(lists).await;
         let mut page = InventoryPage::default();
         for (node, list) in nodes.into_iter().zip(lists) {

@@ -10,8 +10,8 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use contradictions::{contradictions, tell_contradictions};
-pub use manager::{SettingsManager, current, establish};
+pub use contradictions::{contradictions, log_config_conflicts};
+pub use manager::{SettingsManager, current, initialize_settings};
 pub use partial_settings::{describe, merge_settings, texts};
 pub use settings::ClusterSettings;
 pub(crate) use settings::whole_ms;

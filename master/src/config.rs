@@ -287,7 +287,7 @@ impl Config {
                 score: self.placement,
             },
             orphan_sweep_period: timing.orphan_sweep_period,
-            nodes_ask_for_tokens: self.credentials.is_some(),
+            nodes_require_tokens: self.credentials.is_some(),
         })
     }
 }

@@ -15,7 +15,7 @@ pub(crate) fn add_garbage(
     segment: SegmentId,
     places: impl IntoIterator<Item = ChunkPlace>,
 ) -> Result<(), StateError> {
-    let mut all = garbage_of(&State(session), segment)?;
+    let mut all = read_garbage_places(&State(session), segment)?;
     let known = all.len();
     for place in places {
         if !all.contains(&place) {
@@ -34,7 +34,7 @@ pub(crate) fn remove_garbage(
     segment: SegmentId,
     places: &[ChunkPlace],
 ) -> Result<(), StateError> {
-    let all = garbage_of(&State(session), segment)?;
+    let all = read_garbage_places(&State(session), segment)?;
     let left: Vec<ChunkPlace> = all.iter().filter(|place| !places.contains(place)).copied().collect();
     match left.len() {
         count if count == all.len() => {}
@@ -45,7 +45,7 @@ pub(crate) fn remove_garbage(
 }
 
 /// Returns the locations in a segment's garbage record.
-pub(crate) fn garbage_of(state: &State<'_>, segment: SegmentId) -> Result<Vec<ChunkPlace>, StateError> {
+pub(crate) fn read_garbage_places(state: &State<'_>, segment: SegmentId) -> Result<Vec<ChunkPlace>, StateError> {
     let key = keys::garbage(segment);
     match state.message::<GarbageRecord>(&key)? {
         Some(found) => Ok(garbage_places(&found.record).map_err(|error| damaged(&key, &error))?),
@@ -60,7 +60,7 @@ pub(crate) fn garbage_record(places: impl IntoIterator<Item = ChunkPlace>) -> Ga
 
 /// Parses the locations in a garbage record.
 pub(crate) fn garbage_places(record: &GarbageRecord) -> Result<Vec<ChunkPlace>, InvalidId> {
-    record.places.iter().map(recorded_place).collect()
+    record.places.iter().map(parse_place).collect()
 }
 
 /// Converts a chunk location to its stored form.
@@ -69,7 +69,7 @@ pub(crate) fn place_record(place: ChunkPlace) -> PlaceRecord {
 }
 
 /// Parses a stored chunk location.
-pub(crate) fn recorded_place(place: &PlaceRecord) -> Result<ChunkPlace, InvalidId> {
+pub(crate) fn parse_place(place: &PlaceRecord) -> Result<ChunkPlace, InvalidId> {
     let (node, incarnation) = (NodeId::from_wire(&place.node)?, IncarnationId::from_wire(&place.incarnation)?);
     Ok(ChunkPlace { node, incarnation })
 }

@@ -6,9 +6,9 @@ mod listing;
 mod probe;
 mod rebuild_target;
 
-pub use claim::{Claim, claim_on, is_unknown};
+pub use claim::{Claim, classify_chunk, may_be_lost_commit};
 pub use listed_chunk::ListedChunk;
-pub(crate) use listing::before;
+pub(crate) use listing::cursor_before;
 pub use listing::{ListError, ListedPage, list_page, list_range};
 pub use probe::{probe, stored_commit};
 pub(crate) use rebuild_target::{rebuild_target, started_rebuild};

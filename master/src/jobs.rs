@@ -14,8 +14,8 @@ mod revocation;
 mod tests;
 
 pub use blob_drop::{Deletion, plan_drop};
-pub use collection::Collection;
+pub use collection::GarbageCollection;
 pub use grace::GraceTracker;
 pub use orphans::OrphanSweep;
 pub use rebalancing::Rebalancing;
-pub use repair::{Reconstruction, RepairSettings};
+pub use repair::{Repair, RepairSettings};

@@ -136,13 +136,13 @@ pub fn revocation(id: SessionId) -> Bytes {
 }
 
 /// Returns the prefix of a session's abort markers.
-pub fn aborted_of(session: SessionId) -> Bytes {
+pub fn aborted_prefix(session: SessionId) -> Bytes {
     [ABORTED, session.0.to_be_bytes().as_slice(), b"/"].concat().into()
 }
 
 /// Returns `aborted/<session>/<segment>`, the key of the marker that prevents the segment from being committed.
 pub fn aborted(session: SessionId, segment: SegmentId) -> Bytes {
-    with_prefix(&aborted_of(session), segment.as_bytes())
+    with_prefix(&aborted_prefix(session), segment.as_bytes())
 }
 
 /// Returns `client/<session>/<slot>`, the key that stores the response to request `sequence`.
@@ -157,24 +157,24 @@ pub fn slots(client: SessionId) -> impl Iterator<Item = Bytes> {
 }
 
 /// Parses the number that follows `prefix`. Returns `None` unless exactly 8 bytes follow.
-pub fn number_in(prefix: &[u8], key: &[u8]) -> Option<u64> {
+pub fn parse_number(prefix: &[u8], key: &[u8]) -> Option<u64> {
     key.strip_prefix(prefix)?.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// Returns the id that follows `prefix`, or `None` unless exactly 16 bytes follow.
-pub fn id_in(prefix: &[u8], key: &[u8]) -> Option<[u8; 16]> {
+pub fn parse_id(prefix: &[u8], key: &[u8]) -> Option<[u8; 16]> {
     key.strip_prefix(prefix)?.try_into().ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{DELETED, SEGMENTS, aborted, aborted_of, deleted, end_of, id_in, number_in, segment, slots, successor};
+    use super::{DELETED, SEGMENTS, aborted, aborted_prefix, deleted, end_of, parse_id, parse_number, segment, slots, successor};
     use cairn_proto::ids::{SegmentId, SessionId};
 
     #[test]
     fn deletions_sort_by_index() {
         assert!(deleted(255) < deleted(256));
-        assert_eq!(number_in(DELETED, &deleted(77)), Some(77));
+        assert_eq!(parse_number(DELETED, &deleted(77)), Some(77));
     }
 
     #[test]
@@ -182,14 +182,14 @@ mod tests {
         let id = SegmentId::from_bytes([0xff; 16]);
         assert!(segment(id) < end_of(SEGMENTS));
         assert!(successor(&segment(id)) < end_of(SEGMENTS));
-        assert_eq!(id_in(SEGMENTS, &segment(id)), Some([0xff; 16]));
+        assert_eq!(parse_id(SEGMENTS, &segment(id)), Some([0xff; 16]));
         assert_eq!(end_of(&[1, 0xff]).as_ref(), [2]);
     }
 
     #[test]
     fn keys_of_different_sessions_do_not_collide() {
         let id = SegmentId::generate();
-        assert!(!aborted(SessionId(256), id).starts_with(&aborted_of(SessionId(1))));
+        assert!(!aborted(SessionId(256), id).starts_with(&aborted_prefix(SessionId(1))));
         let distinct = slots(SessionId(1)).chain(slots(SessionId(2))).collect::<std::collections::HashSet<_>>();
         assert_eq!(distinct.len(), 128);
     }

@@ -22,16 +22,16 @@ use crate::clock::Clock;
 use crate::cluster_settings::{SettingsManager, contradictions};
 use crate::failure::{Failure, StateError};
 use crate::fsck::FsckRunner;
-use crate::jobs::{Collection, OrphanSweep, Rebalancing, Reconstruction, RepairSettings};
+use crate::jobs::{GarbageCollection, OrphanSweep, Rebalancing, Repair, RepairSettings};
 use crate::kv::KeyValueManager;
 use crate::ledger::Ledger;
-use crate::lineage::StateGuard;
-use crate::nodes::{NodeClient, NodeTiming, Nodes, Orders, SegmentTokens};
+use crate::lineage::RollbackGuard;
+use crate::nodes::{NodeClient, NodeTiming, Nodes, NodeCommands, SegmentTokens};
 use crate::scheduler::{Score, placeable_bytes};
 use crate::serials::Serials;
 use crate::sessions::{ReadReport, Sessions};
 use crate::state::State;
-use crate::status::CensusTaker;
+use crate::status::CensusCache;
 use crate::store::{Epoch, Store};
 use crate::transactions::{
     AbortRequest, OpenRequest, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
@@ -66,7 +66,7 @@ pub struct Settings {
     /// Interval at which each node is scanned for orphans.
     pub orphan_sweep_period: Duration,
     /// Whether storage nodes require a segment token from readers.
-    pub nodes_ask_for_tokens: bool,
+    pub nodes_require_tokens: bool,
 }
 
 /// The external dependencies of the elected master.
@@ -86,7 +86,7 @@ pub struct LeaderState {
     clock: Arc<dyn Clock>,
     settings: Settings,
     cluster: ClusterId,
-    guard: Arc<StateGuard>,
+    guard: Arc<RollbackGuard>,
     sessions: Arc<Sessions>,
     transactions: Arc<TransactionTable>,
     nodes: Arc<Nodes>,
@@ -99,8 +99,8 @@ pub struct LeaderState {
     opener: TransactionOpener,
     aborter: TransactionAborter,
     tracker: TransactionTracker,
-    census: Arc<CensusTaker>,
-    reconstruction: Arc<Reconstruction>,
+    census: Arc<CensusCache>,
+    reconstruction: Arc<Repair>,
     administration: NodeAdministration,
     sweep_wanted: Arc<Notify>,
     fsck_runner: Arc<FsckRunner>,
@@ -116,9 +116,9 @@ impl LeaderState {
         let state = State(view.as_ref());
         let missing = || Refusal::NotReady { why: "the cluster has no id yet".to_owned() };
         let cluster = state.cluster()?.ok_or_else(missing)?;
-        let guard = Arc::new(StateGuard::load(ledger.clone(), Arc::clone(&clock))?);
-        let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_ask_for_tokens)?);
-        let orders = Orders::new(Arc::clone(&dependencies.node_client), cluster, epoch, guard, tokens);
+        let guard = Arc::new(RollbackGuard::load(ledger.clone(), Arc::clone(&clock))?);
+        let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
+        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, epoch, guard, tokens);
         let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
         let found_sessions = state.sessions()?;
         drop(view);
@@ -140,7 +140,7 @@ impl LeaderState {
         nodes: Arc<Nodes>,
     ) -> Result<Self, Failure> {
         let serials = Arc::new(Serials::new(ledger.clone()));
-        let reconstruction = Arc::new(Reconstruction::new(
+        let reconstruction = Arc::new(Repair::new(
             ledger.clone(),
             Arc::clone(&clock),
             Arc::clone(&nodes),
@@ -148,7 +148,7 @@ impl LeaderState {
             State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace,
         ));
         let sweep_wanted = Arc::new(Notify::new());
-        let census = Arc::new(CensusTaker::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)));
+        let census = Arc::new(CensusCache::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)));
         Ok(Self {
             rebalancing: Arc::new(Rebalancing::new(
                 ledger.clone(),
@@ -165,7 +165,7 @@ impl LeaderState {
                 Arc::clone(&reconstruction),
             ),
             cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&nodes)),
-            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.orders().tokens())),
+            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.commands().tokens())),
             blobs: Blobs::new(
                 ledger.clone(),
                 Arc::clone(&clock),
@@ -211,7 +211,7 @@ impl LeaderState {
             clock,
             settings,
             cluster,
-            guard: Arc::clone(nodes.orders().guard()),
+            guard: Arc::clone(nodes.commands().guard()),
             sessions,
             transactions,
             nodes,
@@ -222,10 +222,10 @@ impl LeaderState {
     pub fn start(self: &Arc<Self>, stop: &CancellationToken) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
-        tasks.spawn(Arc::clone(&self.nodes).watch(stop.clone()));
-        tasks.spawn(Arc::clone(self.nodes.orders().tokens()).keep_renewed(stop.clone()));
+        tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
+        tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
         tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
-        tasks.spawn(Arc::clone(&self.nodes).keep_records(stop.clone()));
+        tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
         tasks.spawn(self.collection().run(stop.clone()));
         tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
         tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
@@ -263,7 +263,7 @@ impl LeaderState {
     }
 
     /// Returns the guard that detects a rolled-back state.
-    pub fn state_guard(&self) -> &Arc<StateGuard> {
+    pub fn rollback_guard(&self) -> &Arc<RollbackGuard> {
         &self.guard
     }
 
@@ -273,8 +273,8 @@ impl LeaderState {
     }
 
     /// Creates the garbage collection job.
-    pub fn collection(&self) -> Collection {
-        Collection::new(
+    pub fn collection(&self) -> GarbageCollection {
+        GarbageCollection::new(
             self.ledger.clone(),
             Arc::clone(&self.clock),
             Arc::clone(&self.sessions),
@@ -283,7 +283,7 @@ impl LeaderState {
     }
 
     /// Returns the repair job.
-    pub fn reconstruction(&self) -> &Arc<Reconstruction> {
+    pub fn repair(&self) -> &Arc<Repair> {
         &self.reconstruction
     }
 
@@ -435,7 +435,7 @@ impl LeaderState {
     /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
     /// orphans on the `reviewed` nodes, which default to all responding nodes.
     pub async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
-        let mut reviewed = reviewed.unwrap_or_else(|| self.nodes.answering().iter().map(|node| node.id).collect());
+        let mut reviewed = reviewed.unwrap_or_else(|| self.nodes.responsive_nodes().iter().map(|node| node.id).collect());
         reviewed.retain(|node| self.nodes.is_registered(*node));
         self.guard.accept(&reviewed).await?;
         self.sweep_wanted.notify_one();
@@ -467,14 +467,14 @@ impl LeaderState {
         let census = self.census.census().await?;
         let cluster = State(self.ledger.view()?.as_ref()).cluster_settings()?;
         let layout = &cluster.layout;
-        let (free, limits) = self.nodes.rooms();
+        let (free, limits) = self.nodes.free_space_and_limits();
         let (writable, unwritable) = self.nodes.candidates();
         let (sessions, now) = (self.sessions.table(), self.clock.now());
         // Count unreported sessions first, so that a session that reports in between appears in at least one count.
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
         // Read this flag before the pending repairs: once it is false, their count is complete.
-        let counting_repairs = self.reconstruction.is_counting();
+        let counting_repairs = self.reconstruction.is_backlog_provisional();
         let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
         Ok(wire::GetStatusResponse {
             cluster: self.cluster.to_wire(),

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_settings::{establish, tell_contradictions};
+use crate::cluster_settings::{initialize_settings, log_config_conflicts};
 use crate::failure::Failure;
 use crate::leader_state::{Dependencies, LeaderState, Settings};
 use crate::ledger::Ledger;
@@ -58,7 +58,7 @@ impl Leadership {
     }
 
     /// Returns the address of the elected master, unless this master is elected or the address is unknown.
-    pub fn elected_elsewhere(&self) -> Option<String> {
+    pub fn other_elected_master(&self) -> Option<String> {
         other_elected_address(&self.leader_status.borrow())
     }
 
@@ -70,7 +70,7 @@ impl Leadership {
     /// Starts and ends serving terms until `stop` is cancelled. Also logs configured values that conflict with the
     /// cluster settings.
     pub async fn follow(&self, stop: CancellationToken) {
-        let telling = tell_contradictions(Arc::clone(&self.dependencies.store), &self.settings.cluster);
+        let telling = log_config_conflicts(Arc::clone(&self.dependencies.store), &self.settings.cluster);
         tokio::join!(self.run_terms(&stop), stop.run_until_cancelled(telling));
     }
 
@@ -99,7 +99,7 @@ impl Leadership {
     }
 
     async fn load(&self, epoch: Epoch) -> Result<LeaderState, Failure> {
-        establish(&Ledger::new(Arc::clone(&self.dependencies.store), epoch), &self.settings.cluster).await?;
+        initialize_settings(&Ledger::new(Arc::clone(&self.dependencies.store), epoch), &self.settings.cluster).await?;
         LeaderState::load(&self.dependencies, epoch, self.settings.clone())
     }
 

@@ -24,7 +24,7 @@ use crate::failure::Failure;
 use crate::state::State;
 use crate::store::{
     ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, LeaderStatus, ReadError, Store, StoreSession,
-    Turn, View,
+    KeyLockGuard, View,
 };
 
 /// Maximum time that a read waits for this master to apply a log index that the client has already seen.
@@ -112,7 +112,7 @@ impl Ledger {
     /// durable on a majority and visible in new views.
     pub async fn commit(&self, command: Command) -> Result<u64, CommitError> {
         let mut turn = self.queue.enter(Claims::of(&command));
-        turn.come().await;
+        turn.acquire().await;
         self.propose(command).await
     }
 
@@ -126,7 +126,7 @@ impl Ledger {
         &self,
         mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
     ) -> Result<TransactResult<T>, Failure> {
-        let mut turn: Option<Turn> = None;
+        let mut turn: Option<KeyLockGuard> = None;
         for _ in 0..MAX_PLAN_ATTEMPTS {
             let mut session = StoreSession::new(self.store.view()?);
             let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
@@ -139,7 +139,7 @@ impl Ledger {
                 // Release the reserved keys first: waiting for keys while holding others could deadlock.
                 drop(turn.take());
                 let next = turn.insert(self.queue.enter(claims));
-                if next.come().await {
+                if next.acquire().await {
                     continue;
                 }
             }

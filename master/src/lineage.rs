@@ -12,7 +12,7 @@ mod tests;
 
 use cairn_proto::wire::StateMark;
 
-pub use guard::StateGuard;
+pub use guard::RollbackGuard;
 pub use reviewed_nodes::{add_reviewed, reviewed_nodes};
 pub use rollback::mark_state_older;
 

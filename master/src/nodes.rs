@@ -24,7 +24,7 @@ mod tests;
 pub use absent_chunks::AbsentChunks;
 pub use admissions::Admissions;
 pub use client::NodeClient;
-pub use commands::{ALL_SESSIONS, NodeCommandError, Orders};
+pub use commands::{ALL_SESSIONS, NodeCommandError, NodeCommands};
 pub use grpc_client::GrpcNodeClient;
 pub use health::{DamagedChunk, Health, NodeTiming};
 pub use intent::{Intent, decide_intent};

@@ -224,9 +224,9 @@ impl Master {
         let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>)
             .with(raft.into_server())
             .with(AdminService::new(Arc::clone(&store)).into_server())
-            .behind(protection.map(|protection| {
+            .with_acceptor(protection.map(|protection| {
                 let guard = AccessGuard::new(Arc::clone(&leadership), protection.takes_plaintext());
-                protection.door(Arc::new(guard))
+                protection.acceptor(Arc::new(guard))
             }));
         Ok(Self { store, leadership, services })
     }

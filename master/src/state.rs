@@ -159,7 +159,7 @@ impl State<'_> {
     pub fn sessions(&self) -> Result<Vec<(SessionId, SessionRecord)>, StateError> {
         let mut sessions = Vec::new();
         self.each(keys::SESSIONS, |key, found| {
-            let id = keys::number_in(keys::SESSIONS, key)
+            let id = keys::parse_number(keys::SESSIONS, key)
                 .ok_or_else(|| damaged(key, &"the record's key has no valid session id"))?;
             sessions.push((SessionId(id), decode(key, &found.record)?));
             Ok(())

@@ -8,6 +8,6 @@ mod holdings;
 mod tests;
 
 pub use census::{Census, compute_census};
-pub use census_cache::CensusTaker;
+pub use census_cache::CensusCache;
 pub use domains::{Domains, Level, Locality};
 pub use holdings::{ChunkTotals, Holdings};

@@ -42,7 +42,7 @@ pub use lifecycle::recover_error::RecoverError;
 pub use lifecycle::recovery_plan::RecoveryPlan;
 pub use memory::MemoryStore;
 pub use options::{LeaseOptions, LogOptions, LogWriting, Member, MemberRole, MemberState, MemberStatus, StoreOptions};
-pub use queue::{Claims, CommandQueue, Turn};
+pub use queue::{Claims, CommandQueue, KeyLockGuard};
 pub use read_error::ReadError;
 pub use replicated::{FatalError, ReplicatedStore};
 pub use session::StoreSession;

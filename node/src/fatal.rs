@@ -7,13 +7,13 @@ use tokio::sync::watch;
 /// After a failed sync the kernel may mark the lost pages as clean, so a second sync would succeed without writing
 /// them. Only a new process, which reads the data back from disk, can safely acknowledge writes again.
 #[derive(Debug, Clone)]
-pub struct Fatal {
+pub struct FatalSignal {
     cause: Arc<watch::Sender<Option<String>>>,
     /// The device name to include in the error message, on a node with several devices.
     device: Option<String>,
 }
 
-impl Fatal {
+impl FatalSignal {
     /// Creates a signal that has not been raised.
     pub fn new() -> Self {
         Self { cause: Arc::new(watch::Sender::new(None)), device: None }
@@ -52,7 +52,7 @@ impl Fatal {
     }
 }
 
-impl Default for Fatal {
+impl Default for FatalSignal {
     fn default() -> Self {
         Self::new()
     }
@@ -60,11 +60,11 @@ impl Default for Fatal {
 
 #[cfg(test)]
 mod tests {
-    use super::Fatal;
+    use super::FatalSignal;
 
     #[tokio::test]
     async fn first_fatal_cause_is_kept_and_wakes_waiters() {
-        let fatal = Fatal::new();
+        let fatal = FatalSignal::new();
         let waiting = tokio::spawn({
             let fatal = fatal.clone();
             async move { fatal.raised().await }

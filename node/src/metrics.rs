@@ -8,33 +8,33 @@ use crate::store::StoreError;
 
 /// A handle for reading a node's metrics from within its process.
 #[derive(Clone)]
-pub struct NodeVitals {
+pub struct NodeMetricsHandle {
     node: Arc<Node>,
 }
 
 /// A snapshot of a node's metrics.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Vitals {
+pub struct NodeMetrics {
     /// The statistics that the node reports to the masters.
     pub stats: wire::GetStatsResponse,
     /// Time since the last heartbeat from the elected master, or since the process started.
-    pub unasked: Duration,
+    pub since_heartbeat: Duration,
     /// Number of additional read streams that can start without waiting.
     pub free_read_streams: usize,
     /// Number of additional rebuilds that can start without waiting.
     pub free_rebuilds: usize,
 }
 
-impl NodeVitals {
+impl NodeMetricsHandle {
     pub(crate) fn new(node: Arc<Node>) -> Self {
         Self { node }
     }
 
     /// Returns the node's current metrics.
-    pub fn take(&self) -> Result<Vitals, StoreError> {
-        Ok(Vitals {
+    pub fn take(&self) -> Result<NodeMetrics, StoreError> {
+        Ok(NodeMetrics {
             stats: self.node.stats()?,
-            unasked: self.node.last_heartbeat().borrow().elapsed(),
+            since_heartbeat: self.node.last_heartbeat().borrow().elapsed(),
             free_read_streams: self.node.reads.available_permits(),
             free_rebuilds: self.node.rebuilds.available_permits(),
         })

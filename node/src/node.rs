@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::admission::Admission;
 use crate::epoch_fence::{CommandHeader, EpochFence};
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 use crate::identity::IdentityError;
 use crate::last_seen_state::LastSeenState;
 use crate::node_directory::NodeDirectory;
@@ -25,7 +25,7 @@ use crate::traffic::TrafficCounters;
 pub(crate) struct Node {
     pub(crate) stores: Arc<Stores>,
     pub(crate) admission: Admission,
-    pub(crate) fatal: Fatal,
+    pub(crate) fatal: FatalSignal,
     pub(crate) scrubbers: Arc<Scrubbers>,
     /// Limits the number of concurrent read streams.
     pub(crate) reads: Arc<Semaphore>,
@@ -65,7 +65,7 @@ impl Node {
         advertisement: Advertisement,
         shares: MemoryShares,
         (relays, peers): (Relays, Peers),
-        fatal: Fatal,
+        fatal: FatalSignal,
         scrubbers: Arc<Scrubbers>,
     ) -> Result<Self, StoreError> {
         let identity = directory.identity();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
-use cairn_proto::security::{CredentialsError, Door};
+use cairn_proto::security::{CredentialsError, Acceptor};
 use cairn_proto::transport::{self, Services};
 use cairn_proto::wire::chunks_server::ChunksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{Config, InvalidConfig};
 use crate::connectors::Connectors;
 use crate::devices::{Device, DeviceOptions};
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 use crate::guard::NodeGuard;
 use crate::identity::IdentityError;
-use crate::metrics::NodeVitals;
+use crate::metrics::NodeMetricsHandle;
 use crate::node::{Advertisement, Node};
 use crate::node_directory::NodeDirectory;
 use crate::rebuild::Peers;
@@ -26,7 +26,7 @@ use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
 use crate::scrub::Scrubbers;
 use crate::service::{ChunkService, ControlService};
-use crate::store::{BULK_FROM_BYTES, Compression, LogSyncing, MemoryShares, Store, StoreError, StoreOptions};
+use crate::store::{BULK_FROM_BYTES, Compression, WalSyncMode, MemoryShares, Store, StoreError, StoreOptions};
 use crate::stores::{DeviceStore, Stores};
 
 /// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
@@ -71,7 +71,7 @@ pub enum RunError {
 
 /// Runs a node with the given write-ahead log sync mode until `shutdown` completes or a fatal error occurs.
 pub async fn run_with(
-    syncing: LogSyncing,
+    syncing: WalSyncMode,
     config: Config,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
@@ -82,8 +82,8 @@ pub async fn run_with(
 /// A storage node that is serving requests.
 pub struct RunningNode {
     address: SocketAddr,
-    fatal: Fatal,
-    vitals: NodeVitals,
+    fatal: FatalSignal,
+    vitals: NodeMetricsHandle,
     registration: Registration,
     stop: CancellationToken,
     server: JoinHandle<()>,
@@ -94,12 +94,12 @@ impl RunningNode {
     /// Opens the node directory and starts serving. The port is bound last, so the node is ready once it accepts
     /// connections.
     pub async fn start(config: Config) -> Result<Self, RunError> {
-        Self::start_with(LogSyncing::Synced, config).await
+        Self::start_with(WalSyncMode::Synced, config).await
     }
 
-    async fn start_with(syncing: LogSyncing, config: Config) -> Result<Self, RunError> {
+    async fn start_with(syncing: WalSyncMode, config: Config) -> Result<Self, RunError> {
         config.check()?;
-        let fatal = Fatal::new();
+        let fatal = FatalSignal::new();
         let shares = MemoryShares::of(config.memory.as_u64());
         let opened = {
             let (config, fatal) = (config.clone(), fatal.clone());
@@ -128,10 +128,10 @@ impl RunningNode {
         tracing::info!(name = config.name, %id, %incarnation, %address, "node started");
         let door = protection.map(|protection| {
             let guard = NodeGuard::new(protection.takes_plaintext(), Arc::clone(&node.token_keys));
-            protection.door(Arc::new(guard))
+            protection.acceptor(Arc::new(guard))
         });
         let server = tokio::spawn(serve(listener, Arc::clone(&node), door, stop.clone()));
-        let vitals = NodeVitals::new(Arc::clone(&node));
+        let vitals = NodeMetricsHandle::new(Arc::clone(&node));
         let registration = Registration::new(node, connectors.masters, config.masters, config.planned_stop);
         Ok(Self { address, fatal, vitals, registration, stop, server, scrub_task: tokio::spawn(scrubbers.run()) })
     }
@@ -142,7 +142,7 @@ impl RunningNode {
     }
 
     /// Returns a handle for reading the node's metrics from within this process.
-    pub fn vitals(&self) -> NodeVitals {
+    pub fn metrics(&self) -> NodeMetricsHandle {
         self.vitals.clone()
     }
 
@@ -171,8 +171,8 @@ impl RunningNode {
 fn open(
     config: &Config,
     shares: MemoryShares,
-    syncing: LogSyncing,
-    fatal: &Fatal,
+    syncing: WalSyncMode,
+    fatal: &FatalSignal,
 ) -> Result<(NodeDirectory, Arc<Stores>), RunError> {
     let places = DeviceOptions {
         devices: &config.devices,
@@ -190,8 +190,8 @@ fn open_device(
     node_dir: &NodeDirectory,
     device: &Device,
     shares: MemoryShares,
-    (compression, syncing): (Compression, LogSyncing),
-    fatal: &Fatal,
+    (compression, syncing): (Compression, WalSyncMode),
+    fatal: &FatalSignal,
 ) -> Result<DeviceStore, StoreError> {
     let options = StoreOptions {
         database: device.database(),
@@ -208,11 +208,11 @@ fn open_device(
     Ok(DeviceStore { device: device.name().to_owned(), store })
 }
 
-async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Door>, stop: CancellationToken) {
+async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, stop: CancellationToken) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let control = NodeControlServer::new(ControlService::new(node));
     let services =
-        Services::default().with(chunks).with(control).behind(door).with_liveness(transport::Liveness::NODE_CLIENTS);
+        Services::default().with(chunks).with(control).with_acceptor(door).with_liveness(transport::Liveness::NODE_CLIENTS);
     transport::serve_tcp(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, SHUTDOWN_TIMEOUT)
         .await;
 }

@@ -52,9 +52,9 @@ pub use space::Usage;
 pub(crate) use tally::CellMark;
 pub use tally::Tally;
 pub use verification::{ScanStep, TableReport, VerifyResult};
-pub use writer::LogSyncing;
+pub use writer::WalSyncMode;
 
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 use change::Change;
 use chunk_record::ChunkRecord;
 use database::{Database, read_failure};
@@ -93,7 +93,7 @@ pub struct StoreOptions {
     /// The compression of newly written cells. Existing cells stay readable regardless of this setting.
     pub compression: Compression,
     /// Whether the write-ahead log is synced.
-    pub syncing: LogSyncing,
+    pub syncing: WalSyncMode,
 }
 
 /// The chunk that a write is addressed to.
@@ -128,7 +128,7 @@ pub struct Store {
 
 impl Store {
     /// Opens the store and discards the unsealed data of the previous process. Blocks on disk I/O.
-    pub fn open(options: &StoreOptions, fatal: Fatal) -> Result<Self, StoreError> {
+    pub fn open(options: &StoreOptions, fatal: FatalSignal) -> Result<Self, StoreError> {
         let unreadable = |error| recovery::to_open_error(&options.database, error);
         let database =
             Arc::new(Database::open(&options.database, options.shares, options.compression).map_err(unreadable)?);
@@ -465,7 +465,7 @@ impl Store {
     }
 }
 
-fn start_writer(options: &StoreOptions, database: &Arc<Database>, fatal: &Fatal) -> Result<Writer, StoreError> {
+fn start_writer(options: &StoreOptions, database: &Arc<Database>, fatal: &FatalSignal) -> Result<Writer, StoreError> {
     Writer::start(Arc::clone(database), options.shares.write_queue_bytes, options.syncing, fatal.clone())
 }
 

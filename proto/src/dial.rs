@@ -7,6 +7,6 @@ mod tcp;
 mod tcp_connector;
 
 pub use connector::{ByteStream, Connector, Dialling};
-pub use lazy_channel::connect_by;
+pub use lazy_channel::lazy_channel;
 pub(crate) use tcp::{CONNECT_STAGGER, limit_unsent_bytes, with_step_timeout};
 pub use tcp_connector::TcpConnector;

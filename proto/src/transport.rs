@@ -26,14 +26,14 @@ pub use messages::fuzzing::fuzz_stream_framing;
 pub(crate) use messages::wire_message;
 pub use messages::{AnyMessage, MessageStream, WireMessage, buffer_settings};
 pub(crate) use method_metrics::MethodMetrics;
-pub use reserved_address::HeldAddress;
+pub use reserved_address::ReservedAddress;
 pub use rpc_client::{Method, Route, RpcClient};
 pub use server::{serve, serve_all, serve_tcp, tcp_incoming};
 pub use server_connection::serve_connection;
 pub use services::Services;
 pub use traffic::stalled;
 
-pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, connect_by};
+pub use crate::dial::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 
 /// The former name of [`FailureDetector`].
 #[deprecated(note = "renamed to `FailureDetector`")]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 use tempfile::TempDir;
 
 use crate::binary::{cairn_program, profile_directory, subject_program};
@@ -60,12 +60,12 @@ pub struct BareCluster {
     layout: String,
     short_logs: bool,
     soon_forgotten: bool,
-    held: Vec<HeldAddress>,
+    held: Vec<ReservedAddress>,
     root: TempDir,
 }
 
-fn hold_address() -> HeldAddress {
-    HeldAddress::on_loopback().expect("the machine has a free port")
+fn hold_address() -> ReservedAddress {
+    ReservedAddress::on_loopback().expect("the machine has a free port")
 }
 
 /// A folder on the disk of the build, for clusters.

@@ -64,7 +64,7 @@ impl VoteRequester {
             leadership_transfer: false,
         };
         self.runtime.block_on(async {
-            let connection = channel(&TcpConnector, &self.address, Liveness::USUAL);
+            let connection = channel(&TcpConnector, &self.address, Liveness::STANDARD);
             let connection = connection.map_err(|error| Status::invalid_argument(error.to_string()))?;
             Ok(RaftClient::new(connection).vote(request).await?.into_inner())
         })

@@ -214,14 +214,14 @@ pub(crate) struct QueryArguments {
 
 impl QueryArguments {
     /// Sends the request and prints the response as one line of JSON or as text.
-    pub(crate) async fn answer<A, S: From<A> + Serialize>(
+    pub(crate) async fn query_and_print<A, S: From<A> + Serialize>(
         self,
         purpose: &str,
         request: impl AsyncFnOnce(&Client) -> Result<A, ClientError>,
         to_text: impl FnOnce(&S) -> String,
     ) -> Result<ExitStatus, Failure> {
         let output = S::from(self.cluster.with_client(purpose, request).await?);
-        console::answer(self.json, &output, || to_text(&output))
+        console::print_result(self.json, &output, || to_text(&output))
     }
 }
 

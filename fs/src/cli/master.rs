@@ -154,7 +154,7 @@ impl MasterArguments {
         if let Some(http) = &http {
             http.started(MasterMonitor::start(&config, Arc::clone(master.store()), master.backup_status()).await?);
         }
-        systemd::tell_serving();
+        systemd::notify_ready();
         master.run_until(signals.first()).await?;
         Ok(ExitStatus::Done)
     }

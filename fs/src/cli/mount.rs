@@ -123,7 +123,7 @@ impl MountArguments {
         });
         console::line(format_args!("{READY_PREFIX}{}", path.display()))?;
         console::flush()?;
-        systemd::tell_serving();
+        systemd::notify_ready();
         let outcome = shutdown::serve_until_shutdown(mount, control, signals, client).await?;
         if let Ok(guard) = guard {
             guard.release();

@@ -147,9 +147,9 @@ impl NodeArguments {
         let http = HttpServer::start(config.http.as_deref(), is_public, config.credentials.is_some()).await?;
         let node = cairn_node::RunningNode::start(config).await?;
         if let Some(http) = &http {
-            http.started(NodeMonitor::new(node.vitals()));
+            http.started(NodeMonitor::new(node.metrics()));
         }
-        systemd::tell_serving();
+        systemd::notify_ready();
         node.run_until(signals.first()).await?;
         Ok(ExitStatus::Done)
     }

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::output::{ExitStatus, Failure, console};
 use create::{CreateArguments, RotateArguments};
-pub(crate) use credentials_directory::CredentialsFolder;
+pub(crate) use credentials_directory::CredentialsDirectory;
 use keys::{ChangeArguments, EnableArguments, ListArguments};
 use trust::{CertificateArguments, TrustArguments};
 
@@ -71,7 +71,7 @@ impl SecurityArguments {
 
 impl InitArguments {
     fn run(self) -> Result<ExitStatus, Failure> {
-        let files = CredentialsFolder::at(self.directory);
+        let files = CredentialsDirectory::at(self.directory);
         files.create()?;
         console::line(format_args!(
             "{}  for the masters:  credentials = \"...\" in master.toml\n\

@@ -12,6 +12,6 @@ pub(crate) mod systemd;
 pub(crate) use directory_owner::become_directory_owner;
 pub(crate) use log_file::open_log;
 pub(crate) use log_tail::{log_tail, read_tail};
-pub(crate) use logging::{LogArguments, change_log_levels, install_if_asked, log_levels};
+pub(crate) use logging::{LogArguments, change_log_levels, install_logging_from_env, log_levels};
 pub(crate) use process_limits::prepare_process;
 pub(crate) use stop_signals::StopSignals;

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use cairn_codec::Layout;
 use cairn_proto::RateLimit;
-use cairn_proto::records::KEPT_CONTENTS_LIMIT_BYTES;
+use cairn_proto::records::INLINE_DATA_LIMIT_BYTES;
 use cairn_proto::security::Protection;
 use cairn_proto::transport::{Connector, TcpConnector};
 use cairn_proto::wire::Label;
@@ -69,7 +69,7 @@ impl ClientOptions {
             unanswered_limit: DEADLINE,
             unanswered_overview_limit: UNANSWERED_OVERVIEW_LIMIT,
             layout: None,
-            kept_contents_bytes: KEPT_CONTENTS_LIMIT_BYTES,
+            kept_contents_bytes: INLINE_DATA_LIMIT_BYTES,
             locality: Vec::new(),
             write_memory_bytes: WRITE_MEMORY_BYTES,
             read_memory_bytes: READ_MEMORY_BYTES,

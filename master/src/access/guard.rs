@@ -32,7 +32,7 @@ impl AccessGuard {
     /// other masters may have stale access keys.
     fn check_records(&self, peer: Peer, needs: &Needs<'_>) -> Result<(), Failure> {
         if self.leadership.leader().is_err() {
-            let elected = self.leadership.elected_elsewhere().unwrap_or_default();
+            let elected = self.leadership.other_elected_master().unwrap_or_default();
             let needs_record = needs.role != Role::Member && !self.is_trusted_without_election(peer)?;
             return if needs_record { Err(Refusal::NotElected { elected }.into()) } else { Ok(()) };
         }

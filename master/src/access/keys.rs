@@ -11,7 +11,7 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::validity::{EXPIRY_LIMIT_MS, is_permanent_administrator, time_text};
+use super::validity::{EXPIRY_LIMIT_MS, is_permanent_administrator, format_time};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -131,7 +131,7 @@ fn plan_put(
     key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
     key.expires_at_ms = key.expiry_ms();
     if !key.disabled && key.is_expired(now_ms) {
-        let (name, at) = (&key.name, time_text(key.expires_at_ms()));
+        let (name, at) = (&key.name, format_time(key.expires_at_ms()));
         return Err(invalid(format!("access key {name:?} expired at {at}; set a later time with --expires")).into());
     }
     let is_demoted = before.as_ref().is_some_and(is_permanent_administrator) && !is_permanent_administrator(&key);

@@ -13,7 +13,7 @@ pub(super) const EXPIRY_LIMIT_MS: u64 = 253_402_300_799_000;
 pub(super) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Result<(), Refusal> {
     let state = match key.expiry_ms() {
         Some(at_ms) if key.is_expired(now_ms) => {
-            format!("expired at {}; an administrator can extend it with cairn key enable --expires", time_text(at_ms))
+            format!("expired at {}; an administrator can extend it with cairn key enable --expires", format_time(at_ms))
         }
         _ if key.disabled => "is disabled; an administrator can enable it".to_owned(),
         _ => return Ok(()),
@@ -27,6 +27,6 @@ pub(super) fn is_permanent_administrator(key: &AccessKey) -> bool {
 }
 
 /// Formats milliseconds since 1970 as RFC 3339.
-pub fn time_text(unix_ms: u64) -> String {
+pub fn format_time(unix_ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(EXPIRY_LIMIT_MS))).to_string()
 }

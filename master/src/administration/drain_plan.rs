@@ -5,7 +5,7 @@ use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
 use rand::Rng;
 
-use crate::scheduler::{Candidate, Score, first_level_at_risk, place_beside};
+use crate::scheduler::{Candidate, Score, first_level_at_risk, place_additional_chunk};
 use crate::status::ChunkTotals;
 
 /// Maximum number of blocking files that an error message lists by key.
@@ -129,7 +129,7 @@ impl<R: Rng> DrainPlanner<R> {
             self.segments_without_target.insert(segment.id);
             return;
         }
-        let placed = place_beside(&others, &free, &[], chunk.length_bytes, Score::WorstFit, &mut self.random);
+        let placed = place_additional_chunk(&others, &free, &[], chunk.length_bytes, Score::WorstFit, &mut self.random);
         let Ok(target) = placed else {
             add_chunk(&mut self.without_space, chunk.length_bytes);
             return;

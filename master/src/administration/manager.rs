@@ -14,13 +14,13 @@ use tokio::sync::Mutex;
 use super::{DrainPlan, DrainPlanner, RemovalBlocker, RemovalCost, compute_removal_cost};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
-use crate::jobs::Reconstruction;
+use crate::jobs::Repair;
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::{Intent, Member, Nodes};
 use crate::sessions::Sessions;
 use crate::state::{State, decode_blob, decode_segment};
-use crate::status::{CensusTaker, ChunkTotals};
+use crate::status::{CensusCache, ChunkTotals};
 
 /// Handles administrative requests for storage nodes while this master is elected.
 pub struct NodeAdministration {
@@ -28,8 +28,8 @@ pub struct NodeAdministration {
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
     sessions: Arc<Sessions>,
-    census: Arc<CensusTaker>,
-    repair: Arc<Reconstruction>,
+    census: Arc<CensusCache>,
+    repair: Arc<Repair>,
     /// Held from a decision until it is recorded, because two drains that are each safe may be unsafe together.
     decision_lock: Mutex<()>,
 }
@@ -41,8 +41,8 @@ impl NodeAdministration {
         clock: Arc<dyn Clock>,
         nodes: Arc<Nodes>,
         sessions: Arc<Sessions>,
-        census: Arc<CensusTaker>,
-        repair: Arc<Reconstruction>,
+        census: Arc<CensusCache>,
+        repair: Arc<Repair>,
     ) -> Self {
         Self { ledger, clock, nodes, sessions, census, repair, decision_lock: Mutex::default() }
     }
@@ -87,13 +87,13 @@ impl NodeAdministration {
     /// Simulates the drain of a node without changing anything.
     pub async fn plan_drain(&self, id: NodeId) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
-        if self.nodes.orders().guard().is_older() {
+        if self.nodes.commands().guard().is_older() {
             let why = "cannot move chunks while the masters' metadata is an older copy; finish the recovery first \
              (cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }
         let writable = self.nodes.candidates().0;
-        let known = self.nodes.keepers(self.nodes.table().all().into_iter().map(|member| member.node.id));
+        let known = self.nodes.existing_holders(self.nodes.table().all().into_iter().map(|member| member.node.id));
         let view = self.ledger.view()?;
         let layout = State(view.as_ref()).cluster_settings()?.layout;
         let planning = tokio::task::spawn_blocking(move || {
@@ -153,7 +153,7 @@ impl NodeAdministration {
         let (state, intended) = (self.nodes.state_of(&member), member.intended(now));
         let may_be_written = self.may_be_written(&member)?;
         let cost = self.removal_cost(member.place()).await?;
-        let is_unreviewed = self.nodes.orders().guard().is_older()
+        let is_unreviewed = self.nodes.commands().guard().is_older()
             || self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?.iter().any(|node| node.id == id);
         let name = &member.node.name;
         let unreviewed =
@@ -181,7 +181,7 @@ impl NodeAdministration {
             let why = format!("a file was just stored on {}; retry when its chunks have been moved", member.node.name);
             return Err(Refusal::NodeRefused { why }.into());
         }
-        self.nodes.orders().tokens().replace_all();
+        self.nodes.commands().tokens().replace_all();
         Ok(cost)
     }
 
@@ -202,11 +202,11 @@ impl NodeAdministration {
     fn may_be_written(&self, member: &Member) -> Result<bool, Failure> {
         let Some((version, _)) = self.nodes.versioned_record(member.node.id)? else { return Ok(false) };
         Ok(self.nodes.has_open_writes(member.node.id)
-            || !self.sessions.table().all_past(version, &[], self.clock.now()))
+            || !self.sessions.table().all_have_released(version, &[], self.clock.now()))
     }
 
     /// Returns a node's drain plan as an RPC response.
-    pub async fn tell_drain(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
+    pub async fn drain_plan_response(&self, id: NodeId) -> Result<wire::PlanDrainResponse, Failure> {
         let plan = self.plan_drain(id).await?;
         let targets = plan.targets.iter().filter_map(|(id, held)| Some((self.nodes.table().get(*id)?, held)));
         let target = |(member, held): (Member, &ChunkTotals)| wire::DrainTarget {
@@ -226,7 +226,7 @@ impl NodeAdministration {
     }
 
     /// Returns a node's removal cost and blocker as an RPC response.
-    pub async fn tell_removal(&self, id: NodeId) -> Result<wire::PlanRemovalResponse, Failure> {
+    pub async fn removal_plan_response(&self, id: NodeId) -> Result<wire::PlanRemovalResponse, Failure> {
         let (cost, blocker) = self.plan_removal(id).await?;
         Ok(wire::PlanRemovalResponse {
             chunks: cost.chunks,

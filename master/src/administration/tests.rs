@@ -6,7 +6,7 @@ use cairn_proto::Refusal;
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::wire::{self, NodeState};
 
-use crate::fakes::{World, refusal};
+use crate::fakes::{TestCluster, refusal};
 use crate::keys;
 
 const DEAD: Duration = Duration::from_secs(6);
@@ -16,33 +16,33 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-async fn set_intent(world: &World, number: u8, wanted: NodeState) -> Result<wire::NodeInfo, crate::failure::Failure> {
+async fn set_intent(world: &TestCluster, number: u8, wanted: NodeState) -> Result<wire::NodeInfo, crate::failure::Failure> {
     world.leader.administration().set_intent(id(number), wanted, Duration::from_mins(10)).await
 }
 
 /// Advances the clock, polls the nodes, and runs one round of repair and garbage collection.
-async fn run_jobs_after(world: &World, time: Duration) {
+async fn run_jobs_after(world: &TestCluster, time: Duration) {
     tokio::time::advance(time).await;
-    world.hear_nodes().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.poll_nodes().await;
+    world.leader.repair().round().await.unwrap();
     world.leader.collection().round().await.unwrap();
 }
 
 /// Runs background jobs and session heartbeats until a drain has had time to finish.
-async fn finish_drain(world: &World, session: SessionId) {
+async fn finish_drain(world: &TestCluster, session: SessionId) {
     for _ in 0..3 {
         run_jobs_after(world, Duration::from_secs(1)).await;
         world.heartbeat(session).unwrap();
     }
 }
 
-async fn status(world: &World, number: u8) -> wire::NodeStatus {
+async fn status(world: &TestCluster, number: u8) -> wire::NodeStatus {
     let listed = world.leader.administration().list().await.unwrap();
     let named = |status: &wire::NodeStatus| status.node.as_ref().unwrap().id == id(number).to_wire();
     listed.into_iter().find(named).unwrap()
 }
 
-async fn segment_of(world: &World, key: &str) -> wire::Segment {
+async fn segment_of(world: &TestCluster, key: &str) -> wire::Segment {
     world.look_up(key).await.unwrap().segments.remove(0)
 }
 
@@ -51,13 +51,13 @@ fn has_chunk_on(segment: &wire::Segment, number: u8) -> bool {
 }
 
 /// Returns the number of the node that holds the first chunk of `key`.
-async fn first_chunk_node(world: &World, key: &str) -> u8 {
+async fn first_chunk_node(world: &TestCluster, key: &str) -> u8 {
     segment_of(world, key).await.chunks[0].node[0]
 }
 
 #[tokio::test(start_paused = true)]
 async fn drained_node_can_be_removed() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let node = first_chunk_node(&world, "a").await;
@@ -84,7 +84,7 @@ async fn drained_node_can_be_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn open_write_commits_on_draining_node_and_is_moved() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let node = opened.targets[0].id[0];
@@ -110,7 +110,7 @@ async fn open_write_commits_on_draining_node_and_is_moved() {
 
 #[tokio::test(start_paused = true)]
 async fn undrain_cancels_pending_moves() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let (node, before) = (first_chunk_node(&world, "a").await, segment_of(&world, "a").await);
@@ -118,18 +118,18 @@ async fn undrain_cancels_pending_moves() {
     world.nodes.with(other, |node| node.fail_rebuilds = true);
     set_intent(&world, node, NodeState::Draining).await.unwrap();
     run_jobs_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.reconstruction().report().moving, 1, "the failed move should be queued for a retry");
+    assert_eq!(world.leader.repair().report().moving, 1, "the failed move should be queued for a retry");
     set_intent(&world, node, NodeState::Active).await.unwrap();
     run_jobs_after(&world, Duration::from_secs(6)).await;
     run_jobs_after(&world, Duration::from_secs(1)).await;
     assert_eq!(segment_of(&world, "a").await, before);
     assert_eq!((world.count(keys::REPAIRS), world.count(keys::GARBAGE)), (0, 0));
-    assert_eq!(world.leader.reconstruction().report().moving, 0);
+    assert_eq!(world.leader.repair().report().moving, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn second_drain_moves_chunks_written_after_undrain() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let node = first_chunk_node(&world, "a").await;
@@ -156,7 +156,7 @@ async fn second_drain_moves_chunks_written_after_undrain() {
 
 #[tokio::test(start_paused = true)]
 async fn drain_continues_after_election() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let node = first_chunk_node(&world, "a").await;
@@ -169,7 +169,7 @@ async fn drain_continues_after_election() {
 
 #[tokio::test(start_paused = true)]
 async fn drain_unassigns_empty_chunks() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 100);
@@ -184,7 +184,7 @@ async fn drain_unassigns_empty_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn drain_is_refused_without_a_spare_node() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let refused = refusal(set_intent(&world, 1, NodeState::Draining).await);
     assert!(
         matches!(&refused, Refusal::NodeRefused { why } if why.contains("too few writable nodes would remain (5,")),
@@ -195,14 +195,14 @@ async fn drain_is_refused_without_a_spare_node() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_drains_cannot_share_one_spare_node() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let both = tokio::join!(set_intent(&world, 1, NodeState::Draining), set_intent(&world, 2, NodeState::Draining));
     assert!(both.0.is_ok() != both.1.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn dead_draining_node_is_repaired_without_grace_period() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let node = first_chunk_node(&world, "a").await;
@@ -223,7 +223,7 @@ async fn dead_draining_node_is_repaired_without_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn maintenance_delays_repair_until_it_expires() {
-    let world = World::new(9).await;
+    let world = TestCluster::new(9).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let node = first_chunk_node(&world, "a").await;
@@ -246,7 +246,7 @@ async fn maintenance_delays_repair_until_it_expires() {
     );
     run_jobs_after(&world, Duration::from_mins(11)).await;
     assert_eq!(segment_of(&world, "a").await.version, 2);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(
         status(&world, node).await.node.unwrap().intended_state(),
         NodeState::Active,
@@ -256,20 +256,20 @@ async fn maintenance_delays_repair_until_it_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn planned_stop_ends_when_node_rejoins() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(5))).await.unwrap();
     assert_eq!(status(&world, 1).await.node.unwrap().intended_state(), NodeState::Maintenance);
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let info = status(&world, 1).await.node.unwrap();
     assert_eq!((info.intended_state(), info.state(), info.maintenance), (NodeState::Active, NodeState::Active, None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn removing_dead_node_with_chunks_requires_force() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let refused = refusal(world.leader.administration().remove(id(3), true).await);
@@ -301,7 +301,7 @@ async fn removing_dead_node_with_chunks_requires_force() {
 
 #[tokio::test(start_paused = true)]
 async fn node_removal_counts_blobs_lost_once_parity_is_exceeded() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     for number in [1, 2, 3] {

@@ -16,7 +16,7 @@ use crate::blobs::{
     CommitContext, CommitRequest, DeletedBlobs, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
 };
 use crate::failure::{Failure, StateError};
-use crate::garbage::garbage_of;
+use crate::garbage::read_garbage_places;
 use crate::keys;
 use crate::state::State;
 use crate::store::StoreSession;
@@ -103,7 +103,7 @@ pub(super) fn plan_adoption(
 
 /// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
 fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
-    let (segment, layout) = found.with_locations(&garbage_of(state, found.id())?)?;
+    let (segment, layout) = found.with_locations(&read_garbage_places(state, found.id())?)?;
     let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
     if missing > layout.code() {
         let (key, lacking) = (key.as_str(), missing - layout.code());

@@ -7,15 +7,15 @@ use cairn_proto::records::{KEY_LIMIT_BYTES, Key, Precondition};
 use cairn_proto::{Refusal, wire};
 
 use super::plan::recovery_key;
-use crate::fakes::{World, refusal};
+use crate::fakes::{TestCluster, refusal};
 
 /// Seals a file on the nodes, and returns the commit that the masters never record.
-async fn lose_commit(world: &World, key: &str, precondition: Precondition) -> wire::CommitBlobRequest {
+async fn lose_commit(world: &TestCluster, key: &str, precondition: Precondition) -> wire::CommitBlobRequest {
     let session = world.session().await;
     let opened = world.open(session, 1, key, false).await.unwrap();
     let commit = world.written(session, 1, key, &opened, 20_000);
     let commit = wire::CommitBlobRequest { precondition: precondition.to_wire(), ..commit };
-    world.nodes.note_commit(&commit);
+    world.nodes.store_commit(&commit);
     world.leader.close_session(session).await.unwrap();
     commit
 }
@@ -24,7 +24,7 @@ fn segment(commit: &wire::CommitBlobRequest) -> SegmentId {
     SegmentId::from_wire(&commit.sealed.as_ref().unwrap().id).unwrap()
 }
 
-async fn blob_of(world: &World, key: &str) -> bytes::Bytes {
+async fn blob_of(world: &TestCluster, key: &str) -> bytes::Bytes {
     world.look_up(key).await.unwrap().entry.unwrap().blob
 }
 
@@ -35,7 +35,7 @@ fn ids(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
 #[tokio::test(start_paused = true)]
 async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
     for precondition in [Precondition::None, Precondition::Absent, Precondition::Blob(BlobId::generate())] {
-        let world = World::new(6).await;
+        let world = TestCluster::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
         let new = lose_commit(&world, "a", precondition).await;
         let adopted = world.leader.adoption().adopt(segment(&new), false).await.unwrap();
@@ -54,7 +54,7 @@ async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
 #[tokio::test(start_paused = true)]
 async fn adoption_replaces_a_superseded_or_unreadable_file() {
     for is_named in [true, false] {
-        let world = World::new(6).await;
+        let world = TestCluster::new(6).await;
         let old = world.put(world.session().await, 1, "a").await;
         let named = Precondition::Blob(BlobId::from_wire(&old.blob).unwrap());
         let new = lose_commit(&world, "a", if is_named { named } else { Precondition::Absent }).await;
@@ -68,7 +68,7 @@ async fn adoption_replaces_a_superseded_or_unreadable_file() {
 
 #[tokio::test(start_paused = true)]
 async fn orphan_never_replaces_a_newer_file() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let old = lose_commit(&world, "a", Precondition::None).await;
     let new = world.put(world.session().await, 1, "a").await;
     assert!(matches!(refusal(world.leader.adoption().adopt(segment(&old), false).await), Refusal::KeyExists { .. }));
@@ -78,11 +78,11 @@ async fn orphan_never_replaces_a_newer_file() {
 
 #[tokio::test(start_paused = true)]
 async fn last_closed_file_gets_the_key() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let slow = lose_commit(&world, "a", Precondition::None).await;
     let quick = lose_commit(&world, "a", Precondition::None).await;
     let slow = wire::CommitBlobRequest { blob: BlobId::generate().to_wire(), ..slow };
-    world.nodes.note_commit(&slow);
+    world.nodes.store_commit(&slow);
     for commit in [&slow, &quick] {
         world.leader.adoption().adopt(segment(commit), true).await.unwrap();
     }
@@ -100,9 +100,9 @@ fn recovery_key_respects_length_limits() {
 
 #[tokio::test(start_paused = true)]
 async fn orphans_are_kept_until_all_nodes_are_reviewed() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let lost = segment(&lose_commit(&world, "a", Precondition::None).await);
-    world.become_older().await;
+    world.mark_state_older().await;
     world.leader.accept_older_state(Some(ids(1..=5))).await.unwrap();
     let world = world.elect_again().await;
     for _ in 0..2 {
@@ -117,18 +117,18 @@ async fn orphans_are_kept_until_all_nodes_are_reviewed() {
 
 #[tokio::test(start_paused = true)]
 async fn deleted_blobs_are_kept_until_all_nodes_are_reviewed() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let base = segment(&world.put(session, 1, "a").await);
     world.delete(session, 2, "a").await.unwrap();
     world.leader.close_session(session).await.unwrap();
-    world.become_older().await;
+    world.mark_state_older().await;
     let mut collection = world.leader.collection();
     for (reviewed, holders) in [(ids(1..=5), 6), (ids([6]), 0)] {
         world.leader.accept_older_state(Some(reviewed)).await.unwrap();
         for _ in 0..3 {
             tokio::time::advance(std::time::Duration::from_secs(11)).await;
-            world.hear_nodes().await;
+            world.poll_nodes().await;
             collection.round().await.unwrap();
         }
         assert_eq!(world.nodes.holders(base), holders);
@@ -137,15 +137,15 @@ async fn deleted_blobs_are_kept_until_all_nodes_are_reviewed() {
 
 #[tokio::test(start_paused = true)]
 async fn new_node_needs_review_only_if_it_has_orphans() {
-    let world = World::new(6).await;
-    world.become_older().await;
+    let world = TestCluster::new(6).await;
+    world.mark_state_older().await;
     world.leader.accept_older_state(None).await.unwrap();
     let orphan = SegmentId::generate();
     for number in [7, 8] {
         world.leader.nodes().join(None, world.nodes.add(number)).await.unwrap();
     }
     world.nodes.with(8, |node| node.sealed.insert(orphan, SessionId(999)));
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.sweep().await;
     assert_eq!(world.leader.status().await.unwrap().unreviewed_nodes, ["node-8"]);
     assert_eq!(world.nodes.holders(orphan), 1);
@@ -153,7 +153,7 @@ async fn new_node_needs_review_only_if_it_has_orphans() {
 
 #[tokio::test(start_paused = true)]
 async fn listing_reports_unresponsive_and_new_nodes() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let mut seen = Vec::new();
     for up in [false, true, true] {
         world.nodes.with(2, |node| node.up = up);

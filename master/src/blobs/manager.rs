@@ -194,7 +194,7 @@ impl Blobs {
             segments: found.segments.iter().map(wire::Segment::from).collect(),
             nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
             applied_index: view.applied_index(),
-            tokens: self.nodes.orders().tokens().of(&found.segments),
+            tokens: self.nodes.commands().tokens().of(&found.segments),
         })
     }
 

@@ -11,7 +11,7 @@ use cairn_proto::ids::{BlobId, IncarnationId, NodeId, SegmentId, SessionId};
 use cairn_proto::{Refusal, wire};
 
 use crate::blobs::CommitPermissions;
-use crate::fakes::{World, kept, refusal};
+use crate::fakes::{TestCluster, inline_commit_request, refusal};
 use crate::keys;
 use crate::store::{Epoch, Store};
 
@@ -27,8 +27,8 @@ fn request_id(session: SessionId, sequence: u64) -> wire::RequestId {
     wire::RequestId { client: session.0, sequence, lowest_unanswered: sequence }
 }
 
-async fn prepare_commit(nodes: u8) -> (World, SessionId, wire::CommitBlobRequest) {
-    let world = World::new(nodes).await;
+async fn prepare_commit(nodes: u8) -> (TestCluster, SessionId, wire::CommitBlobRequest) {
+    let world = TestCluster::new(nodes).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 20_000);
@@ -55,10 +55,10 @@ async fn committed_blob_can_be_looked_up_and_listed() {
 
 #[tokio::test(start_paused = true)]
 async fn inline_segment_needs_no_node() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    let request = kept(session, 1, "a", &opened, b"some bytes");
+    let request = inline_commit_request(session, 1, "a", &opened, b"some bytes");
     world.leader.blobs().commit(request.clone()).await.unwrap();
     let world = world.elect_again().await;
     let found = world.look_up("a").await.unwrap();
@@ -70,10 +70,10 @@ async fn inline_segment_needs_no_node() {
 
 #[tokio::test(start_paused = true)]
 async fn corrupted_inline_data_is_refused() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    let mut request = kept(session, 1, "a", &opened, b"some bytes");
+    let mut request = inline_commit_request(session, 1, "a", &opened, b"some bytes");
     sealed(&mut request).contents = Bytes::from_static(b"same bytes");
     assert!(matches!(refusal(world.leader.blobs().commit(request).await), Refusal::InvalidRequest { .. }));
     assert_eq!((world.count(keys::BLOBS), world.count(keys::SEGMENTS)), (0, 0));
@@ -196,7 +196,7 @@ async fn reused_segments_must_belong_to_the_source_blob() {
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_blob_needs_no_segment_and_ends_its_exclusive_transaction() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.open(session, 1, "a", true).await.unwrap();
     let request = wire::CommitBlobRequest {
@@ -236,7 +236,7 @@ async fn commit_with_too_many_holes_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn empty_chunk_is_not_a_hole() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let mut request = world.written(session, 1, "a", &opened, 100);
@@ -247,7 +247,7 @@ async fn empty_chunk_is_not_a_hole() {
     assert_eq!(world.count(keys::REPAIRS), 0);
 }
 
-async fn commit_refusal(change: impl FnOnce(&World, &mut wire::CommitBlobRequest)) -> Refusal {
+async fn commit_refusal(change: impl FnOnce(&TestCluster, &mut wire::CommitBlobRequest)) -> Refusal {
     let (world, _, mut request) = prepare_commit(6).await;
     change(&world, &mut request);
     let refused = refusal(world.leader.blobs().commit(request).await);
@@ -408,7 +408,7 @@ async fn lookup_waits_for_min_applied_index() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_commits_to_one_key_leave_one_live_blob() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let mut writing = tokio::task::JoinSet::new();
     let leader = &world.leader;
     for _ in 0..8 {
@@ -429,7 +429,7 @@ async fn concurrent_commits_to_one_key_leave_one_live_blob() {
 
 /// Commits an empty blob and returns the key's new entry.
 async fn put_empty(
-    world: &World,
+    world: &TestCluster,
     session: SessionId,
     sequence: u64,
     key: &str,
@@ -449,7 +449,7 @@ async fn put_empty(
 
 #[tokio::test(start_paused = true)]
 async fn a_file_keeps_its_number_until_it_is_deleted_or_replaced_by_a_rename() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let number = world.open(session, 1, "a", false).await.unwrap().file;
     let checked = |entry: wire::KeyEntry| cairn_proto::records::KeyEntry::try_from(entry).unwrap();

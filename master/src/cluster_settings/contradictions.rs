@@ -28,7 +28,7 @@ pub fn contradictions(
 
 /// Logs a warning for each configured value that conflicts with the cluster settings, initially and after each change
 /// of the settings. Returns only if the settings cannot be read.
-pub async fn tell_contradictions(store: Arc<dyn Store>, configured: &wire::ClusterSettings) {
+pub async fn log_config_conflicts(store: Arc<dyn Store>, configured: &wire::ClusterSettings) {
     let mut logged_version = None;
     loop {
         let (applied_index, found) = match read_settings(store.as_ref()) {

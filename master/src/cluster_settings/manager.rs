@@ -7,13 +7,13 @@ use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::ledger::{Ledger, RequestId};
 use crate::nodes::Nodes;
-use crate::scheduler::CannotPlace;
+use crate::scheduler::PlacementError;
 use crate::state::{State, encode};
 use crate::store::StoreSession;
 
 /// Initializes each unset cluster setting from `configured`, or else from its default. In a new or format 1 cluster,
 /// all settings are unset. On success, the record is durable on a majority of masters.
-pub async fn establish(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
+pub async fn initialize_settings(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
     let plan = |session: &mut StoreSession| {
         let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
         let defaults = merge_settings(configured, &ClusterSettings::default().into());
@@ -55,7 +55,7 @@ impl SettingsManager {
     pub async fn change(&self, request: wire::ChangeSettingsRequest) -> Result<wire::ChangeSettingsResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
         let change = request.change.unwrap_or_default();
-        self.nodes.first_round().await;
+        self.nodes.wait_for_first_round().await;
         let changed = self.ledger.transact_once(id, |session| self.plan_change(session, &change)).await?;
         tracing::info!(settings = describe(&changed.settings.unwrap_or_default()), "changed the cluster settings");
         Ok(changed)
@@ -82,6 +82,6 @@ impl SettingsManager {
         if serving.len() >= needed {
             return Ok(());
         }
-        Err(CannotPlace::TooFewNodes { needed, serving: serving.len(), missing }.into())
+        Err(PlacementError::TooFewNodes { needed, serving: serving.len(), missing }.into())
     }
 }

@@ -5,7 +5,7 @@ use cairn_proto::{Refusal, wire};
 use super::{contradictions, texts};
 use crate::blobs::{CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, plan_commit};
 use crate::failure::Failure;
-use crate::fakes::{World, refusal, settings};
+use crate::fakes::{TestCluster, refusal, settings};
 use crate::keys;
 use crate::leader_state::Settings;
 use crate::store::{Command, CommitError, Epoch, Store, StoreSession};
@@ -26,12 +26,12 @@ fn layout(data: u32, code: u32) -> wire::ClusterSettings {
     wire::ClusterSettings { data: Some(data), code: Some(code), ..wire::ClusterSettings::default() }
 }
 
-async fn found(world: &World) -> wire::ClusterSettings {
+async fn found(world: &TestCluster) -> wire::ClusterSettings {
     world.leader.cluster_settings().get().await.unwrap().settings.unwrap()
 }
 
 async fn change(
-    world: &World,
+    world: &TestCluster,
     session: SessionId,
     sequence: u64,
     change: wire::ClusterSettings,
@@ -41,19 +41,19 @@ async fn change(
     world.leader.cluster_settings().change(request).await.map(|answer| answer.settings.unwrap())
 }
 
-async fn new_file_layout(world: &World, session: SessionId, sequence: u64) -> (u32, u32) {
+async fn new_file_layout(world: &TestCluster, session: SessionId, sequence: u64) -> (u32, u32) {
     let layout = world.open(session, sequence, "new", false).await.unwrap().layout.unwrap();
     (layout.data, layout.code)
 }
 
 #[tokio::test(start_paused = true)]
 async fn later_master_reports_conflicts_but_keeps_the_settings() {
-    let world = World::with_settings(6, configured(overwriting(WORM))).await;
+    let world = TestCluster::with_settings(6, configured(overwriting(WORM))).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let other = wire::ClusterSettings { overwrite: Some(REPLACE), ..layout(2, 1) };
-    let world = world.elect_another(configured(other));
-    world.hear_nodes().await;
+    let world = world.elect_with_settings(configured(other));
+    world.poll_nodes().await;
     assert_eq!(refusal(world.open(session, 2, "a", false).await), Refusal::KeyExists { key: "a".to_owned() });
     assert_eq!(new_file_layout(&world, session, 3).await, (4, 2));
     let logged = world.leader.status().await.unwrap().setting_contradictions;
@@ -63,24 +63,24 @@ async fn later_master_reports_conflicts_but_keeps_the_settings() {
 
 #[tokio::test(start_paused = true)]
 async fn upgraded_cluster_initializes_settings_from_config() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let mut earlier = Command::new();
     earlier.delete(keys::SETTINGS);
     world.store.commit(Epoch(1), earlier).await.unwrap();
-    let world = world.elect_another(configured(wire::ClusterSettings { overwrite: Some(WORM), ..layout(2, 1) }));
+    let world = world.elect_with_settings(configured(wire::ClusterSettings { overwrite: Some(WORM), ..layout(2, 1) }));
     let first = found(&world).await;
     assert_eq!((first.data, first.code, first.overwrite), (Some(2), Some(1), Some(WORM)));
     assert_eq!(first.repair_grace_ms, Some(600_000), "an unconfigured setting must get its default");
-    let world = world.elect_another(settings());
+    let world = world.elect_with_settings(settings());
     assert_eq!(found(&world).await, first);
     assert_eq!(world.look_up("a").await.unwrap().segments[0].layout.unwrap().data, 4);
 }
 
 #[tokio::test(start_paused = true)]
 async fn change_applies_to_new_writes_and_survives_an_election() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let before = world.put(session, 1, "a").await;
     let opened = world.open(session, 2, "a", false).await.unwrap();
@@ -105,7 +105,7 @@ async fn change_applies_to_new_writes_and_survives_an_election() {
 
 #[tokio::test(start_paused = true)]
 async fn late_retry_of_a_change_has_no_effect() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let first = change(&world, session, 1, layout(2, 1)).await.unwrap();
     let second = change(&world, session, 2, layout(3, 2)).await.unwrap();
@@ -115,7 +115,7 @@ async fn late_retry_of_a_change_has_no_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let opened = world.open(session, 2, "a", false).await.unwrap();
@@ -140,7 +140,7 @@ async fn overwrite_planned_before_switch_to_worm_fails_its_condition() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_or_too_wide_layout_is_refused() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let before = found(&world).await;
     let refused = refusal(change(&world, session, 1, layout(6, 3)).await);
@@ -151,7 +151,7 @@ async fn invalid_or_too_wide_layout_is_refused() {
     for node in 1..=4 {
         world.nodes.with(node, |node| node.refusing_writes = "its disk is full".to_owned());
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     change(&world, session, 3, layout(2, 1)).await.expect("a layout that needs fewer nodes is always accepted");
 }
 

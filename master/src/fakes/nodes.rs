@@ -30,7 +30,7 @@ pub(crate) struct FakeNode {
     pub(crate) sealed: BTreeMap<SegmentId, SessionId>,
     /// Listing details for sealed chunks. Chunks without an entry are listed with default values.
     pub(crate) listed: BTreeMap<SegmentId, wire::ListedChunk>,
-    pub(crate) admissions_asked: usize,
+    pub(crate) admit_requests: usize,
     pub(crate) fail_rebuilds: bool,
     /// Index of the chunk with corrupt cells, by segment.
     pub(crate) damaged: BTreeMap<SegmentId, u32>,
@@ -71,7 +71,7 @@ impl FakeNodes {
             revoked: BTreeSet::new(),
             sealed: BTreeMap::new(),
             listed: BTreeMap::new(),
-            admissions_asked: 0,
+            admit_requests: 0,
             fail_rebuilds: false,
             damaged: BTreeMap::new(),
             scrubs_started: 0,
@@ -114,7 +114,7 @@ impl FakeNodes {
     }
 
     /// Stores the commit with every chunk of the segment that it seals, as a writer does.
-    pub(crate) fn note_commit(&self, commit: &wire::CommitBlobRequest) {
+    pub(crate) fn store_commit(&self, commit: &wire::CommitBlobRequest) {
         let segment = SegmentId::from_wire(&commit.sealed.as_ref().unwrap().id).unwrap();
         for chunk in self.0.lock().values_mut().filter_map(|node| node.listed.get_mut(&segment)) {
             chunk.commit = prost::Message::encode_to_vec(commit).into();
@@ -244,7 +244,7 @@ impl NodeClient for FakeNodes {
     async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {
         let admit = |node: &mut FakeNode| {
             node.admitted.insert(session);
-            node.admissions_asked += 1;
+            node.admit_requests += 1;
             node.boot
         };
         self.call(address, &order, admit).await

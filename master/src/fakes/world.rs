@@ -2,14 +2,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::ids::{BlobId, NodeId, SegmentId, SessionId, TransactionId};
-use cairn_proto::records::{KeptContents, Segment, checked_layout, wire_layout};
+use cairn_proto::records::{InlineData, Segment, checked_layout, wire_layout};
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 use futures_util::FutureExt;
 
 use super::{FakeNodes, elected_store};
 use crate::clock::SystemClock;
-use crate::cluster_settings::establish;
+use crate::cluster_settings::initialize_settings;
 use crate::failure::Failure;
 use crate::jobs::RepairSettings;
 use crate::leader_state::{Dependencies, LeaderState, Settings};
@@ -20,7 +20,7 @@ use crate::state::State;
 use crate::store::{Epoch, LeaderStatus, MemoryStore, Store};
 
 /// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) nodes: FakeNodes,
     pub(crate) leader: Arc<LeaderState>,
@@ -51,11 +51,11 @@ pub(crate) fn settings() -> Settings {
         },
         repair: RepairSettings { bytes_per_second: 0, score: Score::Hybrid },
         orphan_sweep_period: Duration::from_hours(24),
-        nodes_ask_for_tokens: false,
+        nodes_require_tokens: false,
     }
 }
 
-impl World {
+impl TestCluster {
     /// Creates an elected master and `nodes` storage nodes that have joined and responded to a heartbeat.
     pub(crate) async fn new(nodes: u8) -> Self {
         Self::with_settings(nodes, settings()).await
@@ -68,7 +68,7 @@ impl World {
             let info = world.nodes.add(number);
             world.leader.nodes().join(None, info).await.unwrap();
         }
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         world
     }
 
@@ -79,7 +79,7 @@ impl World {
             clock: Arc::new(SystemClock),
             node_client: Arc::new(nodes.clone()),
         };
-        let establishing = establish(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
+        let establishing = initialize_settings(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
         establishing.expect("the in-memory store should respond immediately").unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
         Self { store, nodes, leader, settings }
@@ -87,19 +87,19 @@ impl World {
 
     /// Elects a new master on the same store and polls the nodes.
     pub(crate) async fn elect_again(self) -> Self {
-        let next = self.elect_again_unheard();
-        next.hear_nodes().await;
+        let next = self.elect_again_without_polling();
+        next.poll_nodes().await;
         next
     }
 
     /// Elects a new master on the same store without polling the nodes.
-    pub(crate) fn elect_again_unheard(self) -> Self {
+    pub(crate) fn elect_again_without_polling(self) -> Self {
         let settings = self.settings.clone();
-        self.elect_another(settings)
+        self.elect_with_settings(settings)
     }
 
     /// Elects a new master with different settings on the same store.
-    pub(crate) fn elect_another(self, settings: Settings) -> Self {
+    pub(crate) fn elect_with_settings(self, settings: Settings) -> Self {
         let leader_status = self.store.leader_status().borrow().clone();
         let LeaderStatus::Elected { epoch, serve_until } = leader_status else {
             panic!("the master should be elected")
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// Polls every node once and records the resulting state changes.
-    pub(crate) async fn hear_nodes(&self) {
+    pub(crate) async fn poll_nodes(&self) {
         self.leader.nodes().round().await;
     }
 
@@ -122,9 +122,9 @@ impl World {
     }
 
     /// Records that the metadata is older than the state that the nodes have seen.
-    pub(crate) async fn become_older(&self) {
-        self.leader.state_guard().notice("node-1", 1);
-        self.leader.state_guard().write_records().await.unwrap();
+    pub(crate) async fn mark_state_older(&self) {
+        self.leader.rollback_guard().notice("node-1", 1);
+        self.leader.rollback_guard().write_records().await.unwrap();
     }
 
     /// Opens a session.
@@ -291,7 +291,7 @@ pub(crate) fn written(
 }
 
 /// Returns a request that commits `contents` as inline data, without any chunks on nodes.
-pub(crate) fn kept(
+pub(crate) fn inline_commit_request(
     session: SessionId,
     sequence: u64,
     key: &str,
@@ -299,9 +299,9 @@ pub(crate) fn kept(
     contents: &'static [u8],
 ) -> wire::CommitBlobRequest {
     let segment = SegmentId::from_wire(&opened.segment).unwrap();
-    let bytes = KeptContents::new(bytes::Bytes::from_static(contents)).unwrap();
+    let bytes = InlineData::new(bytes::Bytes::from_static(contents)).unwrap();
     let transaction = TransactionId { session, sequence };
-    let sealed = Segment::kept(segment, opened.layout.unwrap(), bytes, transaction);
+    let sealed = Segment::inline(segment, opened.layout.unwrap(), bytes, transaction);
     let length_bytes = contents.len() as u64;
     wire::CommitBlobRequest {
         request: Some(wire::RequestId { client: session.0, sequence, lowest_unanswered: sequence }),

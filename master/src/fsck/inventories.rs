@@ -4,15 +4,15 @@ use cairn_proto::wire::NodeState;
 use futures_util::future::join_all;
 
 use super::paged_list::{HasSegmentId, PagedList};
-use crate::inventory::{ListedChunk, before, list_page, list_range};
-use crate::nodes::{Nodes, Orders};
+use crate::inventory::{ListedChunk, cursor_before, list_page, list_range};
+use crate::nodes::{Nodes, NodeCommands};
 
 /// Number of chunks per listing request. At most one page per node is buffered.
 const CHUNKS_PER_PAGE: u32 = 512;
 
 /// The paginated chunk listings of all registered nodes.
 pub(super) struct Inventories {
-    orders: Orders,
+    orders: NodeCommands,
     pub(super) nodes: Vec<Inventory>,
     /// Nodes that were unresponsive at the start, or whose listing failed.
     pub(super) unresponsive: Vec<Node>,
@@ -36,7 +36,7 @@ impl Inventory {
         ChunkPlace { node: self.node.id, incarnation: self.node.incarnation }
     }
 
-    async fn fill(&mut self, orders: &Orders) -> bool {
+    async fn fill(&mut self, orders: &NodeCommands) -> bool {
         if !self.list.needs_page() {
             return true;
         }
@@ -59,9 +59,9 @@ impl Inventories {
         let members = nodes.members_with_state();
         let registered = members.into_iter().filter(|(_, state)| *state != NodeState::Removed);
         let (answering, unresponsive): (Vec<Node>, Vec<Node>) =
-            registered.map(|(member, _)| member.node).partition(|node| nodes.answers(node.id));
+            registered.map(|(member, _)| member.node).partition(|node| nodes.is_responsive(node.id));
         let inventory = |node| Inventory { node, list: PagedList::default(), continue_after: None };
-        Self { orders: nodes.orders().clone(), nodes: answering.into_iter().map(inventory).collect(), unresponsive }
+        Self { orders: nodes.commands().clone(), nodes: answering.into_iter().map(inventory).collect(), unresponsive }
     }
 
     /// Fetches the next page from each node whose buffer is empty. A node that fails is skipped from then on.
@@ -75,6 +75,6 @@ impl Inventories {
 
     /// Lists a node's chunks of the segments `first` to `last` again. Returns `None` if the node does not respond.
     pub(super) async fn list_again(&self, node: &Node, first: SegmentId, last: SegmentId) -> Option<Vec<ListedChunk>> {
-        list_range(&self.orders, node, before(first), Some(last), CHUNKS_PER_PAGE).await.ok()
+        list_range(&self.orders, node, cursor_before(first), Some(last), CHUNKS_PER_PAGE).await.ok()
     }
 }

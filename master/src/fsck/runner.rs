@@ -17,7 +17,7 @@ use super::segments::SegmentPass;
 use crate::clock::Clock;
 use crate::failure::StateError;
 use crate::garbage::garbage_places;
-use crate::jobs::Reconstruction;
+use crate::jobs::Repair;
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::Nodes;
@@ -38,7 +38,7 @@ pub struct FsckRunner {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    reconstruction: Arc<Reconstruction>,
+    reconstruction: Arc<Repair>,
     /// Notified after a check, so that the orphan sweep deletes orphans promptly.
     sweep_wanted: Arc<Notify>,
     permits: Arc<Semaphore>,
@@ -56,7 +56,7 @@ impl FsckRunner {
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         nodes: Arc<Nodes>,
-        reconstruction: Arc<Reconstruction>,
+        reconstruction: Arc<Repair>,
         sweep_wanted: Arc<Notify>,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS));
@@ -90,7 +90,7 @@ impl FsckRun {
 
     async fn run_checks(&self, reporter: &mut Reporter) -> Result<(), FsckError> {
         let FsckRunner { ledger, clock, nodes, reconstruction, .. } = &*self.fsck_runner;
-        nodes.first_round().await;
+        nodes.wait_for_first_round().await;
         let view: Arc<dyn View> = Arc::from(ledger.view()?);
         check_all(&view, keys::KEYS, check_keys, reporter, |progress, keys| progress.keys += keys).await?;
         let moved_blobs =

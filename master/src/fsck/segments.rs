@@ -14,8 +14,8 @@ use super::problem::Problem;
 use super::reporter::Reporter;
 use super::uses::UseCounts;
 use crate::failure::StateError;
-use crate::inventory::{ListedChunk, claim_on};
-use crate::jobs::Reconstruction;
+use crate::inventory::{ListedChunk, classify_chunk};
+use crate::jobs::Repair;
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::nodes::{DamagedChunk, PlaceState};
@@ -32,7 +32,7 @@ const MAX_HELD_PROBLEMS: usize = 16_384;
 /// The fsck pass that compares each segment record with the nodes' listings and with the blobs that use it.
 pub(super) struct SegmentPass<'a> {
     ledger: &'a Ledger,
-    reconstruction: &'a Reconstruction,
+    reconstruction: &'a Repair,
     view: Arc<dyn View>,
     place_state: Box<dyn Fn(ChunkPlace) -> PlaceState + Send + Sync + 'a>,
     inventories: Inventories,
@@ -55,7 +55,7 @@ type SecondListing = HashMap<ChunkPlace, HashMap<SegmentId, ListedChunk>>;
 impl<'a> SegmentPass<'a> {
     pub(super) fn new(
         ledger: &'a Ledger,
-        reconstruction: &'a Reconstruction,
+        reconstruction: &'a Repair,
         view: Arc<dyn View>,
         place_state: impl Fn(ChunkPlace) -> PlaceState + Send + Sync + 'a,
         inventories: Inventories,
@@ -183,7 +183,7 @@ impl<'a> SegmentPass<'a> {
         let again = again.flatten().and_then(|listed| listed.get(&mismatch.segment));
         let segment = state.segment(mismatch.segment)?.map(|found| found.record);
         let place_state = mismatch.place.map(|place| (self.place_state)(place));
-        let claim = mismatch.place.zip(again).map(|(place, chunk)| claim_on(state, place, chunk)).transpose()?;
+        let claim = mismatch.place.zip(again).map(|(place, chunk)| classify_chunk(state, place, chunk)).transpose()?;
         let confirmed = confirm(mismatch, segment.as_ref(), again, place_state, claim);
         self.queue_repair(mismatch, confirmed.as_ref().map(|(kind, _)| *kind), place_state);
         Ok(confirmed.map(|(kind, detail)| Problem {
@@ -199,7 +199,7 @@ impl<'a> SegmentPass<'a> {
             && place_state.is_some_and(PlaceState::is_readable)
             && let (Some(place), Some(chunk)) = (mismatch.place, mismatch.chunk)
         {
-            self.reconstruction.note_absent(place, DamagedChunk { segment: mismatch.segment, chunk });
+            self.reconstruction.report_absent(place, DamagedChunk { segment: mismatch.segment, chunk });
         }
     }
 

@@ -10,13 +10,13 @@ use cairn_proto::wire::{self, FsckProblem, FsckProblemKind};
 use tokio::sync::mpsc;
 
 use super::FSCK_CHANNEL_CAPACITY;
-use crate::fakes::{World, kept};
+use crate::fakes::{TestCluster, inline_commit_request};
 use crate::keys;
 use crate::state::{State, encode};
 use crate::store::{Command, Epoch, Store};
 
 /// Runs fsck, and returns its problems and final progress.
-async fn run_checks(world: &World) -> (Vec<FsckProblem>, wire::FsckProgress) {
+async fn run_checks(world: &TestCluster) -> (Vec<FsckProblem>, wire::FsckProgress) {
     let inspection = world.leader.fsck_runner().begin().unwrap();
     let (sender, mut messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     let running = tokio::spawn(inspection.run(sender));
@@ -46,26 +46,26 @@ fn chunk_node(request: &wire::CommitBlobRequest, chunk: usize) -> u8 {
     request.sealed.as_ref().unwrap().chunks[chunk].node[0]
 }
 
-async fn change(world: &World, write: impl FnOnce(&mut Command)) {
+async fn change(world: &TestCluster, write: impl FnOnce(&mut Command)) {
     let mut command = Command::new();
     write(&mut command);
     world.store.commit(Epoch(1), command).await.unwrap();
 }
 
-fn record(world: &World, id: SegmentId) -> Segment {
+fn record(world: &TestCluster, id: SegmentId) -> Segment {
     let view = world.store.view().unwrap();
     State(view.as_ref()).segment(id).unwrap().unwrap().record
 }
 
 #[tokio::test(start_paused = true)]
 async fn healthy_cluster_with_open_writes_has_no_problems() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     for sequence in 1..=7 {
         world.put(session, sequence, &format!("key {sequence}")).await;
     }
     let opened = world.open(session, 8, "kept", false).await.unwrap();
-    world.leader.blobs().commit(kept(session, 8, "kept", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs().commit(inline_commit_request(session, 8, "kept", &opened, b"some bytes")).await.unwrap();
     let opened = world.open(session, 9, "open", false).await.unwrap();
     world.written(session, 9, "open", &opened, 20_000);
     world.delete(session, 10, "key 1").await.unwrap();
@@ -84,7 +84,7 @@ async fn healthy_cluster_with_open_writes_has_no_problems() {
 
 #[tokio::test(start_paused = true)]
 async fn reports_missing_different_and_orphaned_chunks() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let requests =
         [world.put(session, 1, "a").await, world.put(session, 2, "b").await, world.put(session, 3, "c").await];
@@ -114,7 +114,7 @@ async fn reports_missing_different_and_orphaned_chunks() {
         (FsckProblemKind::Orphan.into(), String::new(), Some(0), "node-5".to_owned()),
     ]);
     assert_eq!(told, expected);
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert!(
         !kinds(&run_checks(&world).await.0).contains(&FsckProblemKind::MissingChunk),
         "the missing chunk must be rebuilt"
@@ -123,7 +123,7 @@ async fn reports_missing_different_and_orphaned_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn a_segment_with_too_few_chunks_is_lost() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     for chunk in 0..2 {
@@ -146,7 +146,7 @@ async fn a_segment_with_too_few_chunks_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn hole_is_reported_until_repaired() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
     opened.targets[1] = wire::NodeInfo::default();
@@ -155,20 +155,20 @@ async fn hole_is_reported_until_repaired() {
     world.leader.collection().round().await.unwrap();
     let (problems, _) = run_checks(&world).await;
     assert_eq!((kinds(&problems), problems[0].chunk_index), (vec![FsckProblemKind::Hole], Some(1)));
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!(run_checks(&world).await.0, []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn reports_unresponsive_nodes_and_unchecked_chunks() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.put(session, 2, "b").await;
     world.delete(session, 3, "b").await.unwrap();
     world.nodes.with(3, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let (problems, progress) = run_checks(&world).await;
     assert_eq!(kinds(&problems), [FsckProblemKind::UnreachableNode]);
     assert_eq!((problems[0].node.as_str(), progress.unchecked_chunks), ("node-3", 2));
@@ -178,7 +178,7 @@ async fn reports_unresponsive_nodes_and_unchecked_chunks() {
         let _late = world.heartbeat(session);
         job.round().await.unwrap();
         tokio::time::advance(Duration::from_secs(8)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
     }
     let (problems, progress) = run_checks(&world).await;
     assert_eq!(kinds(&problems), [FsckProblemKind::UnreachableNode, FsckProblemKind::Garbage]);
@@ -187,7 +187,7 @@ async fn reports_unresponsive_nodes_and_unchecked_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn reports_broken_references_between_records() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut requests = Vec::new();
     for (sequence, key) in (1..).zip(["a", "b", "c", "d", "e"]) {
@@ -221,7 +221,7 @@ async fn reports_broken_references_between_records() {
 
 #[tokio::test(start_paused = true)]
 async fn only_one_fsck_runs_at_a_time() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let first = world.leader.fsck_runner().begin().unwrap();
     assert!(matches!(world.leader.fsck_runner().begin(), Err(Refusal::NotReady { .. })));
     drop(first);
@@ -230,7 +230,7 @@ async fn only_one_fsck_runs_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn fsck_ends_when_the_client_disconnects() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let inspection = world.leader.fsck_runner().begin().unwrap();
     let (sender, messages) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
     drop(messages);

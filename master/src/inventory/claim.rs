@@ -3,7 +3,7 @@ use cairn_proto::records::ChunkPlace;
 
 use super::{ListedChunk, rebuild_target};
 use crate::failure::StateError;
-use crate::garbage::garbage_of;
+use crate::garbage::read_garbage_places;
 use crate::keys;
 use crate::nodes::Nodes;
 use crate::state::State;
@@ -30,7 +30,7 @@ pub enum Claim {
 /// A segment is committed once, by a live session. So no later commit can reference an unreferenced chunk if its
 /// segment is already recorded, its segment was aborted, or its session has ended. A repair records its target before
 /// it writes there.
-pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Result<Claim, StateError> {
+pub fn classify_chunk(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Result<Claim, StateError> {
     let segment = state.segment(chunk.segment)?;
     if let Some(found) = &segment
         && let Some(index) = found.record.chunks.iter().position(|chunk| chunk.place == Some(place))
@@ -40,7 +40,7 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
     if rebuild_target(state, chunk.segment)? == Some(place) {
         return Ok(Claim::RebuildTarget);
     }
-    if garbage_of(state, chunk.segment)?.contains(&place) {
+    if read_garbage_places(state, chunk.segment)?.contains(&place) {
         return Ok(Claim::Garbage);
     }
     if segment.is_some() || state.exists(&keys::aborted(chunk.session, chunk.segment))? {
@@ -56,7 +56,7 @@ pub fn claim_on(state: &State<'_>, place: ChunkPlace, chunk: &ListedChunk) -> Re
 
 /// Returns true if a chunk listed at `place` may belong to a commit that the metadata has lost: its segment has no
 /// record, no client is writing it, and it was neither aborted nor marked as garbage.
-pub fn is_unknown(
+pub fn may_be_lost_commit(
     state: &State<'_>,
     nodes: &Nodes,
     place: ChunkPlace,
@@ -64,6 +64,6 @@ pub fn is_unknown(
 ) -> Result<bool, StateError> {
     let is_claimed = state.exists(&keys::segment(chunk.segment))?
         || state.exists(&keys::aborted(chunk.session, chunk.segment))?
-        || garbage_of(state, chunk.segment)?.contains(&place);
+        || read_garbage_places(state, chunk.segment)?.contains(&place);
     Ok(!is_claimed && !nodes.is_open(TransactionId { session: chunk.session, sequence: chunk.sequence }))
 }

@@ -3,7 +3,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Node;
 
 use super::ListedChunk;
-use crate::nodes::{ALL_SESSIONS, NodeCommandError, Orders};
+use crate::nodes::{ALL_SESSIONS, NodeCommandError, NodeCommands};
 
 /// An error in listing a node's chunks.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub struct ListedPage {
 
 /// Lists at most `limit` of a node's chunks, starting after the segment `start_after`.
 pub async fn list_page(
-    orders: &Orders,
+    orders: &NodeCommands,
     node: &Node,
     start_after: Option<SegmentId>,
     limit: u32,
@@ -49,7 +49,7 @@ pub async fn list_page(
 /// Lists a node's chunks after the segment `start_after`, up to and including `through` if given. Requests `limit`
 /// chunks per page.
 pub async fn list_range(
-    orders: &Orders,
+    orders: &NodeCommands,
     node: &Node,
     start_after: Option<SegmentId>,
     through: Option<SegmentId>,
@@ -69,7 +69,7 @@ pub async fn list_range(
 }
 
 /// Returns the id that precedes `segment`, for use as the cursor of a listing that starts at `segment`.
-pub(crate) fn before(segment: SegmentId) -> Option<SegmentId> {
+pub(crate) fn cursor_before(segment: SegmentId) -> Option<SegmentId> {
     let number = u128::from_be_bytes(*segment.as_bytes());
     number.checked_sub(1).map(|before| SegmentId::from_bytes(before.to_be_bytes()))
 }

@@ -7,23 +7,23 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::Node;
 use tokio::time::timeout;
 
-use super::{ListError, ListedChunk, before, list_page};
-use crate::nodes::Orders;
+use super::{ListError, ListedChunk, cursor_before, list_page};
+use crate::nodes::NodeCommands;
 
 /// Timeout for reading a commit from one node. It bounds the delay that each node adds to a repair.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the sealed chunk of `segment` on `node`, if any. A node stores at most one chunk per segment.
-pub async fn probe(orders: &Orders, node: &Node, segment: SegmentId) -> Result<Option<ListedChunk>, ListError> {
-    let page = list_page(orders, node, before(segment), 1).await?;
+pub async fn probe(orders: &NodeCommands, node: &Node, segment: SegmentId) -> Result<Option<ListedChunk>, ListError> {
+    let page = list_page(orders, node, cursor_before(segment), 1).await?;
     Ok(page.chunks.into_iter().find(|chunk| chunk.segment == segment))
 }
 
 /// Returns the first commit that one of `holders` stores with its chunk of `segment`, or empty bytes if none has a
 /// commit. A repair continues without the commit, because redundancy matters more than a later adoption.
-pub async fn stored_commit(orders: &Orders, holders: &[&Node], segment: SegmentId) -> Bytes {
+pub async fn stored_commit(orders: &NodeCommands, holders: &[&Node], segment: SegmentId) -> Bytes {
     for node in holders {
-        let error = match timeout(COMMIT_TIMEOUT, orders.list_with_commits(node, before(segment), 1)).await {
+        let error = match timeout(COMMIT_TIMEOUT, orders.list_with_commits(node, cursor_before(segment), 1)).await {
             Ok(Ok(page)) => {
                 let mut chunks = page.chunks.into_iter();
                 match chunks.find(|chunk| chunk.segment == segment.to_wire() && !chunk.commit.is_empty()) {

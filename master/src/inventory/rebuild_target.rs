@@ -4,7 +4,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::ChunkPlace;
 
 use crate::failure::StateError;
-use crate::garbage::recorded_place;
+use crate::garbage::parse_place;
 use crate::keys;
 use crate::records::RepairRecord;
 use crate::state::{State, damaged};
@@ -17,7 +17,7 @@ pub(crate) fn started_rebuild(
     let Some((record, target)) = record.and_then(|record| Some((record, record.target.as_ref()?))) else {
         return Ok(None);
     };
-    let place = recorded_place(target).map_err(|error| damaged(key, &error))?;
+    let place = parse_place(target).map_err(|error| damaged(key, &error))?;
     Ok(Some((record.target_chunk as usize, place)))
 }
 

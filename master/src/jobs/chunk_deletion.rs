@@ -105,12 +105,12 @@ fn decode_actionable(
     key: &Bytes,
     found: &Stored<Bytes>,
 ) -> Result<Option<PendingGarbage>, StateError> {
-    let id = keys::id_in(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
+    let id = keys::parse_id(keys::GARBAGE, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
     let segment = SegmentId::from_bytes(id);
     let mut places = places_of(segment, &decode::<GarbageRecord>(key, &found.record)?)?;
     let recorded_places = places.len();
     if recorded_places > 0
-        && places.iter().all(|place| is_current_incarnation(nodes, place) && !nodes.answers(place.node))
+        && places.iter().all(|place| is_current_incarnation(nodes, place) && !nodes.is_responsive(place.node))
     {
         return Ok(None);
     }
@@ -151,12 +151,12 @@ async fn find_surplus(relocation: Relocation<'_>, garbage: &[PendingGarbage]) ->
 /// Sends one delete request to each responsive node, and returns the chunks that were deleted.
 async fn send_deletes(nodes: &Nodes, chunks: &[(SegmentId, NodeId)], read_at: u64) -> HashSet<(SegmentId, NodeId)> {
     let mut shares: BTreeMap<NodeId, Vec<SegmentId>> = BTreeMap::new();
-    for (segment, node) in chunks.iter().filter(|(_, node)| nodes.answers(*node)) {
+    for (segment, node) in chunks.iter().filter(|(_, node)| nodes.is_responsive(*node)) {
         shares.entry(*node).or_default().push(*segment);
     }
     let orders = shares.into_iter().map(|(node, segments)| async move {
         let member = nodes.table().get(node)?;
-        match nodes.orders().delete(&member.node, &segments, read_at).await {
+        match nodes.commands().delete(&member.node, &segments, read_at).await {
             Ok(()) => Some((node, segments)),
             Err(error) => {
                 tracing::warn!(node = %member.node.name, segments = segments.len(), %error, "cannot delete garbage");

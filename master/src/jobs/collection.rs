@@ -32,7 +32,7 @@ const MAX_CONCURRENT_COMMANDS: usize = 16;
 
 /// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
 /// cleans up after ended sessions.
-pub struct Collection {
+pub struct GarbageCollection {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     sessions: Arc<Sessions>,
@@ -44,7 +44,7 @@ pub struct Collection {
     revocations_from: Bytes,
 }
 
-impl Collection {
+impl GarbageCollection {
     /// Creates the job for a newly elected master.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, sessions: Arc<Sessions>, nodes: Arc<Nodes>) -> Self {
         Self {
@@ -112,7 +112,7 @@ impl Collection {
         let mut next = Bytes::from_static(keys::DELETED);
         for (position, (key, found)) in page.iter().enumerate() {
             let index =
-                keys::number_in(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
+                keys::parse_number(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
             if index > past {
                 break;
             }
@@ -150,7 +150,7 @@ impl Collection {
         let plan = |session: &mut StoreSession| {
             for deletion in deletions {
                 plan_drop(session, deletion, |segments| {
-                    !sessions.all_past(deletion.index, segments, self.clock.now())
+                    !sessions.all_have_released(deletion.index, segments, self.clock.now())
                 })?;
             }
             Ok(())

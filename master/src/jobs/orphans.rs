@@ -27,11 +27,11 @@ use tokio_util::sync::CancellationToken;
 
 use sweep_plan::{SweepPass, SweepPlan};
 
-use super::Reconstruction;
+use super::Repair;
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::garbage::add_garbage;
-use crate::inventory::{Claim, ListedChunk, ListedPage, claim_on, list_page};
+use crate::inventory::{Claim, ListedChunk, ListedPage, classify_chunk, list_page};
 use crate::keys;
 use crate::ledger::Ledger;
 use crate::lineage::add_reviewed;
@@ -55,7 +55,7 @@ pub struct OrphanSweep {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    repair: Arc<Reconstruction>,
+    repair: Arc<Repair>,
     requested: Arc<Notify>,
     plan: SweepPlan,
     /// Whether the metadata was an older copy in the previous round.
@@ -98,7 +98,7 @@ impl OrphanSweep {
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         nodes: Arc<Nodes>,
-        repair: Arc<Reconstruction>,
+        repair: Arc<Repair>,
         period: Duration,
         requested: Arc<Notify>,
     ) -> Result<Self, StateError> {
@@ -176,7 +176,7 @@ impl OrphanSweep {
 
     /// Restarts the sweep when the metadata turns out to be an older copy, or when retained orphans may be deleted.
     fn follow_recovery(&mut self) -> Result<(), StateError> {
-        let is_older = self.nodes.orders().guard().is_older();
+        let is_older = self.nodes.commands().guard().is_older();
         if is_older && !self.was_older {
             self.nodes.reset_compared();
             self.restart();
@@ -247,14 +247,14 @@ impl OrphanSweep {
     }
 
     fn next_pass(&self) -> Option<SweepPass> {
-        self.plan.next(&self.nodes.answering(), self.clock.now())
+        self.plan.next(&self.nodes.responsive_nodes(), self.clock.now())
     }
 
     /// Lists the next range of a pass on each node. The range ends at the lowest cursor that any node returns. A node
     /// whose listing fails is dropped from the pass.
     async fn list(&mut self, SweepPass { nodes, after }: SweepPass) -> (SegmentRange, Vec<NodeChunks>) {
         let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has at most `PASS_NODES_LIMIT` nodes");
-        let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.orders(), node, after, limit))).await;
+        let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.commands(), node, after, limit))).await;
         let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
         let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
         for (node, page) in nodes.into_iter().zip(pages) {
@@ -326,7 +326,7 @@ fn plan_orphan_deletion(
     for chunk in listed {
         let state = State(session);
         let is_kept = retains_orphans && !state.exists(&keys::segment(chunk.segment))?;
-        if !is_kept && claim_on(&state, place, chunk)? == Claim::Orphan {
+        if !is_kept && classify_chunk(&state, place, chunk)? == Claim::Orphan {
             add_garbage(session, chunk.segment, [place])?;
             condemned += 1;
         }

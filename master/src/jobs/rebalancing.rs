@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use balance::{Balance, NodeFill, ReportedFills};
 
-use super::repair::{ChunkMove, Reconstruction};
+use super::repair::{ChunkMove, Repair};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;
@@ -54,7 +54,7 @@ pub struct Rebalancing {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
-    repair: Arc<Reconstruction>,
+    repair: Arc<Repair>,
     pass: Mutex<RebalancingPass>,
 }
 
@@ -93,7 +93,7 @@ struct ChosenMoves {
 
 impl Rebalancing {
     /// Creates the job for a newly elected master.
-    pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Reconstruction>) -> Self {
+    pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>, repair: Arc<Repair>) -> Self {
         Self { ledger, clock, nodes, repair, pass: Mutex::new(RebalancingPass::Paused { until: None }) }
     }
 

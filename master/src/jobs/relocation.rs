@@ -70,7 +70,7 @@ impl Relocation<'_> {
         wanted.dedup();
         let query = |place: ChunkPlace| async move {
             let node = self.nodes.responsive_node_at(place)?;
-            let chunk = probe(self.nodes.orders(), &node, id).await;
+            let chunk = probe(self.nodes.commands(), &node, id).await;
             let chunk = chunk.inspect_err(|error| {
                 tracing::warn!(node = %node.name, segment = %id, %error, "cannot query a node for its chunk");
             });
@@ -94,7 +94,7 @@ impl Relocation<'_> {
         let is_alive = |member: &Member| {
             member.place() == place && !matches!(self.nodes.state_of(member), NodeState::Dead | NodeState::Removed)
         };
-        !self.nodes.orders().guard().is_older() && self.nodes.table().get(place.node).as_ref().is_some_and(is_alive)
+        !self.nodes.commands().guard().is_older() && self.nodes.table().get(place.node).as_ref().is_some_and(is_alive)
     }
 
     /// Returns true if a repair of the segment has no target until the garbage at `place` is deleted.

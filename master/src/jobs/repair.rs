@@ -58,7 +58,7 @@ pub struct RepairSettings {
 /// The queue is held in memory and filled by a survey of all segment records. A survey runs after an election, whenever
 /// a node's current or intended state changes, and repeatedly during a drain. Holes left by commits are found through
 /// their repair records.
-pub struct Reconstruction {
+pub struct Repair {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
@@ -75,7 +75,7 @@ pub struct Reconstruction {
     nodes_changed: watch::Sender<()>,
 }
 
-impl Reconstruction {
+impl Repair {
     /// Creates the job for a newly elected master. `grace` is the cluster's current `repair_grace`.
     pub fn new(
         ledger: Ledger,
@@ -220,7 +220,7 @@ impl Reconstruction {
         let page = state.page(keys::REPAIRS, start, RECORDS_PER_ROUND)?;
         let now = self.clock.now();
         for (key, _) in &page {
-            let id = keys::id_in(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
+            let id = keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
             let id = SegmentId::from_bytes(id);
             if self.queue.lock().has(id) {
                 continue;

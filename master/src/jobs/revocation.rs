@@ -106,7 +106,7 @@ fn read_ended_sessions(ledger: &Ledger, start: &Bytes) -> Result<EndedSessions, 
     let page = State(view.as_ref()).page(keys::REVOCATIONS, start, SESSIONS_PER_ROUND)?;
     let session = |(key, found): &(Bytes, Stored<Bytes>)| {
         let number =
-            keys::number_in(keys::REVOCATIONS, key).ok_or_else(|| damaged(key, &"invalid session id in the key"))?;
+            keys::parse_number(keys::REVOCATIONS, key).ok_or_else(|| damaged(key, &"invalid session id in the key"))?;
         Ok((SessionId(number), found.version))
     };
     let sessions = page.iter().map(session).collect::<Result<_, StateError>>()?;
@@ -128,7 +128,7 @@ async fn revoke_on_all_nodes(
         .all()
         .into_iter()
         .map(|member| member.node)
-        .filter(|node| !done.contains(&node.id) && !failed.contains(&node.id) && nodes.answers(node.id))
+        .filter(|node| !done.contains(&node.id) && !failed.contains(&node.id) && nodes.is_responsive(node.id))
         .collect();
     let orders = waiting.into_iter().map(|node| async move {
         match revoke_on_node(ledger, nodes, &node, session).await {
@@ -156,16 +156,16 @@ async fn revoke_on_node(
     node: &Node,
     session: SessionId,
 ) -> Result<(), RevocationError> {
-    nodes.orders().revoke(node, session).await?;
+    nodes.commands().revoke(node, session).await?;
     let mut start_after: Option<SegmentId> = None;
     loop {
-        let page = nodes.orders().list(node, session, start_after, SEGMENTS_PER_PAGE).await?;
+        let page = nodes.commands().list(node, session, start_after, SEGMENTS_PER_PAGE).await?;
         let listed =
             page.chunks.iter().map(|chunk| SegmentId::from_wire(&chunk.segment)).collect::<Result<Vec<_>, _>>();
         let listed = listed.map_err(|_| RevocationError::InvalidListing)?;
         let (orphans, read_at) = unrecorded_segments(ledger, nodes, &listed)?;
         if !orphans.is_empty() {
-            nodes.orders().delete(node, &orphans, read_at).await?;
+            nodes.commands().delete(node, &orphans, read_at).await?;
         }
         match listed.last() {
             Some(last) if page.more && start_after.is_none_or(|before| before < *last) => start_after = Some(*last),
@@ -199,7 +199,7 @@ fn unrecorded_segments(
 
 /// Deletes the remaining records of a session that every node has revoked.
 async fn delete_session_records(ledger: &Ledger, session: SessionId) -> Result<(), Failure> {
-    let prefix = keys::aborted_of(session);
+    let prefix = keys::aborted_prefix(session);
     loop {
         let marks = {
             let view = ledger.view()?;
@@ -225,13 +225,13 @@ mod tests {
     use bytes::Bytes;
 
     use super::{Revocation, SESSIONS_PER_ROUND};
-    use crate::fakes::World;
+    use crate::fakes::TestCluster;
     use crate::keys;
     use crate::ledger::Ledger;
     use crate::store::Epoch;
 
     /// Runs one complete pass over the ended sessions.
-    async fn pass(world: &World, revocation: &mut Revocation) {
+    async fn pass(world: &TestCluster, revocation: &mut Revocation) {
         let ledger = Ledger::new(world.store.clone(), Epoch(1));
         let mut next = Some(Bytes::from_static(keys::REVOCATIONS));
         while let Some(start) = next {
@@ -241,7 +241,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn dead_node_causes_no_memory_growth_or_repeated_revocations() {
-        let world = World::new(3).await;
+        let world = TestCluster::new(3).await;
         world.nodes.with(2, |node| node.up = false);
         let ended = SESSIONS_PER_ROUND + 1;
         for _ in 0..ended {

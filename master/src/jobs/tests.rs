@@ -8,8 +8,8 @@ use cairn_proto::ids::{IncarnationId, SegmentId, SessionId};
 use cairn_proto::wire;
 use cairn_proto::wire::name_change::Change;
 
-use super::Collection;
-use crate::fakes::{World, kept};
+use super::GarbageCollection;
+use crate::fakes::{TestCluster, inline_commit_request};
 use crate::keys;
 
 const GRACE: Duration = Duration::from_secs(11);
@@ -19,11 +19,11 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
 }
 
 /// Runs garbage collection before and after the grace period, while `session` reports no open segments.
-async fn pass_grace(world: &World, job: &mut Collection, session: SessionId) {
+async fn pass_grace(world: &TestCluster, job: &mut GarbageCollection, session: SessionId) {
     tokio::time::advance(Duration::from_secs(1)).await;
     job.round().await.unwrap();
     tokio::time::advance(GRACE).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let _late = world.heartbeat(session);
     job.round().await.unwrap();
     job.round().await.unwrap();
@@ -31,7 +31,7 @@ async fn pass_grace(world: &World, job: &mut Collection, session: SessionId) {
 
 #[tokio::test(start_paused = true)]
 async fn deleted_blob_is_collected_after_grace_period() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     let mut job = world.leader.collection();
@@ -48,10 +48,10 @@ async fn deleted_blob_is_collected_after_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn inline_blob_is_collected_without_contacting_nodes() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    world.leader.blobs().commit(kept(session, 1, "a", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs().commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
     let mut job = world.leader.collection();
     world.delete(session, 2, "a").await.unwrap();
     world.heartbeat(session).unwrap();
@@ -62,7 +62,7 @@ async fn inline_blob_is_collected_without_contacting_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn live_blob_is_never_collected() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     let mut job = world.leader.collection();
@@ -75,7 +75,7 @@ async fn live_blob_is_never_collected() {
 
 #[tokio::test(start_paused = true)]
 async fn batch_deletion_keeps_only_blobs_that_are_still_open() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let (read, unread) = (world.put(session, 1, "a").await, world.put(session, 2, "b").await);
     let deletions = ["a", "b"].map(|key| wire::NameChange {
@@ -89,7 +89,7 @@ async fn batch_deletion_keeps_only_blobs_that_are_still_open() {
     job.round().await.unwrap();
     for _ in 0..3 {
         tokio::time::advance(GRACE / 2).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         world.heartbeat_with(session, &[segment(&read)]).unwrap();
         job.round().await.unwrap();
     }
@@ -102,7 +102,7 @@ async fn batch_deletion_keeps_only_blobs_that_are_still_open() {
 
 #[tokio::test(start_paused = true)]
 async fn deleted_blob_is_kept_while_open() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (writer, reader) = (world.session().await, world.session().await);
     let request = world.put(writer, 1, "a").await;
     world.delete(writer, 2, "a").await.unwrap();
@@ -110,7 +110,7 @@ async fn deleted_blob_is_kept_while_open() {
     job.round().await.unwrap();
     for _ in 0..5 {
         tokio::time::advance(Duration::from_secs(5)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         world.heartbeat(writer).unwrap();
         world.heartbeat_with(reader, &[segment(&request)]).unwrap();
         job.round().await.unwrap();
@@ -123,7 +123,7 @@ async fn deleted_blob_is_kept_while_open() {
 
 #[tokio::test(start_paused = true)]
 async fn session_without_recent_heartbeat_delays_collection() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (writer, silent) = (world.session().await, world.session().await);
     let request = world.put(writer, 1, "a").await;
     world.delete(writer, 2, "a").await.unwrap();
@@ -137,7 +137,7 @@ async fn session_without_recent_heartbeat_delays_collection() {
 
 #[tokio::test(start_paused = true)]
 async fn shared_segment_is_collected_with_its_last_blob() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let first = world.put(session, 1, "a").await;
     let copy = wire::CommitBlobRequest {
@@ -160,7 +160,7 @@ async fn shared_segment_is_collected_with_its_last_blob() {
 
 #[tokio::test(start_paused = true)]
 async fn garbage_record_for_dead_node_survives_election() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     world.delete(session, 2, "a").await.unwrap();
@@ -170,14 +170,14 @@ async fn garbage_record_for_dead_node_survives_election() {
     assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (1, 1));
     let world = world.elect_again().await;
     world.nodes.with(4, |node| node.up = true);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.nodes.holders(segment(&request)), world.count(keys::GARBAGE)), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn garbage_record_for_old_incarnation_is_dropped() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.delete(session, 2, "a").await.unwrap();
@@ -190,7 +190,7 @@ async fn garbage_record_for_old_incarnation_is_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn chunks_of_an_aborted_transaction_are_collected() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", true).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 9000);
@@ -207,7 +207,7 @@ async fn chunks_of_an_aborted_transaction_are_collected() {
 
 #[tokio::test(start_paused = true)]
 async fn revocation_deletes_only_uncommitted_segments() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (session, other) = (world.session().await, world.session().await);
     let committed = world.put(session, 1, "a").await;
     let mut orphans = Vec::new();
@@ -218,7 +218,7 @@ async fn revocation_deletes_only_uncommitted_segments() {
     let opened = world.open(other, 1, "c", false).await.unwrap();
     let others = segment(&world.written(other, 1, "c", &opened, 9000));
     tokio::time::advance(Duration::from_secs(11)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.heartbeat(other).unwrap();
     world.leader.expire_sessions().await.unwrap();
     assert_eq!(world.count(keys::REVOCATIONS), 1);
@@ -233,31 +233,31 @@ async fn revocation_deletes_only_uncommitted_segments() {
 
 #[tokio::test(start_paused = true)]
 async fn revocation_on_offline_node_resumes_after_election() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let orphan = segment(&world.written(session, 1, "a", &opened, 9000));
     world.nodes.with(2, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(11)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.leader.expire_sessions().await.unwrap();
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.nodes.holders(orphan), world.count(keys::REVOCATIONS)), (1, 1));
     let world = world.elect_again().await;
     world.nodes.with(2, |node| node.up = true);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.leader.collection().round().await.unwrap();
     assert_eq!((world.nodes.holders(orphan), world.count(keys::REVOCATIONS)), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_node_is_skipped_for_rest_of_revocation_round() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     for _ in 0..5 {
         world.session().await;
     }
     tokio::time::advance(Duration::from_secs(11)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.nodes.with(2, |node| node.up = false);
     world.leader.expire_sessions().await.unwrap();
     assert_eq!(world.count(keys::REVOCATIONS), 5);
@@ -270,7 +270,7 @@ async fn failed_node_is_skipped_for_rest_of_revocation_round() {
 
 #[tokio::test(start_paused = true)]
 async fn abort_markers_are_deleted_with_their_session() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let abort = wire::AbortTransactionRequest {
@@ -279,15 +279,15 @@ async fn abort_markers_are_deleted_with_their_session() {
         nodes: Vec::new(),
     };
     world.leader.abort_transaction(abort.try_into().unwrap()).await.unwrap();
-    assert_eq!(world.count(&keys::aborted_of(session)), 1);
+    assert_eq!(world.count(&keys::aborted_prefix(session)), 1);
     world.leader.close_session(session).await.unwrap();
     world.leader.collection().round().await.unwrap();
-    assert_eq!((world.count(&keys::aborted_of(session)), world.count(b"client/")), (0, 0));
+    assert_eq!((world.count(&keys::aborted_prefix(session)), world.count(b"client/")), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn chunk_sealed_after_commit_fills_its_hole() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let mut request = world.written(session, 1, "a", &opened, 20_000);

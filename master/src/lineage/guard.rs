@@ -30,7 +30,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 ///
 /// The detection is stored, because nodes may no longer have the evidence after another election. Acceptance raises the
 /// cluster epoch, and marks from earlier cluster epochs are ignored.
-pub struct StateGuard {
+pub struct RollbackGuard {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     own: ElectionRecord,
@@ -49,7 +49,7 @@ struct DetectedRollback {
     is_recorded: bool,
 }
 
-impl StateGuard {
+impl RollbackGuard {
     /// Loads the lineage from the replicated state, and generates an id for this election.
     pub fn load(ledger: Ledger, clock: Arc<dyn Clock>) -> Result<Self, StateError> {
         let view = ledger.view()?;

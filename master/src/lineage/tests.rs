@@ -3,7 +3,7 @@ use cairn_proto::wire::StateMark;
 use cairn_proto::{Refusal, wire};
 
 use super::{ELECTIONS_LIMIT, Lineage};
-use crate::fakes::{World, elected_store, refusal, settings};
+use crate::fakes::{TestCluster, elected_store, refusal, settings};
 use crate::records::ElectionRecord;
 use crate::store::Epoch;
 
@@ -54,15 +54,15 @@ fn dropped_elections_are_compared_by_epoch_and_index() {
 }
 
 /// Runs two heartbeat rounds. A node reports its previous mark before it stores the new one.
-async fn exchange_marks(world: &World) {
-    world.leader.state_guard().write_records().await.unwrap();
-    world.hear_nodes().await;
-    world.hear_nodes().await;
+async fn exchange_marks(world: &TestCluster) {
+    world.leader.rollback_guard().write_records().await.unwrap();
+    world.poll_nodes().await;
+    world.poll_nodes().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn normal_election_is_not_flagged_as_rollback() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     exchange_marks(&world).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
@@ -76,22 +76,22 @@ async fn normal_election_is_not_flagged_as_rollback() {
 
 #[tokio::test(start_paused = true)]
 async fn rollback_blocks_writes_and_deletions_until_accepted() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = world.put(session, 1, "a").await;
     let segment = cairn_proto::ids::SegmentId::from_wire(&request.extents[0].segment).unwrap();
     exchange_marks(&world).await;
     let told = world.nodes.with(1, |node| node.told.clone());
 
-    let older = World::on(elected_store().await, world.nodes.clone(), Epoch(1), settings());
+    let older = TestCluster::on(elected_store().await, world.nodes.clone(), Epoch(1), settings());
     for number in 1..=6 {
         older.leader.nodes().join(None, older.nodes.info(number)).await.unwrap();
     }
     exchange_marks(&older).await;
     let noticed = older.leader.status().await.unwrap().older_state.unwrap();
     assert!(noticed.told_index == told.clone().unwrap().index && noticed.node.starts_with("node-"), "{noticed:?}");
-    older.leader.state_guard().write_records().await.unwrap();
-    let older = older.elect_again_unheard();
+    older.leader.rollback_guard().write_records().await.unwrap();
+    let older = older.elect_again_without_polling();
     assert_eq!(older.leader.status().await.unwrap().older_state, Some(noticed), "the flag must survive an election");
     exchange_marks(&older).await;
     older.sweep().await;

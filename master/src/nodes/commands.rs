@@ -7,7 +7,7 @@ use cairn_proto::{WireRefusal, wire};
 use tokio::time::timeout;
 
 use super::{NodeClient, SegmentTokens};
-use crate::lineage::StateGuard;
+use crate::lineage::RollbackGuard;
 use crate::store::Epoch;
 
 /// Timeout for admitting a session. It is short because a client is waiting to open a file.
@@ -31,11 +31,11 @@ pub enum NodeCommandError {
 /// Sends the elected master's commands to nodes. Each command carries the master's epochs, so that nodes can refuse
 /// commands from earlier masters, and the node incarnation that it is meant for.
 #[derive(Clone)]
-pub struct Orders {
+pub struct NodeCommands {
     client: Arc<dyn NodeClient>,
     cluster: ClusterId,
     lease_epoch: Epoch,
-    guard: Arc<StateGuard>,
+    guard: Arc<RollbackGuard>,
     tokens: Arc<SegmentTokens>,
 }
 
@@ -46,20 +46,20 @@ async fn with_timeout<T>(
     Ok(timeout(deadline, call).await.map_err(|_| NodeCommandError::Timeout(deadline))??)
 }
 
-impl Orders {
+impl NodeCommands {
     /// Creates a sender that uses `lease_epoch` and the cluster epoch from `guard`.
     pub fn new(
         client: Arc<dyn NodeClient>,
         cluster: ClusterId,
         lease_epoch: Epoch,
-        guard: Arc<StateGuard>,
+        guard: Arc<RollbackGuard>,
         tokens: Arc<SegmentTokens>,
     ) -> Self {
         Self { client, cluster, lease_epoch, guard, tokens }
     }
 
     /// Returns the guard that detects whether nodes have seen newer metadata than this master has.
-    pub fn guard(&self) -> &Arc<StateGuard> {
+    pub fn guard(&self) -> &Arc<RollbackGuard> {
         &self.guard
     }
 
@@ -101,7 +101,7 @@ impl Orders {
     ) -> Result<wire::GetStatsResponse, NodeCommandError> {
         let state = if known_version == 0 { None } else { self.guard.mark() };
         let order = wire::Order { state, ..self.order(node) };
-        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys: self.tokens.for_nodes() };
+        let request = wire::GetStatsRequest { order: Some(order), known_version, token_keys: self.tokens.verification_keys() };
         with_timeout(deadline, self.client.get_stats(&node.address, request)).await
     }
 

@@ -39,7 +39,7 @@ impl GrpcNodeClient {
         if connections.len() >= CONNECTIONS_LIMIT {
             connections.clear();
         }
-        let channel = channel(&*self.connector, address, Liveness::USUAL)
+        let channel = channel(&*self.connector, address, Liveness::STANDARD)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let client = NodeControlClient::new(channel);
         connections.insert(address.to_owned(), client.clone());

@@ -15,7 +15,7 @@ use super::events::EventLog;
 use super::health::NodeTiming;
 use super::joined_nodes::JoinedNodes;
 use super::{
-    AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeTable, Orders, PlaceState, PlaceStates,
+    AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeTable, NodeCommands, PlaceState, PlaceStates,
 };
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
@@ -42,7 +42,7 @@ pub struct Nodes {
     pub(super) ledger: Ledger,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) timing: NodeTiming,
-    pub(super) orders: Orders,
+    pub(super) orders: NodeCommands,
     pub(super) table: NodeTable,
     pub(super) first_round_done: watch::Sender<bool>,
     /// Nodes that have just joined and must be polled ahead of schedule.
@@ -88,7 +88,7 @@ impl Nodes {
         ledger: Ledger,
         clock: Arc<dyn Clock>,
         timing: NodeTiming,
-        orders: Orders,
+        orders: NodeCommands,
         transactions: Arc<TransactionTable>,
         found: Vec<Node>,
     ) -> Self {
@@ -134,7 +134,7 @@ impl Nodes {
     }
 
     /// Returns the sender of commands to nodes.
-    pub fn orders(&self) -> &Orders {
+    pub fn commands(&self) -> &NodeCommands {
         &self.orders
     }
 
@@ -163,7 +163,7 @@ impl Nodes {
             let reserved = self.transactions.reserved_bytes(member.node.id);
             match member.candidate(reserved, now, &self.timing) {
                 Ok(candidate) => candidates.push(candidate),
-                Err(why) => missing.push(member.missing(&why)),
+                Err(why) => missing.push(member.format_unwritable(&why)),
             }
         };
         self.pick_registered::<(), ()>(sort);
@@ -176,7 +176,7 @@ impl Nodes {
     }
 
     /// Returns `nodes` as candidates without free space, so that placement can account for their failure domains.
-    pub fn keepers(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
+    pub fn existing_holders(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Candidate> {
         nodes.into_iter().filter_map(|node| self.table.get(node)).map(|member| member.existing_holder()).collect()
     }
 
@@ -203,19 +203,19 @@ impl Nodes {
     }
 
     /// Returns the free space of each writable node and the capacity of each registered node.
-    pub fn rooms(&self) -> (Vec<u64>, Vec<u64>) {
+    pub fn free_space_and_limits(&self) -> (Vec<u64>, Vec<u64>) {
         let free = self.candidates().0.iter().map(|candidate| candidate.free_bytes).collect();
         (free, self.pick_registered(|member| member.capacity_and_free_space().0))
     }
 
     /// Returns true if the node is responsive, so that commands may be sent to it.
-    pub fn answers(&self, id: NodeId) -> bool {
+    pub fn is_responsive(&self, id: NodeId) -> bool {
         let state = self.table.look(id, |member| member.state(self.clock.now(), &self.timing));
         state.is_some_and(is_responsive)
     }
 
     /// Returns all responsive nodes.
-    pub fn answering(&self) -> Vec<Node> {
+    pub fn responsive_nodes(&self) -> Vec<Node> {
         let (members, now) = (self.table(), self.clock.now());
         members.pick(|member| is_responsive(member.state(now, &self.timing)).then(|| member.node.clone()))
     }
@@ -271,7 +271,7 @@ impl Nodes {
     }
 
     /// Waits until every node found at the election has been polled once, or until a timeout.
-    pub async fn first_round(&self) {
+    pub async fn wait_for_first_round(&self) {
         let mut done = self.first_round_done.subscribe();
         let waited = tokio::time::timeout(FIRST_ROUND_TIMEOUT, done.wait_for(|done| *done)).await;
         if waited.is_err() {
@@ -291,7 +291,7 @@ impl Nodes {
 
     /// Returns the number of open writes that target the node.
     pub fn open_writes(&self, id: NodeId) -> usize {
-        self.transactions.count_at(id)
+        self.transactions.count_on_node(id)
     }
 
     /// Returns the state of a place, where a dead node may stay away for `grace`.
@@ -368,8 +368,8 @@ impl Nodes {
 
     /// Returns the nodes that may hold chunks. Excludes removed nodes, and unresponsive nodes whose name and address a
     /// responsive node has taken over.
-    pub fn expected(&self) -> Vec<Node> {
-        let answering = self.answering();
+    pub fn expected_nodes(&self) -> Vec<Node> {
+        let answering = self.responsive_nodes();
         let ids: HashSet<_> = answering.iter().map(|node| node.id).collect();
         let seats: HashSet<_> = answering.iter().map(|node| (&node.name, &node.address)).collect();
         self.table.pick(|Member { node, .. }| {
@@ -381,7 +381,7 @@ impl Nodes {
     /// Returns the expected nodes that have not been reviewed since an older state was accepted.
     pub fn unreviewed(&self, state: &State<'_>) -> Result<Vec<Node>, StateError> {
         let Some(reviewed) = reviewed_nodes(state)? else { return Ok(Vec::new()) };
-        Ok(self.expected().into_iter().filter(|node| !reviewed.contains(&node.id)).collect())
+        Ok(self.expected_nodes().into_iter().filter(|node| !reviewed.contains(&node.id)).collect())
     }
 
     /// Returns true if chunks of unrecorded segments must be kept on every node. A file's chunks are spread over
@@ -403,7 +403,7 @@ impl Nodes {
     /// Returns true if a node has restarted since the election and its inventory has not been compared yet. Such a node
     /// may have lost chunks.
     pub fn has_uncompared_restart(&self) -> bool {
-        let answering = self.answering();
+        let answering = self.responsive_nodes();
         let compared = self.compared.lock();
         answering.iter().any(|node| {
             ![&self.boots_at_election, &*compared].iter().any(|boots| boots.get(&node.id) == Some(&node.boot))
@@ -413,9 +413,9 @@ impl Nodes {
     /// Returns the progress of a recovery, or an empty status if no recovery is in progress.
     pub fn review_status(&self, state: &State<'_>) -> Result<ReviewStatus, StateError> {
         let is_older = self.orders.guard().is_older();
-        let pending = if is_older { self.expected() } else { self.unreviewed(state)? };
+        let pending = if is_older { self.expected_nodes() } else { self.unreviewed(state)? };
         let is_comparing =
-            |node: &Node| self.answers(node.id) && self.compared.lock().get(&node.id) != Some(&node.boot);
+            |node: &Node| self.is_responsive(node.id) && self.compared.lock().get(&node.id) != Some(&node.boot);
         let (comparing, others): (Vec<_>, Vec<_>) = pending.into_iter().partition(is_comparing);
         let mut unreviewed: Vec<String> = others.into_iter().filter(|_| !is_older).map(|node| node.name).collect();
         unreviewed.sort_unstable();
@@ -471,7 +471,7 @@ impl Nodes {
         }
         let wanted = members.iter().filter(|member| {
             let named = request.nodes.iter().any(|name| is_named(member, name));
-            named || (request.nodes.is_empty() && self.answers(member.node.id))
+            named || (request.nodes.is_empty() && self.is_responsive(member.node.id))
         });
         let starts = wanted.map(|member| async {
             let name = member.node.name.clone();
@@ -534,18 +534,18 @@ mod tests {
 
     use cairn_proto::wire::{NodeEvent, NodeEventKind};
 
-    use crate::fakes::World;
+    use crate::fakes::TestCluster;
 
     #[tokio::test(start_paused = true)]
     async fn activity_reports_current_traffic_and_newest_events_first() {
-        let world = World::new(3).await;
+        let world = TestCluster::new(3).await;
         let activity = |events| world.leader.nodes().activity(events).unwrap();
         let before = activity(0);
         assert_eq!((before.traffic.len(), before.events.len()), (3, 0));
         world.nodes.with(2, |node| node.up = false);
         for _ in 0..2 {
             tokio::time::advance(Duration::from_secs(3)).await;
-            world.hear_nodes().await;
+            world.poll_nodes().await;
         }
         let now = activity(64);
         let written = |activity: &cairn_proto::wire::GetActivityResponse| -> u64 {

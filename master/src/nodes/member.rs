@@ -80,7 +80,7 @@ impl Member {
     }
 
     /// Formats the node's name and the reason why it is unwritable, for use in a refusal.
-    pub fn missing(&self, why: &str) -> String {
+    pub fn format_unwritable(&self, why: &str) -> String {
         format!("{} ({why})", self.node.name)
     }
 

@@ -180,12 +180,12 @@ impl Nodes {
 
     /// Polls every node with heartbeat requests until `stop` is cancelled. Each node has at most one request in flight,
     /// and a slow node does not delay the others.
-    pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
         let mut in_flight: JoinSet<NodeId> = JoinSet::new();
         let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
-        let mut first_round: HashSet<NodeId> = self.table.pick(|member| wanted(member).then_some(member.node.id));
+        let mut wait_for_first_round: HashSet<NodeId> = self.table.pick(|member| wanted(member).then_some(member.node.id));
         let mut beats = HeartbeatSchedule::new(self.clock.now(), self.timing.heartbeat);
-        for id in &first_round {
+        for id in &wait_for_first_round {
             beats.poll_now(*id, self.clock.now());
         }
         loop {
@@ -196,16 +196,16 @@ impl Nodes {
                 Some(done) = in_flight.join_next() => match done {
                     Ok(id) => {
                         beats.complete(id, self.clock.now());
-                        first_round.remove(&id);
+                        wait_for_first_round.remove(&id);
                     }
                     Err(error) => {
                         tracing::error!(%error, "heartbeat task failed");
                         beats.complete_all(self.clock.now());
-                        first_round.clear();
+                        wait_for_first_round.clear();
                     }
                 },
             }
-            if first_round.is_empty() {
+            if wait_for_first_round.is_empty() {
                 self.first_round_done.send_if_modified(|done| !std::mem::replace(done, true));
             }
         }
@@ -229,7 +229,7 @@ impl Nodes {
 
     /// Updates the node records from the heartbeat results until `stop` is cancelled. Runs separately from the
     /// heartbeats, so that a slow commit does not make a node appear unresponsive.
-    pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run_record_updates(self: Arc<Self>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(self.timing.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

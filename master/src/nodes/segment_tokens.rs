@@ -48,7 +48,7 @@ impl SegmentTokens {
     }
 
     /// Returns the keys that nodes use to verify tokens, or `None` if tokens are disabled.
-    pub fn for_nodes(&self) -> Option<TokenKeys> {
+    pub fn verification_keys(&self) -> Option<TokenKeys> {
         self.enabled.then(|| TokenKeys::clone(&self.keys.load()))
     }
 
@@ -76,7 +76,7 @@ impl SegmentTokens {
     }
 
     /// Rotates the key immediately and then periodically, and replaces all keys on request, until `stop` is cancelled.
-    pub async fn keep_renewed(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run_key_rotation(self: Arc<Self>, stop: CancellationToken) {
         let mut revocations = 0_u32;
         loop {
             let change = if revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed };
@@ -134,16 +134,16 @@ mod tests {
     async fn all_token_keys_are_replaced_after_node_removal() {
         let tokens = Arc::new(SegmentTokens::load(ledger(), true).unwrap());
         let stop = CancellationToken::new();
-        let renewing = tokio::spawn(Arc::clone(&tokens).keep_renewed(stop.clone()));
+        let renewing = tokio::spawn(Arc::clone(&tokens).run_key_rotation(stop.clone()));
         tokio::time::sleep(3 * PERIOD).await;
-        let known = tokens.for_nodes().unwrap();
+        let known = tokens.verification_keys().unwrap();
         tokens.replace_all();
         tokio::time::sleep(KEY_PROPAGATION_DELAY / 2).await;
-        let others = tokens.for_nodes().unwrap();
+        let others = tokens.verification_keys().unwrap();
         tokio::time::sleep(KEY_PROPAGATION_DELAY).await;
 
         let segment = SegmentId::generate();
-        let now = tokens.for_nodes().unwrap();
+        let now = tokens.verification_keys().unwrap();
         assert!(
             others.accept(segment, &tokens.token(segment)),
             "the remaining nodes should already have the new signing key"

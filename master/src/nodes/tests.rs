@@ -8,7 +8,7 @@ use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
 use cairn_proto::wire::NodeState;
 use tokio_util::sync::CancellationToken;
 
-use crate::fakes::{World, refusal};
+use crate::fakes::{TestCluster, refusal};
 use crate::state::State;
 use crate::store::Store;
 
@@ -16,7 +16,7 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-fn recorded(world: &World, number: u8) -> (NodeState, u64) {
+fn recorded(world: &TestCluster, number: u8) -> (NodeState, u64) {
     let view = world.store.view().unwrap();
     let found = State(view.as_ref()).node(id(number)).unwrap().unwrap();
     (found.record.state, found.version)
@@ -24,37 +24,37 @@ fn recorded(world: &World, number: u8) -> (NodeState, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn node_record_is_written_only_on_state_change() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let (state, version) = recorded(&world, 1);
     assert_eq!(state, NodeState::Active);
     for _ in 0..5 {
         tokio::time::advance(Duration::from_secs(1)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
     }
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
     assert_eq!(recorded(&world, 1), (NodeState::Active, version));
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(3)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Suspect);
     tokio::time::advance(Duration::from_secs(3)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Dead);
     world.nodes.with(1, |node| node.up = true);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }
 
 #[tokio::test(start_paused = true)]
 async fn stopped_node_is_suspect_until_it_rejoins() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Suspect);
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
     assert_eq!(recorded(&world, 1).0, NodeState::Active, "a shutdown notice from an earlier boot must be ignored");
@@ -62,20 +62,20 @@ async fn stopped_node_is_suspect_until_it_rejoins() {
 
 #[tokio::test(start_paused = true)]
 async fn restarted_node_is_active_if_heartbeat_precedes_join() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, None).await.unwrap();
     world.nodes.with(1, |node| node.boot = cairn_proto::ids::BootId::generate());
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_stays_writable_when_same_process_rejoins() {
-    let world = World::new(1).await;
-    world.hear_nodes().await;
+    let world = TestCluster::new(1).await;
+    world.poll_nodes().await;
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
     let (candidates, missing) = world.leader.nodes().candidates();
     assert_eq!((candidates.len(), missing), (1, Vec::new()));
@@ -91,7 +91,7 @@ async fn node_stays_writable_when_same_process_rejoins() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_of_another_cluster_is_refused() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let info = world.nodes.add(2);
     let refused = refusal(world.leader.nodes().join(Some(ClusterId::generate()), info).await);
     assert!(matches!(refused, Refusal::ForeignCluster { .. }), "{refused}");
@@ -100,7 +100,7 @@ async fn a_node_of_another_cluster_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn copied_node_is_refused_while_original_is_running() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     let mut copy = world.nodes.info(1);
     copy.address = "127.0.0.1:9999".to_owned();
     copy.boot = cairn_proto::ids::BootId::generate().to_wire();
@@ -113,19 +113,19 @@ async fn copied_node_is_refused_while_original_is_running() {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_of_wiped_node_are_ignored_until_it_rejoins() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.nodes.with(1, |node| node.incarnation = IncarnationId::generate());
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Dead);
     world.leader.nodes().join(None, world.nodes.info(1)).await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(recorded(&world, 1).0, NodeState::Active);
 }
 
 #[tokio::test(start_paused = true)]
 async fn election_restarts_node_timeouts() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(4)).await;
     let world = world.elect_again().await;
@@ -141,7 +141,7 @@ async fn election_restarts_node_timeouts() {
 
 #[tokio::test(start_paused = true)]
 async fn stuck_nodes_do_not_delay_writes_after_first_heartbeat_round() {
-    let world = World::new(7).await.elect_again_unheard();
+    let world = TestCluster::new(7).await.elect_again_without_polling();
     let stop = CancellationToken::new();
     let _tasks = world.leader.start(&stop);
     world.nodes.with(1, |node| node.stuck = true);
@@ -157,7 +157,7 @@ async fn stuck_nodes_do_not_delay_writes_after_first_heartbeat_round() {
 
 #[tokio::test(start_paused = true)]
 async fn stuck_node_does_not_delay_other_heartbeats() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     world.nodes.with(2, |node| node.stuck = true);
     let stop = CancellationToken::new();
     let mut tasks = world.leader.start(&stop);
@@ -172,29 +172,29 @@ async fn stuck_node_does_not_delay_other_heartbeats() {
 
 #[tokio::test(start_paused = true)]
 async fn election_does_not_rewrite_unchanged_node_records() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     world.nodes.with(2, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let before = [1, 2, 3].map(|number| recorded(&world, number));
     assert_eq!(before.map(|(state, _)| state), [NodeState::Active, NodeState::Dead, NodeState::Active]);
     let world = world.elect_again().await;
     for _ in 0..2 {
         tokio::time::advance(Duration::from_secs(3)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
     }
     assert_eq!([1, 2, 3].map(|number| recorded(&world, number)), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn heartbeat_omits_unchanged_stats() {
-    let world = World::new(1).await;
-    world.hear_nodes().await;
-    world.hear_nodes().await;
+    let world = TestCluster::new(1).await;
+    world.poll_nodes().await;
+    world.poll_nodes().await;
     let beats = || world.nodes.with(1, |node| (node.beats, node.unchanged_heartbeats));
     assert_eq!(beats(), (3, 2));
     world.nodes.with(1, |node| node.refusing_writes = "full".to_owned());
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(beats(), (4, 2));
     assert_eq!(world.leader.nodes().candidates().1, ["node-1 (full)"]);
     let world = world.elect_again().await;
@@ -204,7 +204,7 @@ async fn heartbeat_omits_unchanged_stats() {
 
 #[tokio::test(start_paused = true)]
 async fn join_polls_only_the_joining_node() {
-    let world = World::new(2).await.elect_again_unheard();
+    let world = TestCluster::new(2).await.elect_again_without_polling();
     let stop = CancellationToken::new();
     let _tasks = world.leader.start(&stop);
     tokio::time::sleep(Duration::from_millis(100)).await;

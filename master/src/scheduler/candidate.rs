@@ -19,7 +19,7 @@ pub struct Candidate {
 
 impl Candidate {
     /// Returns true if a chunk of `bytes` fits on one of the node's devices.
-    pub fn has_room(&self, bytes: u64) -> bool {
+    pub fn fits_chunk(&self, bytes: u64) -> bool {
         self.largest_free_bytes >= bytes
     }
 
@@ -85,9 +85,9 @@ mod tests {
     #[test]
     fn chunk_must_fit_on_one_device() {
         let mut candidate = Candidate { largest_free_bytes: 60, ..with_free(100) };
-        assert!(candidate.has_room(60) && !candidate.has_room(61));
+        assert!(candidate.fits_chunk(60) && !candidate.fits_chunk(61));
         candidate.fill(50);
-        assert!(candidate.has_room(50) && !candidate.has_room(51));
+        assert!(candidate.fits_chunk(50) && !candidate.fits_chunk(51));
     }
 
     #[test]

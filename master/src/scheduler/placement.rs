@@ -15,7 +15,7 @@ const MAX_LISTED_NODES: usize = 8;
 
 /// The reason why a segment cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CannotPlace {
+pub enum PlacementError {
     /// Fewer nodes are writable than a new segment needs.
     #[error("too few writable nodes: {serving} available, {needed} needed")]
     TooFewNodes {
@@ -36,15 +36,15 @@ pub enum CannotPlace {
     },
 }
 
-impl From<CannotPlace> for Refusal {
-    fn from(error: CannotPlace) -> Self {
+impl From<PlacementError> for Refusal {
+    fn from(error: PlacementError) -> Self {
         match error {
-            CannotPlace::TooFewNodes { needed, serving, missing } => Self::TooFewNodes {
+            PlacementError::TooFewNodes { needed, serving, missing } => Self::TooFewNodes {
                 needed: needed.to_string(),
                 serving: serving.to_string(),
                 missing: format_missing(&missing),
             },
-            CannotPlace::NoSpace { .. } => Self::NoSpace { what: error.to_string() },
+            PlacementError::NoSpace { .. } => Self::NoSpace { what: error.to_string() },
         }
     }
 }
@@ -67,14 +67,14 @@ pub fn place<R: Rng + ?Sized>(
     room_bytes: u64,
     score: Score,
     random: &mut R,
-) -> Result<Placement, CannotPlace> {
+) -> Result<Placement, PlacementError> {
     let needed = layout.chunks() - layout.most_holes();
     if candidates.len() < needed {
-        return Err(CannotPlace::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
+        return Err(PlacementError::TooFewNodes { needed, serving: candidates.len(), missing: missing.to_vec() });
     }
-    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
+    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)).collect();
     if with_space.len() < needed {
-        return Err(CannotPlace::NoSpace { needed, with_free_space: with_space.len() });
+        return Err(PlacementError::NoSpace { needed, with_free_space: with_space.len() });
     }
     let mut nodes: Vec<NodeId> = choose(&[], &with_space, layout.chunks().min(with_space.len()), score, random)
         .into_iter()
@@ -87,21 +87,21 @@ pub fn place<R: Rng + ?Sized>(
 
 /// Chooses a node for one more chunk of a segment whose other chunks are on the `kept` nodes. `candidates` must not
 /// include those nodes.
-pub fn place_beside<R: Rng + ?Sized>(
+pub fn place_additional_chunk<R: Rng + ?Sized>(
     kept: &[Candidate],
     candidates: &[Candidate],
     missing: &[String],
     room_bytes: u64,
     score: Score,
     random: &mut R,
-) -> Result<NodeId, CannotPlace> {
+) -> Result<NodeId, PlacementError> {
     let kept: Vec<&Candidate> = kept.iter().collect();
-    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.has_room(room_bytes)).collect();
+    let with_space: Vec<&Candidate> = candidates.iter().filter(|candidate| candidate.fits_chunk(room_bytes)).collect();
     choose(&kept, &with_space, 1, score, random).first().map(|chosen| chosen.node).ok_or_else(|| {
         if candidates.is_empty() {
-            CannotPlace::TooFewNodes { needed: 1, serving: 0, missing: missing.to_vec() }
+            PlacementError::TooFewNodes { needed: 1, serving: 0, missing: missing.to_vec() }
         } else {
-            CannotPlace::NoSpace { needed: 1, with_free_space: 0 }
+            PlacementError::NoSpace { needed: 1, with_free_space: 0 }
         }
     })
 }
@@ -122,7 +122,7 @@ fn chunks_with_holes(layout: &Layout, holes: usize) -> impl Iterator<Item = bool
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, CannotPlace, Placement, Score, format_missing, place};
+    use super::{Candidate, PlacementError, Placement, Score, format_missing, place};
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
@@ -150,7 +150,7 @@ mod tests {
         (0..placement.len()).filter(|&chunk| placement[chunk].is_none()).collect()
     }
 
-    fn placed(layout: &Layout, count: usize) -> Result<Placement, CannotPlace> {
+    fn placed(layout: &Layout, count: usize) -> Result<Placement, PlacementError> {
         place(
             &nodes(&vec![1000; count]),
             &["node-9".to_owned()],
@@ -189,9 +189,9 @@ mod tests {
         let missing = vec!["node-9".to_owned()];
         assert_eq!(
             placed(&layout(4, 2), 4),
-            Err(CannotPlace::TooFewNodes { needed: 5, serving: 4, missing: missing.clone() })
+            Err(PlacementError::TooFewNodes { needed: 5, serving: 4, missing: missing.clone() })
         );
-        assert_eq!(placed(&layout(4, 1), 4), Err(CannotPlace::TooFewNodes { needed: 5, serving: 4, missing }));
+        assert_eq!(placed(&layout(4, 1), 4), Err(PlacementError::TooFewNodes { needed: 5, serving: 4, missing }));
         assert!(placed(&layout(4, 0), 4).is_ok());
     }
 
@@ -199,7 +199,7 @@ mod tests {
     fn placement_on_full_nodes_fails_with_no_space() {
         let result =
             place(&nodes(&[5, 5, 5, 50, 50, 50]), &[], &layout(4, 2), 10, Score::Hybrid, &mut StdRng::seed_from_u64(1));
-        assert_eq!(result, Err(CannotPlace::NoSpace { needed: 5, with_free_space: 3 }));
+        assert_eq!(result, Err(PlacementError::NoSpace { needed: 5, with_free_space: 3 }));
     }
 
     proptest! {

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::command_log::Caller;
 use super::request_gate::RequestGate;
-use crate::access::time_text;
+use crate::access::format_time;
 use crate::leader_state::LeaderState;
 use crate::leadership::Leadership;
 
@@ -59,7 +59,7 @@ fn describe(key: &wire::AccessKey) -> String {
     let expiry = match key.expires_at_ms {
         None => String::new(),
         Some(0) => ", never expires".to_owned(),
-        Some(at_ms) => format!(", expires at {}", time_text(at_ms)),
+        Some(at_ms) => format!(", expires at {}", format_time(at_ms)),
     };
     format!("{} ({id}): {rights}{expiry}", key.name)
 }

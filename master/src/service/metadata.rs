@@ -215,7 +215,7 @@ impl Metadata for MetadataService {
         &self,
         _request: Request<wire::GetHealStatusRequest>,
     ) -> RpcResult<wire::GetHealStatusResponse> {
-        self.gate.read(|leader| async move { Ok(leader.reconstruction().report()) }).await
+        self.gate.read(|leader| async move { Ok(leader.repair().report()) }).await
     }
 
     async fn start_healing(

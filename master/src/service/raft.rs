@@ -138,7 +138,7 @@ impl Raft for RaftService {
         let theirs = Introduction::from_wire(request.into_inner().introduction);
         let theirs = theirs.map_err(|error| invalid(&error.to_string()))?;
         self.admission.check_cluster(theirs.cluster)?;
-        let grouped = self.group.is_grouped().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let grouped = self.group.is_initialized().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let own = Introduction { cluster: self.admission.cluster(), grouped, ..self.own.clone() };
         let standing = self.admission.standing(theirs.member.id, theirs.disk);
         Ok(Response::new(wire::IntroduceResponse { introduction: Some(own.to_wire()), standing: standing.into() }))

@@ -103,7 +103,7 @@ impl RequestGate {
 
     /// Converts a failure into the gRPC status for the client.
     pub(super) fn status(&self, failure: Failure) -> Status {
-        failure.into_status(self.leadership.elected_elsewhere())
+        failure.into_status(self.leadership.other_elected_master())
     }
 }
 

@@ -72,7 +72,7 @@ impl SessionTable {
     ///
     /// A dormant session protects only the segments that it last reported. Otherwise one silent mount would stop the
     /// garbage collection of the whole cluster for as long as it keeps its open files.
-    pub fn all_past(&self, index: u64, segments: &[SegmentId], now: Instant) -> bool {
+    pub fn all_have_released(&self, index: u64, segments: &[SegmentId], now: Instant) -> bool {
         let has_released = |session: &Session| {
             session.has_released(index, segments) || (session.is_dormant(now) && !session.reads_any(segments))
         };

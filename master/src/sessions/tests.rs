@@ -6,14 +6,14 @@ use cairn_proto::ids::{SegmentId, SessionId};
 use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 
-use crate::fakes::{World, refusal, settings};
+use crate::fakes::{TestCluster, refusal, settings};
 use crate::keys;
 use crate::leader_state::Settings;
 use crate::store::CommitError;
 
 #[tokio::test(start_paused = true)]
 async fn session_expires_without_heartbeats() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let session = world.session().await;
     for _ in 0..5 {
         tokio::time::advance(Duration::from_secs(9)).await;
@@ -29,7 +29,7 @@ async fn session_expires_without_heartbeats() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_master_grants_a_full_timeout() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let session = world.session().await;
     tokio::time::advance(Duration::from_secs(9)).await;
     let world = world.elect_again().await;
@@ -43,10 +43,10 @@ async fn a_new_master_grants_a_full_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn session_keeps_its_timeout_across_elections() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let session = world.session().await;
     let hasty = Settings { session_timeout: Duration::from_secs(1), ..settings() };
-    let world = world.elect_another(hasty);
+    let world = world.elect_with_settings(hasty);
     let later = world.session().await;
     tokio::time::advance(Duration::from_secs(9)).await;
     world.leader.expire_sessions().await.unwrap();
@@ -56,7 +56,7 @@ async fn session_keeps_its_timeout_across_elections() {
 
 #[tokio::test(start_paused = true)]
 async fn session_ids_are_never_reused() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let first = world.session().await;
     world.leader.close_session(first).await.unwrap();
     world.leader.close_session(first).await.unwrap();
@@ -66,7 +66,7 @@ async fn session_ids_are_never_reused() {
 
 #[tokio::test(start_paused = true)]
 async fn session_survives_a_failed_close() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let session = world.session().await;
     world.store.fail_next(CommitError::Unavailable { why: "no leader".to_owned() });
     assert!(world.leader.close_session(session).await.is_err());
@@ -76,7 +76,7 @@ async fn session_survives_a_failed_close() {
 
 #[tokio::test(start_paused = true)]
 async fn expired_session_frees_its_locks_even_if_the_next_expiry_fails() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (first, second) = (world.session().await, world.session().await);
     world.open(first, 1, "held", true).await.unwrap();
     tokio::time::advance(Duration::from_secs(10)).await;
@@ -84,24 +84,24 @@ async fn expired_session_frees_its_locks_even_if_the_next_expiry_fails() {
     assert!(world.leader.expire_sessions().await.is_err());
     assert!(world.heartbeat(first).is_err());
     world.heartbeat(second).unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.open(second, 1, "held", true).await.unwrap();
 }
 
-async fn mount_session(world: &World) -> SessionId {
+async fn mount_session(world: &TestCluster) -> SessionId {
     let request = wire::OpenSessionRequest { keeps_open_files: true, ..wire::OpenSessionRequest::default() };
     SessionId(world.leader.open_session(request, Peer::Stranger).await.unwrap().session)
 }
 
-async fn stay_silent(world: &World, time: Duration) {
+async fn stay_silent(world: &TestCluster, time: Duration) {
     tokio::time::advance(time).await;
     world.leader.expire_sessions().await.unwrap();
-    world.hear_nodes().await;
+    world.poll_nodes().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let mount = mount_session(&world).await;
     let opened = world.open(mount, 1, "held", true).await.unwrap();
     stay_silent(&world, Duration::from_secs(599)).await;
@@ -116,7 +116,7 @@ async fn unresponsive_mount_keeps_its_writes_until_open_file_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn unresponsive_mount_protects_only_the_blobs_it_reads() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (mount, other) = (mount_session(&world).await, world.session().await);
     let read = world.put(other, 1, "read").await.sealed.unwrap().id;
     world.put(other, 2, "unread").await;

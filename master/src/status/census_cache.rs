@@ -32,7 +32,7 @@ struct TimedCensus {
 }
 
 /// Computes a census on demand and caches it for a time proportional to its cost.
-pub struct CensusTaker {
+pub struct CensusCache {
     ledger: Ledger,
     clock: Arc<dyn Clock>,
     nodes: Arc<Nodes>,
@@ -46,7 +46,7 @@ enum CachedCensus {
     Unusable,
 }
 
-impl CensusTaker {
+impl CensusCache {
     /// Creates an empty cache.
     pub fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
         Self { ledger, clock, nodes, last: Mutex::default(), compute_lock: Arc::default() }

@@ -7,23 +7,23 @@ use cairn_proto::wire;
 use futures_util::FutureExt;
 use tokio::task::{spawn_blocking, yield_now};
 
-use crate::fakes::{World, kept};
+use crate::fakes::{TestCluster, inline_commit_request};
 
-async fn redundancy(world: &World) -> (Vec<(u32, u64)>, u64) {
+async fn redundancy(world: &TestCluster) -> (Vec<(u32, u64)>, u64) {
     tokio::time::advance(Duration::from_secs(2)).await;
     let status = world.leader.status().await.unwrap();
     (status.redundancy.iter().map(|count| (count.spare_chunks, count.blobs)).collect(), status.lost_blobs)
 }
 
-async fn lose(world: &World, number: u8) {
+async fn lose(world: &TestCluster, number: u8) {
     world.nodes.with(number, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_dead_node_reduces_redundancy_until_blobs_are_lost() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.put(session, 2, "b").await;
@@ -36,13 +36,13 @@ async fn each_dead_node_reduces_redundancy_until_blobs_are_lost() {
     lose(&world, 3).await;
     assert_eq!(redundancy(&world).await, (vec![], 2));
     world.nodes.with(1, |node| node.up = true);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(redundancy(&world).await, (vec![(0, 2)], 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn chunks_of_old_incarnation_count_as_missing() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.nodes.with(5, |node| node.incarnation = IncarnationId::generate());
@@ -52,7 +52,7 @@ async fn chunks_of_old_incarnation_count_as_missing() {
 
 #[tokio::test(start_paused = true)]
 async fn losing_an_empty_chunk_does_not_reduce_redundancy() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 100);
@@ -64,7 +64,7 @@ async fn losing_an_empty_chunk_does_not_reduce_redundancy() {
 
 #[tokio::test(start_paused = true)]
 async fn status_reports_stored_and_free_user_bytes() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.open(session, 2, "b", false).await.unwrap();
@@ -82,7 +82,7 @@ async fn status_reports_stored_and_free_user_bytes() {
 
 #[tokio::test(start_paused = true)]
 async fn status_includes_latest_commit() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     assert_eq!(world.leader.status().await.unwrap().keys, 0);
     world.put(session, 1, "a").await;
@@ -91,7 +91,7 @@ async fn status_includes_latest_commit() {
 
 #[tokio::test(start_paused = true)]
 async fn empty_blob_has_full_redundancy() {
-    let world = World::new(0).await;
+    let world = TestCluster::new(0).await;
     let session = world.session().await;
     let request = wire::CommitBlobRequest {
         request: Some(wire::RequestId { client: session.0, sequence: 1, lowest_unanswered: 1 }),
@@ -107,10 +107,10 @@ async fn empty_blob_has_full_redundancy() {
 
 #[tokio::test(start_paused = true)]
 async fn inline_blob_has_full_redundancy_without_nodes() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
-    world.leader.blobs().commit(kept(session, 1, "a", &opened, b"some bytes")).await.unwrap();
+    world.leader.blobs().commit(inline_commit_request(session, 1, "a", &opened, b"some bytes")).await.unwrap();
     for number in 1..=6 {
         lose(&world, number).await;
     }
@@ -118,8 +118,8 @@ async fn inline_blob_has_full_redundancy_without_nodes() {
 }
 
 /// Returns a cluster with one blob, whose nodes are spread over `datacenters`.
-async fn spread(nodes: u8, datacenters: u8) -> World {
-    let world = World::new(nodes).await;
+async fn spread(nodes: u8, datacenters: u8) -> TestCluster {
+    let world = TestCluster::new(nodes).await;
     for number in 1..=nodes {
         let label = |key: &str, value: u8| wire::Label { key: key.to_owned(), value: value.to_string() };
         world.nodes.with(number, |node| {
@@ -127,13 +127,13 @@ async fn spread(nodes: u8, datacenters: u8) -> World {
         });
         world.leader.nodes().join(None, world.nodes.info(number)).await.unwrap();
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world
 }
 
-async fn levels(world: &World) -> Vec<(String, u64, u64)> {
+async fn levels(world: &TestCluster) -> Vec<(String, u64, u64)> {
     tokio::time::advance(Duration::from_secs(2)).await;
     let levels = world.leader.status().await.unwrap().domain_levels;
     levels.into_iter().map(|level| (level.label, level.domains, level.endangered_blobs)).collect()
@@ -155,7 +155,7 @@ async fn two_datacenters_are_too_few_for_layout_4_2() {
 
 #[tokio::test(start_paused = true)]
 async fn status_lists_keys_of_lost_blobs() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.put(session, 2, "b").await;
@@ -173,7 +173,7 @@ fn census_completes_after_request_is_cancelled() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-        let world = World::new(6).await;
+        let world = TestCluster::new(6).await;
         let busy = |thread: std::sync::mpsc::Receiver<()>| spawn_blocking(move || thread.recv().is_ok());
         let (release, held) = std::sync::mpsc::channel();
         let first = busy(held);

@@ -41,7 +41,7 @@ struct QueuedCommand {
 }
 
 /// A command's held or pending key locks. Dropping it releases the locks or cancels the wait.
-pub struct Turn {
+pub struct KeyLockGuard {
     table: Arc<Mutex<LockTable>>,
     ticket: u64,
     claims: Claims,
@@ -50,9 +50,9 @@ pub struct Turn {
 
 impl CommandQueue {
     /// Enqueues a request for the claimed keys.
-    pub fn enter(&self, claims: Claims) -> Turn {
+    pub fn enter(&self, claims: Claims) -> KeyLockGuard {
         let (ticket, ready) = self.table.lock().enter(&claims);
-        Turn { table: Arc::clone(&self.table), ticket, claims, ready }
+        KeyLockGuard { table: Arc::clone(&self.table), ticket, claims, ready }
     }
 
     /// Returns the number of keys that are locked or waited for.
@@ -62,10 +62,10 @@ impl CommandQueue {
     }
 }
 
-impl Turn {
+impl KeyLockGuard {
     /// Waits until all keys are granted; each conflicting command ends within the commit timeout. Returns true if the
     /// command was queued behind another, in which case earlier reads may be stale.
-    pub async fn come(&mut self) -> bool {
+    pub async fn acquire(&mut self) -> bool {
         let Some(ready) = self.ready.as_mut() else { return false };
         // The sender is dropped only after sending, because `self` keeps the lock table alive.
         let sent = ready.await;
@@ -80,7 +80,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for KeyLockGuard {
     fn drop(&mut self) {
         self.table.lock().leave(self.ticket, &self.claims);
     }

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::leader_state::Settings;
 use crate::ledger::Ledger;
 use crate::nodes::{Member, Nodes};
-use crate::scheduler::{Candidate, CannotPlace, Placement, Score, place, place_beside, plan_transfer};
+use crate::scheduler::{Candidate, PlacementError, Placement, Score, place, place_additional_chunk, plan_transfer};
 use crate::serials::Serials;
 use crate::sessions::Sessions;
 use crate::state::State;
@@ -69,7 +69,7 @@ impl TransactionOpener {
         self.ledger.check_free_space()?;
         // The key is locked from here on, so no other exclusive writer can create it after this check.
         let cluster = self.check_precondition(&request)?;
-        self.nodes.first_round().await;
+        self.nodes.wait_for_first_round().await;
         let layout = request.layout.unwrap_or(cluster.layout);
         let placed = self.place_segment(&request, &layout).await?;
         let further = self.open_in_advance(&request, &layout).await;
@@ -194,11 +194,11 @@ impl TransactionOpener {
         request: &OpenRequest,
         layout: &Layout,
         failed: &HashSet<NodeId>,
-    ) -> Result<Placement, CannotPlace> {
+    ) -> Result<Placement, PlacementError> {
         let (mut candidates, mut missing) = self.nodes.candidates();
         let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
         missing
-            .extend(late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.missing(NOT_ANSWERING)));
+            .extend(late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)));
         let wanted: Vec<Candidate> =
             candidates.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
         let room = layout.cell_size_bytes() as u64;
@@ -244,7 +244,7 @@ impl TransactionOpener {
     /// does not use the node, its chunk becomes garbage.
     pub async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
         let transaction = request.open.id;
-        self.nodes.first_round().await;
+        self.nodes.wait_for_first_round().await;
         let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
         let used = request.open.nodes.iter().copied();
         let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
@@ -281,12 +281,12 @@ impl TransactionOpener {
             candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
         let wanted: Vec<Candidate> =
             empty.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
-        let kept = self.nodes.keepers(request.kept.iter().copied());
+        let kept = self.nodes.existing_holders(request.kept.iter().copied());
         let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
         let random = &mut rand::rng();
-        place_beside(&kept, &wanted, &missing, room, self.score, random)
-            .or_else(|_| place_beside(&kept, &empty, &missing, room, self.score, random))
-            .or_else(|_| place_beside(&kept, &candidates, &missing, room, self.score, random))
+        place_additional_chunk(&kept, &wanted, &missing, room, self.score, random)
+            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, room, self.score, random))
+            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, room, self.score, random))
             .map_err(Refusal::from)
     }
 }

@@ -73,7 +73,7 @@ impl<'a> RedundancyCheck<'a> {
         let unknown = NodeStatus { boot: None, state: NodeState::Removed };
         let writable = || {
             let candidates = self.candidates.get_or_init(|| self.nodes.candidates().0);
-            candidates.iter().filter(|found| found.has_room(room_bytes)).map(|found| found.node).collect()
+            candidates.iter().filter(|found| found.fits_chunk(room_bytes)).map(|found| found.node).collect()
         };
         segment.deficit(|node| self.nodes.table().look(node, of_member).unwrap_or(unknown), writable)
     }

@@ -229,7 +229,7 @@ impl TransactionTable {
     }
 
     /// Counts the open transactions that write to a node.
-    pub fn count_at(&self, node: NodeId) -> usize {
+    pub fn count_on_node(&self, node: NodeId) -> usize {
         let tables = self.0.lock();
         tables.open.values().filter(|open| open.places.iter().any(|place| place.node == node)).count()
     }

@@ -11,7 +11,7 @@ use cairn_proto::ids::{BootId, NodeId, SegmentId, SessionId, TransactionId};
 use cairn_proto::{Refusal, wire};
 
 use super::OpenRequest;
-use crate::fakes::{World, refusal};
+use crate::fakes::{TestCluster, refusal};
 
 fn nodes_of(opened: &wire::OpenTransactionResponse) -> HashSet<Bytes> {
     opened.targets.iter().map(|target| target.id.clone()).filter(|id| !id.is_empty()).collect()
@@ -19,7 +19,7 @@ fn nodes_of(opened: &wire::OpenTransactionResponse) -> HashSet<Bytes> {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_gets_distinct_nodes_that_admitted_its_session() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     assert_eq!((opened.targets.len(), nodes_of(&opened).len()), (6, 6));
@@ -34,7 +34,7 @@ async fn a_transaction_gets_distinct_nodes_that_admitted_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn retried_open_gets_the_same_response() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     let first = world.open(session, 1, "a", true).await.unwrap();
     assert_eq!(world.open(session, 1, "a", true).await.unwrap(), first);
@@ -44,23 +44,23 @@ async fn retried_open_gets_the_same_response() {
 
 #[tokio::test(start_paused = true)]
 async fn a_session_is_admitted_once_for_each_boot() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     for sequence in 1..=5 {
         world.open(session, sequence, "a", false).await.unwrap();
     }
-    world.nodes.with(1, |node| assert_eq!(node.admissions_asked, 1));
+    world.nodes.with(1, |node| assert_eq!(node.admit_requests, 1));
     world.nodes.with(1, |node| node.boot = BootId::generate());
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let opened = world.open(session, 6, "a", false).await.unwrap();
-    world.nodes.with(1, |node| assert_eq!(node.admissions_asked, 2));
+    world.nodes.with(1, |node| assert_eq!(node.admit_requests, 2));
     let boot = world.nodes.with(1, |node| node.boot.to_wire());
     assert!(opened.targets.iter().any(|target| target.boot == boot));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_does_not_admit_in_time_is_replaced_or_becomes_a_hole() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.nodes.with(1, |node| node.stuck = true);
     let start = tokio::time::Instant::now();
@@ -76,12 +76,12 @@ async fn a_node_that_does_not_admit_in_time_is_replaced_or_becomes_a_hole() {
 
 #[tokio::test(start_paused = true)]
 async fn open_with_too_few_nodes_fails_and_lists_them() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.nodes.with(3, |node| node.up = false);
     world.nodes.with(5, |node| node.refusing_writes = "full".to_owned());
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let refused = refusal(world.open(session, 1, "a", false).await);
     assert_eq!(
         refused,
@@ -95,12 +95,12 @@ async fn open_with_too_few_nodes_fails_and_lists_them() {
 
 #[tokio::test(start_paused = true)]
 async fn reservations_count_against_free_space() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     for number in 1..=6 {
         world.nodes.with(number, |node| node.limit_bytes = 2 * 4096);
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.open(session, 1, "a", false).await.unwrap();
     world.open(session, 2, "b", false).await.unwrap();
     assert!(matches!(refusal(world.open(session, 3, "c", false).await), Refusal::NoSpace { .. }));
@@ -110,7 +110,7 @@ async fn reservations_count_against_free_space() {
 
 #[tokio::test(start_paused = true)]
 async fn full_nodes_cause_no_space() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     for number in 1..=2 {
         world.nodes.with(number, |node| {
@@ -118,13 +118,13 @@ async fn full_nodes_cause_no_space() {
             node.refusing_writes = "its limit is used".to_owned();
         });
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert!(matches!(refusal(world.open(session, 1, "a", false).await), Refusal::NoSpace { .. }));
 }
 
 #[tokio::test(start_paused = true)]
 async fn preconditions_are_checked_when_opening() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     assert_eq!(refusal(world.open(session, 2, "a", true).await), Refusal::KeyExists { key: "a".into() });
@@ -140,7 +140,7 @@ async fn preconditions_are_checked_when_opening() {
 
 #[tokio::test(start_paused = true)]
 async fn open_fails_after_the_session_ends() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.leader.close_session(session).await.unwrap();
     let refused = refusal(world.open(session, 1, "a", false).await);
@@ -150,7 +150,7 @@ async fn open_fails_after_the_session_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn avoided_nodes_are_used_only_if_needed() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let request = |sequence, avoid: &[u8]| wire::OpenTransactionRequest {
         transaction: Some(wire::TransactionId { session: session.0, sequence }),
@@ -168,7 +168,7 @@ async fn avoided_nodes_are_used_only_if_needed() {
 
 #[tokio::test(start_paused = true)]
 async fn advance_transactions_reserve_space_but_lock_no_key() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let absent = wire::Precondition { condition: Some(wire::precondition::Condition::Absent(wire::Absent {})) };
     let request = |further| wire::OpenTransactionRequest {
@@ -219,7 +219,7 @@ fn heartbeat(session: SessionId, transactions: Vec<wire::OpenTransactionState>) 
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_restore_transactions_after_an_election() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", true).await.unwrap();
     let world = world.elect_again().await;
@@ -236,7 +236,7 @@ async fn heartbeats_restore_transactions_after_an_election() {
 
 #[tokio::test(start_paused = true)]
 async fn stale_heartbeat_does_not_reopen_a_committed_transaction() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 9000);
@@ -247,7 +247,7 @@ async fn stale_heartbeat_does_not_reopen_a_committed_transaction() {
 
 #[tokio::test(start_paused = true)]
 async fn session_cannot_report_foreign_transactions() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (session, other) = (world.session().await, world.session().await);
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let foreign = heartbeat(other, vec![named(session, 1, &opened, false)]);
@@ -263,14 +263,14 @@ async fn session_cannot_report_foreign_transactions() {
 
 #[tokio::test(start_paused = true)]
 async fn only_replicas_are_relayed_within_remote_datacenters() {
-    let world = World::new(0).await;
+    let world = TestCluster::new(0).await;
     let label = |value: &str| wire::Label { key: "datacenter".to_owned(), value: value.to_owned() };
     for number in 1..=6_u8 {
         let mut info = world.nodes.add(number);
         info.locality = vec![label(["a", "b", "c"][usize::from(number) % 3])];
         world.leader.nodes().join(None, info).await.unwrap();
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let session = world.session().await;
     let request = |sequence, data, code| wire::OpenTransactionRequest {
         transaction: Some(wire::TransactionId { session: session.0, sequence }),

@@ -8,12 +8,12 @@ use cairn_proto::{Refusal, wire};
 use tokio::time::{Instant, timeout};
 
 use super::{WatchRequest, Watcher};
-use crate::fakes::{World, refusal};
+use crate::fakes::{TestCluster, refusal};
 use crate::keys;
 use crate::state::encode;
 use crate::store::{Command, Epoch, LeaderStatus, Store};
 
-fn watch(world: &World, pattern: &str, after_index: Option<u64>) -> Watcher {
+fn watch(world: &TestCluster, pattern: &str, after_index: Option<u64>) -> Watcher {
     let request = wire::WatchRequest { pattern: pattern.to_owned(), after_index };
     world.leader.watchers().admit(WatchRequest::try_from(request).unwrap()).unwrap()
 }
@@ -23,7 +23,7 @@ fn changes_of(message: &wire::WatchResponse) -> Vec<(&str, ChangeKind)> {
 }
 
 /// Reads messages up to the current applied index, and merges them into one.
-async fn catch_up(world: &World, watcher: &mut Watcher) -> wire::WatchResponse {
+async fn catch_up(world: &TestCluster, watcher: &mut Watcher) -> wire::WatchResponse {
     let applied_index = world.store.view().unwrap().applied_index();
     let mut all = wire::WatchResponse::default();
     while all.applied_index < applied_index {
@@ -34,7 +34,7 @@ async fn catch_up(world: &World, watcher: &mut Watcher) -> wire::WatchResponse {
     all
 }
 
-async fn rename(world: &World, client: u64, sequence: u64, from: &str, to: &str) {
+async fn rename(world: &TestCluster, client: u64, sequence: u64, from: &str, to: &str) {
     let request = wire::RenameRequest {
         request: Some(wire::RequestId { client, sequence, lowest_unanswered: sequence }),
         from: from.to_owned(),
@@ -46,7 +46,7 @@ async fn rename(world: &World, client: u64, sequence: u64, from: &str, to: &str)
 
 #[tokio::test(start_paused = true)]
 async fn each_change_is_delivered_once_in_log_order() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     world.put(session, 1, "a").await;
@@ -73,7 +73,7 @@ async fn each_change_is_delivered_once_in_log_order() {
 
 #[tokio::test(start_paused = true)]
 async fn progress_is_sent_initially_and_every_second() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let mut watcher = watch(&world, "", None);
@@ -89,7 +89,7 @@ async fn progress_is_sent_initially_and_every_second() {
 
 #[tokio::test(start_paused = true)]
 async fn change_is_delivered_immediately() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
@@ -102,7 +102,7 @@ async fn change_is_delivered_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn only_matching_keys_are_delivered() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "photo-*", None);
     for (sequence, key) in (1..).zip(["photo-1", "note", "photo-2", "a-photo-3"]) {
@@ -117,7 +117,7 @@ async fn only_matching_keys_are_delivered() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_resumes_after_an_election() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     world.put(session, 1, "a").await;
@@ -132,7 +132,7 @@ async fn watch_resumes_after_an_election() {
 
 #[tokio::test(start_paused = true)]
 async fn watcher_ahead_of_the_master_waits() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let ahead = world.store.view().unwrap().applied_index() + 1;
     let mut watcher = watch(&world, "", Some(ahead));
@@ -146,7 +146,7 @@ async fn watcher_ahead_of_the_master_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_fails_if_its_history_is_lost() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
@@ -161,7 +161,7 @@ async fn watch_fails_if_its_history_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_watcher_loses_history_without_blocking_others() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (mut slow, mut quick) = (watch(&world, "", None), watch(&world, "", None));
     slow.next().await.unwrap();
     for _ in 0..70 {
@@ -178,7 +178,7 @@ async fn slow_watcher_loses_history_without_blocking_others() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_ends_when_the_master_is_deposed() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
     let start = Instant::now();
@@ -190,7 +190,7 @@ async fn watch_ends_when_the_master_is_deposed() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_fails_after_the_lease_expires() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
@@ -204,7 +204,7 @@ async fn watch_fails_after_the_lease_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn frequent_changes_are_batched_without_loss() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut watcher = watch(&world, "", None);
     watcher.next().await.unwrap();
@@ -216,7 +216,7 @@ async fn frequent_changes_are_batched_without_loss() {
 
 #[tokio::test(start_paused = true)]
 async fn watcher_limit_is_enforced() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let mut all = Vec::new();
     let refused = loop {
         let request = WatchRequest::try_from(wire::WatchRequest::default()).unwrap();

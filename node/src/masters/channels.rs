@@ -24,7 +24,7 @@ impl MasterChannels {
         let channel = self.channel(ring.current()).map_err(|error| Status::invalid_argument(error.to_string()))?;
         // An invalid address is reported when it becomes the current master.
         let others = || ring.others().filter_map(|other| self.channel(other).ok()).collect();
-        channel.connect_unless_overtaken(others).await.map_err(|error| Status::from_error(error.into()))?;
+        channel.race_connect(others).await.map_err(|error| Status::from_error(error.into()))?;
         Ok(RegistryClient::new(channel))
     }
 
@@ -32,7 +32,7 @@ impl MasterChannels {
         if let Some(channel) = self.channels.get(address) {
             return Ok(channel.clone());
         }
-        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::USUAL)?;
+        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)?;
         self.channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

@@ -25,7 +25,7 @@ impl Peers {
         if let Some(known) = self.known.lock().get(address) {
             return Ok(known.clone());
         }
-        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::USUAL)?;
+        let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)?;
         self.known.lock().put(address.to_owned(), channel.clone());
         Ok(channel)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records;
-use cairn_proto::transport::{Connector, DirectChannel, Gone, InvalidAddress, Liveness, Vigil};
+use cairn_proto::transport::{Connector, DirectChannel, PeerFailure, InvalidAddress, Liveness, FailureDetector};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
@@ -41,7 +41,7 @@ struct CachedNode {
 #[derive(Clone)]
 pub(super) struct NodeConnection {
     pub(super) client: ChunksClient,
-    vigil: Arc<Vigil>,
+    vigil: Arc<FailureDetector>,
 }
 
 /// The reason a node's address could not be resolved.
@@ -77,7 +77,7 @@ impl NodeLocator {
         let client = ChunksClient::new(bulk.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
         let probed = monitored_channel(&self.connectors.nodes, &found.address)?;
         let connection =
-            NodeConnection { client, vigil: Arc::new(Vigil::over(probed.clone(), HANG_TIMEOUT).with_bulk([bulk])) };
+            NodeConnection { client, vigil: Arc::new(FailureDetector::over(probed.clone(), HANG_TIMEOUT).with_bulk([bulk])) };
         self.known.lock().put(node, CachedNode { incarnation, connection: connection.clone(), probed });
         Ok(connection)
     }
@@ -88,8 +88,8 @@ impl NodeLocator {
         node: NodeId,
         connection: &NodeConnection,
         work: impl Future<Output = T>,
-    ) -> Result<T, Gone> {
-        connection.vigil.unless_gone(|| self.others(node), work).await
+    ) -> Result<T, PeerFailure> {
+        connection.vigil.unless_failed(|| self.others(node), work).await
     }
 
     /// Returns the peers that the failure detector compares `node` with. The masters are included because `node` may be
@@ -131,7 +131,7 @@ impl NodeLocator {
 }
 
 fn monitored_channel(connector: &Arc<dyn Connector>, address: &str) -> Result<DirectChannel, InvalidAddress> {
-    DirectChannel::new(Arc::clone(connector), address, Liveness::WATCHED)
+    DirectChannel::new(Arc::clone(connector), address, Liveness::MONITORED)
 }
 
 async fn request_location(

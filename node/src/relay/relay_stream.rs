@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use cairn_codec::{CellId, Frame};
-use cairn_proto::transport::Gone;
+use cairn_proto::transport::PeerFailure;
 use cairn_proto::{WireRefusal, wire};
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
@@ -19,7 +19,7 @@ enum RelayError {
     #[error("{0}")]
     Refused(WireRefusal),
     #[error(transparent)]
-    Gone(#[from] Gone),
+    Gone(#[from] PeerFailure),
     #[error("the node responded before the end of the stream")]
     EndedEarly,
     #[error("the relay task failed: {0}")]

@@ -3,7 +3,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_proto::storage::{ManifestWatch, check_manifest, drop_torn_record, forget_manifest};
+use cairn_proto::storage::{ManifestWatcher, check_manifest, truncate_torn_record, remove_manifest_mark};
 use fail::fail_point;
 use parking_lot::Mutex;
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};
@@ -28,7 +28,7 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) struct Database {
     // Dropped before `_watch`, so that the watch's final check sees the complete manifest.
     rocks: Rocks,
-    _watch: ManifestWatch,
+    _watch: ManifestWatcher,
     settings: Settings,
     dir: PathBuf,
     /// Number of bulk families, which are named `files-0`, `files-1` and so on.
@@ -46,16 +46,16 @@ impl Database {
         let exists = dir.join("CURRENT").exists();
         if exists {
             check_manifest(dir)
-                .and_then(|()| drop_torn_record(dir, || Rocks::list_cf(&Options::default(), dir).is_ok()))
+                .and_then(|()| truncate_torn_record(dir, || Rocks::list_cf(&Options::default(), dir).is_ok()))
         } else {
-            forget_manifest(dir)
+            remove_manifest_mark(dir)
         }
         .map_err(|error| open_error(dir, &error))?;
         let settings = Settings::new(shares, compression);
         let damaged = generations::is_marked_damaged(dir);
         let opened = open_with_recovery(dir, &settings, !exists, damaged).map_err(|error| open_error(dir, &error))?;
         let OpenedDatabase { rocks, bulk_families, generations, has_gaps } = opened;
-        let watch = ManifestWatch::start(dir).map_err(|error| open_error(dir, &error))?;
+        let watch = ManifestWatcher::start(dir).map_err(|error| open_error(dir, &error))?;
         let bulk_families = Mutex::new(bulk_families);
         let (dir, restoring) = (dir.to_owned(), Mutex::default());
         let database = Self { rocks, _watch: watch, settings, dir, bulk_families, generations, restoring, has_gaps };

@@ -19,7 +19,7 @@ use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
 use super::tally::{CellMark, Tally};
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 
 /// Maximum number of changes that a seal adds to the batch of cells.
 const SEAL_CHANGES: usize = 3;
@@ -31,7 +31,7 @@ pub(crate) struct StoreContext {
     pub(crate) ingestions: Arc<Ingestions>,
     /// The chunk size, in payload bytes, from which rows are written directly to tables.
     pub(crate) bulk_from_bytes: u64,
-    pub(crate) fatal: Fatal,
+    pub(crate) fatal: FatalSignal,
 }
 
 /// A segment that is open for writing. Unsealed segments do not survive a restart.

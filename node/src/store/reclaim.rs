@@ -12,7 +12,7 @@ use super::error::StoreError;
 use super::families::LoggedFamily;
 use super::key::{CellKey, end_of_cells, first_cell};
 use super::writer::write_failure;
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 
 /// Amount of deleted logged data that triggers a flush and compaction.
 const DEAD_BYTES: u64 = 4 << 20;
@@ -54,7 +54,7 @@ pub(crate) struct UnreclaimedSpace {
 }
 
 impl Reclaimer {
-    pub(crate) fn start(database: Arc<Database>, fatal: Fatal) -> Result<Self, StoreError> {
+    pub(crate) fn start(database: Arc<Database>, fatal: FatalSignal) -> Result<Self, StoreError> {
         let dead = Arc::new(Mutex::new(DeadSpace::default()));
         let (wake, woken) = sync_channel(1);
         let thread = std::thread::Builder::new()
@@ -124,7 +124,7 @@ impl DeadSpace {
     }
 }
 
-fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Receiver<()>, fatal: &Fatal) {
+fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Receiver<()>, fatal: &FatalSignal) {
     let mut before = 0;
     loop {
         let idle = match woken.recv_timeout(IDLE_AFTER) {
@@ -147,7 +147,7 @@ fn reclaim_when_woken(database: &Database, dead: &Mutex<DeadSpace>, woken: &Rece
     }
 }
 
-fn reclaim(database: &Database, dead: &DeadSpace, fatal: &Fatal) -> Result<(), StoreError> {
+fn reclaim(database: &Database, dead: &DeadSpace, fatal: &FatalSignal) -> Result<(), StoreError> {
     let Some((first, last)) = dead.span else { return Ok(()) };
     flush(database, fatal)?;
     let (from, to) = (first_cell(first), end_of_cells(last));
@@ -168,7 +168,7 @@ fn reclaim(database: &Database, dead: &DeadSpace, fatal: &Fatal) -> Result<(), S
 }
 
 /// Flushes the write buffers of all logged families, which lets RocksDB delete the old log files.
-pub(crate) fn flush(database: &Database, fatal: &Fatal) -> Result<(), StoreError> {
+pub(crate) fn flush(database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
     let families = database.logged_families();
     let mut options = FlushOptions::default();
     options.set_wait(true);

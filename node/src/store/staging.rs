@@ -12,7 +12,7 @@ use super::error::StoreError;
 use super::key::Position;
 use super::settings::{self, Compression};
 use super::writer::write_failure;
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 
 /// The directory in which tables are written before ingestion, with a limit on concurrent tables.
 pub(crate) struct StagingArea {
@@ -87,7 +87,7 @@ impl StagingFile {
         segment: SegmentId,
         position: Position,
         frame: &[u8],
-        fatal: &Fatal,
+        fatal: &FatalSignal,
     ) -> Result<(), StoreError> {
         self.writer.put(position.key(segment), frame).map_err(|error| write_failure(&error, fatal))?;
         self.size_bytes += frame.len() as u64;
@@ -96,7 +96,7 @@ impl StagingFile {
     }
 
     /// Ingests the table into the database. The file, its directory and the manifest are synced on return.
-    pub(crate) fn ingest(mut self, database: &Database, fatal: &Fatal) -> Result<(), StoreError> {
+    pub(crate) fn ingest(mut self, database: &Database, fatal: &FatalSignal) -> Result<(), StoreError> {
         self.writer.finish().map_err(|error| write_failure(&error, fatal))?;
         fail_point!("staging-finished", |_| Err(StoreError::WriteFailed { why: "failpoint".to_owned() }));
         let family = database.bulk(self.family).ok_or_else(|| StoreError::WriteFailed {

@@ -9,7 +9,7 @@ use super::database::Database;
 use super::error::StoreError;
 use super::families::RecordFamily;
 use super::settings;
-use crate::fatal::Fatal;
+use crate::fatal::FatalSignal;
 
 /// Maximum number of requests in the writer's queue.
 const QUEUE_REQUESTS: usize = 1024;
@@ -28,7 +28,7 @@ pub(crate) enum Durability {
 
 /// The sync mode of the write-ahead log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum LogSyncing {
+pub enum WalSyncMode {
     /// Writes that require durability are synced.
     #[default]
     Synced,
@@ -59,8 +59,8 @@ impl Writer {
     pub(crate) fn start(
         database: Arc<Database>,
         queue_bytes: usize,
-        syncing: LogSyncing,
-        fatal: Fatal,
+        syncing: WalSyncMode,
+        fatal: FatalSignal,
     ) -> Result<Self, StoreError> {
         let (queue, requests) = mpsc::channel(QUEUE_REQUESTS);
         let thread = std::thread::Builder::new()
@@ -115,7 +115,7 @@ impl Drop for Writer {
     }
 }
 
-fn write_batches(database: &Arc<Database>, mut requests: mpsc::Receiver<Request>, syncing: LogSyncing, fatal: &Fatal) {
+fn write_batches(database: &Arc<Database>, mut requests: mpsc::Receiver<Request>, syncing: WalSyncMode, fatal: &FatalSignal) {
     while let Some(first) = requests.blocking_recv() {
         let gathered = collect_batch(first, &mut requests);
         let outcome = match fatal.cause() {
@@ -144,14 +144,14 @@ fn collect_batch(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<
     gathered
 }
 
-fn write(database: &Database, requests: &[Request], syncing: LogSyncing, fatal: &Fatal) -> Result<(), StoreError> {
+fn write(database: &Database, requests: &[Request], syncing: WalSyncMode, fatal: &FatalSignal) -> Result<(), StoreError> {
     let bytes = requests.iter().flat_map(|request| &request.changes).map(|change| change.size_bytes() + 16).sum();
     let mut batch = WriteBatch::with_capacity_bytes(bytes);
     for change in requests.iter().flat_map(|request| &request.changes) {
         change.add_to(&mut batch, database);
     }
     let synced = requests.iter().any(|request| request.durability == Durability::Synced);
-    let synced = synced && syncing == LogSyncing::Synced;
+    let synced = synced && syncing == WalSyncMode::Synced;
     let options = if synced { settings::durable() } else { WriteOptions::default() };
     let written = database.rocks().write_opt(batch, &options);
     written.map_err(|error| match error.kind() {
@@ -162,7 +162,7 @@ fn write(database: &Database, requests: &[Request], syncing: LogSyncing, fatal: 
 
 /// Handles a compaction that found a damaged block, after which RocksDB refuses all writes. Stops the node and marks
 /// the database, so that the next start does not compact the damaged table.
-fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
+fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();
     if let Err(error) = database.mark_damaged() {
         tracing::error!(%error, "cannot write the damage marker; the next start will hit the damaged table again");
@@ -173,7 +173,7 @@ fn handle_damaged_table(database: &Database, error: &rocksdb::Error, fatal: &Fat
 
 /// Converts a RocksDB write error. An I/O error stops the node, unless it is a full disk, from which RocksDB recovers
 /// by itself.
-pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &Fatal) -> StoreError {
+pub(crate) fn write_failure(error: &rocksdb::Error, fatal: &FatalSignal) -> StoreError {
     let why = error.to_string();
     if error.kind() == ErrorKind::IOError && !why.contains("No space left") {
         fatal.raise(format!("a disk write failed and may have lost data: {why}"));

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::Store;
 
 use crate::fixtures::{Chunk, at, open, options, payload};
@@ -107,7 +107,7 @@ async fn log_damage_older_than_tables_loses_only_damaged_records() {
     assert_eq!(log, logs(dir.path())[0]);
     flip(&log, (start + 100) * 8);
 
-    let store = Store::open(&options(dir.path()), Fatal::new()).unwrap();
+    let store = Store::open(&options(dir.path()), FatalSignal::new()).unwrap();
     assert!(store.has_gaps(), "a lossy recovery must trigger a full scrub");
     let found = scrub(&store).await;
     let listed = store.list(None, None, 1000).unwrap().chunks;

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame};
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{
-    BULK_FROM_BYTES, Cells, Compression, LogSyncing, MemoryShares, Position, Store, StoreError, StoreOptions, Tally,
+    BULK_FROM_BYTES, Cells, Compression, WalSyncMode, MemoryShares, Position, Store, StoreError, StoreOptions, Tally,
     Target,
 };
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
@@ -24,7 +24,7 @@ pub(crate) fn options(dir: &Path) -> StoreOptions {
         shares: MemoryShares::of(64 << 20),
         bulk_from_bytes: BULK_FROM_BYTES,
         compression: Compression::None,
-        syncing: LogSyncing::Synced,
+        syncing: WalSyncMode::Synced,
     }
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn cases(few: u32) -> ProptestConfig {
 }
 
 pub(crate) fn open(dir: &Path) -> Store {
-    Store::open(&options(dir), Fatal::new()).unwrap()
+    Store::open(&options(dir), FatalSignal::new()).unwrap()
 }
 
 pub(crate) fn at(stripe: u32, row: u32) -> Position {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{BULK_FROM_BYTES, Store, StoreError};
 
 use crate::fixtures::{Chunk, at, open, options};
@@ -56,7 +56,7 @@ async fn truncated_manifest_is_rejected_without_deleting_files() {
         cut(&manifest, kept);
         let before = files(dir.path());
         let error =
-            Store::open(&options(dir.path()), Fatal::new()).err().expect("a truncated manifest must be refused");
+            Store::open(&options(dir.path()), FatalSignal::new()).err().expect("a truncated manifest must be refused");
         assert!(matches!(error, StoreError::Open { .. }), "{error}");
         let said = error.to_string();
         let name = manifest.file_name().unwrap().to_str().unwrap();
@@ -75,7 +75,7 @@ async fn truncated_manifest_loses_data_without_the_mark() {
     let dir = tempfile::tempdir().unwrap();
     let (chunk, without_table) = closed_store(dir.path()).await;
     cut(&manifest(dir.path()), without_table);
-    assert!(Store::open(&options(dir.path()), Fatal::new()).is_err());
+    assert!(Store::open(&options(dir.path()), FatalSignal::new()).is_err());
     fs::remove_file(dir.path().join("db/manifest.synced")).unwrap();
     let store = open(dir.path());
     let last = chunk.sealed(&store).unwrap().read(at(0, rows() - 1));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use cairn_codec::Frame;
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{BULK_FROM_BYTES, CellStatus, RecordFamily, ScanStep, Store, StoreError, VerifyResult};
 use cairn_proto::ids::SegmentId;
 use proptest::prelude::{any, proptest};
@@ -322,7 +322,7 @@ async fn compaction_of_damaged_table_is_fatal_and_restart_retires_generation() {
     let dir = tempfile::tempdir().unwrap();
     let mut chunks = closed_store(dir.path(), 3).await;
     let (table, start) = find(dir.path(), &chunks[1].cells[&at(0, logged_rows() + 3)].payload());
-    let fatal = Fatal::new();
+    let fatal = FatalSignal::new();
     let store = Store::open(&options(dir.path()), fatal.clone()).unwrap();
     flip(&table, (start + 100) * 8);
     // Deleting large chunks on both sides triggers a compaction of the range between them.
@@ -393,7 +393,7 @@ async fn open_fails_if_both_record_mirrors_are_damaged() {
     for table in &all {
         flip(table, 20 * 8);
     }
-    let error = Store::open(&options(dir.path()), Fatal::new())
+    let error = Store::open(&options(dir.path()), FatalSignal::new())
         .err()
         .expect("a store without readable records must be refused");
     assert!(error.to_string().contains("move the directory aside"), "{error}");
@@ -416,7 +416,7 @@ proptest! {
                 let table = table.get(&tables);
                 flip(table, bit.index(usize::try_from(length(table)).unwrap() * 8) as u64);
             }
-            let store = match before.map_or_else(|| Store::open(&options(dir.path()), Fatal::new()), Ok) {
+            let store = match before.map_or_else(|| Store::open(&options(dir.path()), FatalSignal::new()), Ok) {
                 Ok(store) => store,
                 Err(error) => {
                     let said = error.to_string();

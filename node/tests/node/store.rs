@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{BULK_FROM_BYTES, Compression, Store, StoreError, StoreOptions};
 use cairn_proto::ids::SessionId;
 
@@ -319,7 +319,7 @@ async fn bit_flip_in_table_affects_only_one_cell() {
 async fn full_store_refuses_writes_but_reads_seals_and_deletes() {
     let dir = tempfile::tempdir().unwrap();
     let limited = StoreOptions { limit_bytes: Some(24 << 20), ..options(dir.path()) };
-    let store = Store::open(&limited, Fatal::new()).unwrap();
+    let store = Store::open(&limited, FatalSignal::new()).unwrap();
     let mut chunk = Chunk::new(1);
     let mut refused = None;
     for row in 0..1_000 {
@@ -350,7 +350,7 @@ async fn full_store_refuses_writes_but_reads_seals_and_deletes() {
 async fn compressed_cells_save_space_and_stay_readable() {
     let dir = tempfile::tempdir().unwrap();
     let compressed = StoreOptions { compression: Compression::Lz4, ..options(dir.path()) };
-    let store = Store::open(&compressed, Fatal::new()).unwrap();
+    let store = Store::open(&compressed, FatalSignal::new()).unwrap();
     let mut chunk = Chunk::new(1);
     let rows = 3 * logged_rows();
     for row in 0..rows {
@@ -371,7 +371,7 @@ fn database_of_another_owner_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()));
     let other = StoreOptions { owner: "node-b life-1".to_owned(), ..options(dir.path()) };
-    assert!(matches!(Store::open(&other, Fatal::new()), Err(StoreError::ForeignDatabase { .. })));
+    assert!(matches!(Store::open(&other, FatalSignal::new()), Err(StoreError::ForeignDatabase { .. })));
     drop(open(dir.path()));
 }
 
@@ -386,7 +386,7 @@ fn empty_manifest_is_rejected_with_recovery_hint() {
         .find(|path| path.file_name().unwrap().to_string_lossy().starts_with("MANIFEST"))
         .unwrap();
     std::fs::write(&manifest, b"").unwrap();
-    let error = Store::open(&options(dir.path()), Fatal::new()).err().expect("an empty manifest must be refused");
+    let error = Store::open(&options(dir.path()), FatalSignal::new()).err().expect("an empty manifest must be refused");
     assert!(error.to_string().contains("move the directory aside"), "{error}");
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{Store, StoreError};
 use cairn_node::stores::{DeviceStore, Stores};
 use cairn_proto::ids::{SegmentId, SessionId};
@@ -19,7 +19,7 @@ fn open_with(dir: &Path, limits: [u64; 2]) -> Stores {
     let device = |(name, limit): (&str, u64)| {
         let options = cairn_node::store::StoreOptions { limit_bytes: Some(limit), ..options(&dir.join(name)) };
         std::fs::create_dir_all(dir.join(name)).unwrap();
-        DeviceStore { device: name.to_owned(), store: Arc::new(Store::open(&options, Fatal::new()).unwrap()) }
+        DeviceStore { device: name.to_owned(), store: Arc::new(Store::open(&options, FatalSignal::new()).unwrap()) }
     };
     Stores::new(NAMES.into_iter().zip(limits).map(device).collect())
 }

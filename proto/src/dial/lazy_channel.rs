@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::{ByteStream, Connector};
 
 /// Returns a tonic channel that connects through `connector` on its first request.
-pub fn connect_by<C: Connector + Clone + 'static>(connector: C, endpoint: &Endpoint) -> Channel {
+pub fn lazy_channel<C: Connector + Clone + 'static>(connector: C, endpoint: &Endpoint) -> Channel {
     endpoint.connect_with_connector_lazy(DialService(connector))
 }
 

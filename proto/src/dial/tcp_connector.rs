@@ -1,6 +1,6 @@
 use tonic::transport::{Channel, Endpoint};
 
-use super::{ByteStream, Connector, Dialling, connect_by, tcp};
+use super::{ByteStream, Connector, Dialling, lazy_channel, tcp};
 
 /// The default connector, which opens plain TCP connections.
 #[derive(Debug, Clone, Copy, Default)]
@@ -8,7 +8,7 @@ pub struct TcpConnector;
 
 impl Connector for TcpConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        connect_by(*self, endpoint)
+        lazy_channel(*self, endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {

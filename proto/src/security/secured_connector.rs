@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::current_tls::CurrentTls;
 use super::peeked_stream::PeekedStream;
 use super::{Peer, Rejection};
-use crate::dial::{ByteStream, Connector, Dialling, connect_by, with_step_timeout};
+use crate::dial::{ByteStream, Connector, Dialling, lazy_channel, with_step_timeout};
 
 /// TLS handshake timeout. It matches the server's timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ fn is_certificate_error(error: &io::Error) -> bool {
 
 impl Connector for SecuredConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        connect_by(self.clone(), endpoint)
+        lazy_channel(self.clone(), endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {

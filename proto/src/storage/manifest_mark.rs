@@ -83,7 +83,7 @@ pub fn check_manifest(dir: &Path) -> Result<(), ManifestError> {
 }
 
 /// Durably removes the mark of a deleted database. Call this before creating a new database in `dir`.
-pub fn forget_manifest(dir: &Path) -> Result<(), ManifestError> {
+pub fn remove_manifest_mark(dir: &Path) -> Result<(), ManifestError> {
     match fs::remove_file(dir.join(MARK_FILE)) {
         Ok(()) => sync_dir(dir),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -191,7 +191,7 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use super::{CURRENT_FILE, MARK_FILE, ManifestError, ManifestMark, check_manifest, forget_manifest, manifest_name};
+    use super::{CURRENT_FILE, MARK_FILE, ManifestError, ManifestMark, check_manifest, remove_manifest_mark, manifest_name};
 
     /// Creates a fake database with only a manifest and a CURRENT file.
     fn database(dir: &Path, number: u64, size_bytes: usize) {
@@ -262,8 +262,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         database(dir.path(), 7, 100);
         mark(dir.path());
-        forget_manifest(dir.path()).unwrap();
-        forget_manifest(dir.path()).unwrap();
+        remove_manifest_mark(dir.path()).unwrap();
+        remove_manifest_mark(dir.path()).unwrap();
         database(dir.path(), 1, 10);
         check_manifest(dir.path()).unwrap();
     }

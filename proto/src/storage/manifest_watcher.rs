@@ -15,13 +15,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The manifest is synced before the mark is written, so the mark is always a lower bound of what survives a crash or
 /// power failure.
 #[derive(Debug)]
-pub struct ManifestWatch {
+pub struct ManifestWatcher {
     /// Dropping this sender stops the thread.
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl ManifestWatch {
+impl ManifestWatcher {
     /// Writes the mark for the open database in `dir` and starts the thread. Drop the result after closing the
     /// database, so that the final mark covers the whole manifest.
     pub fn start(dir: &Path) -> Result<Self, ManifestError> {
@@ -40,7 +40,7 @@ impl ManifestWatch {
     }
 }
 
-impl Drop for ManifestWatch {
+impl Drop for ManifestWatcher {
     /// Waits for the final mark, so that the thread does not write to the directory afterwards.
     fn drop(&mut self) {
         self.stop = None;
@@ -99,7 +99,7 @@ mod tests {
     use std::path::Path;
     use std::time::{Duration, Instant};
 
-    use super::ManifestWatch;
+    use super::ManifestWatcher;
     use crate::storage::check_manifest;
 
     /// A short polling interval, so that marks and manifest changes interleave in every order.
@@ -137,7 +137,7 @@ mod tests {
     fn mark_never_exceeds_manifest() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
-        let watch = ManifestWatch::start_with(dir.path(), PERIOD).unwrap();
+        let watch = ManifestWatcher::start_with(dir.path(), PERIOD).unwrap();
         let deadline = Instant::now() + DEADLINE;
         let mut last = mark(dir.path());
         let (mut step, mut marks) = (0, 0);
@@ -163,7 +163,7 @@ mod tests {
     fn final_mark_covers_whole_manifest() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
-        let watch = ManifestWatch::start_with(dir.path(), Duration::from_hours(1)).unwrap();
+        let watch = ManifestWatcher::start_with(dir.path(), Duration::from_hours(1)).unwrap();
         append(dir.path(), 0, b"later");
         drop(watch);
         let length = fs::metadata(dir.path().join(name(0))).unwrap().len();
@@ -175,7 +175,7 @@ mod tests {
     fn mark_is_updated_in_background() {
         let dir = tempfile::tempdir().unwrap();
         roll_over(dir.path(), 0);
-        let _watch = ManifestWatch::start_with(dir.path(), PERIOD).unwrap();
+        let _watch = ManifestWatcher::start_with(dir.path(), PERIOD).unwrap();
         let before = mark(dir.path());
         append(dir.path(), 0, b"later");
         let deadline = Instant::now() + DEADLINE;

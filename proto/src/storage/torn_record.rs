@@ -10,7 +10,7 @@ use super::manifest_mark::{ManifestError, ManifestMark, file_error};
 /// corruption, although it ignores a truncated one. This function removes trailing zeros beyond the synced size, but
 /// only if `is_readable`, which must read the whole manifest, then succeeds. Call it after
 /// [`check_manifest`](super::check_manifest).
-pub fn drop_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<(), ManifestError> {
+pub fn truncate_torn_record(dir: &Path, is_readable: impl Fn() -> bool) -> Result<(), ManifestError> {
     if is_readable() {
         return Ok(());
     }
@@ -40,7 +40,7 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use super::drop_torn_record;
+    use super::truncate_torn_record;
 
     const MANIFEST: &str = "MANIFEST-000007";
 
@@ -52,7 +52,7 @@ mod tests {
     /// Runs the truncation as if only the contents `readable` were valid, and returns the resulting manifest.
     fn after_truncation(dir: &Path, readable: &[u8]) -> Vec<u8> {
         let read = || fs::read(dir.join(MANIFEST)).unwrap();
-        drop_torn_record(dir, || read() == readable).unwrap();
+        truncate_torn_record(dir, || read() == readable).unwrap();
         read()
     }
 

@@ -93,7 +93,7 @@ impl DirectChannel {
     /// Waits for the connection. After 500 ms it also connects to `alternatives`, and fails if one of them connects
     /// first. A dead peer thus causes little delay, while a link that is slow for all peers still works. The attempt
     /// continues in the background for the next call.
-    pub async fn connect_unless_overtaken(&self, alternatives: impl FnOnce() -> Vec<Self>) -> Result<(), ConnectError> {
+    pub async fn race_connect(&self, alternatives: impl FnOnce() -> Vec<Self>) -> Result<(), ConnectError> {
         let overtaken = async {
             sleep_until(self.shared.connecting_since().unwrap_or_else(Instant::now) + CONNECT_STAGGER).await;
             let alternatives = alternatives();
@@ -134,7 +134,7 @@ impl DirectChannel {
     }
 
     /// Pings the peer and waits for the response. Returns false if the connection fails first.
-    pub async fn answers_probe(&self) -> bool {
+    pub async fn responds_to_ping(&self) -> bool {
         let Ok(live) = self.shared.connection().await else { return false };
         let (asking, answered) = oneshot::channel();
         live.probes.send(asking).await.is_ok() && answered.await.is_ok()

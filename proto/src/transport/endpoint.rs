@@ -16,10 +16,10 @@ pub struct Liveness {
 
 impl Liveness {
     /// Settings for clients and nodes, whose requests have their own deadlines or a [`super::FailureDetector`].
-    pub const USUAL: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(5) };
+    pub const STANDARD: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(5) };
     /// Settings for busy connections that a [`super::FailureDetector`] monitors. The timeout is the fallback if the
     /// detector has no other peers to compare with.
-    pub const WATCHED: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(20) };
+    pub const MONITORED: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_secs(20) };
     /// Settings for a node's client connections. A paused mount cannot resend the cells of a large stream, so its
     /// connection must last as long as the default timeout of open files.
     pub const NODE_CLIENTS: Self = Self { interval: Duration::from_secs(10), deadline: Duration::from_mins(10) };
@@ -78,8 +78,8 @@ mod tests {
 
     #[test]
     fn endpoint_rejects_invalid_address() {
-        endpoint("127.0.0.1:7400", Liveness::USUAL).unwrap();
-        let error = endpoint("no address", Liveness::USUAL).unwrap_err();
+        endpoint("127.0.0.1:7400", Liveness::STANDARD).unwrap();
+        let error = endpoint("no address", Liveness::STANDARD).unwrap_err();
         assert!(error.to_string().starts_with("\"no address\" is not a valid address: "), "{error}");
     }
 }

@@ -92,7 +92,7 @@ impl FailureDetector {
 
     /// Awaits `work`, or fails if the peer is dead or hung. `others` returns the peers to compare with, of which the
     /// first 8 are used.
-    pub async fn unless_gone<T>(
+    pub async fn unless_failed<T>(
         &self,
         others: impl FnOnce() -> Vec<DirectChannel>,
         work: impl Future<Output = T>,
@@ -142,7 +142,7 @@ trait PingTarget: Sync {
 
 impl PingTarget for DirectChannel {
     fn ping(&self) -> impl Future<Output = bool> + Send {
-        self.answers_probe()
+        self.responds_to_ping()
     }
 }
 

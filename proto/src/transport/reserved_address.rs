@@ -9,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 /// the same option, as the standard library's listeners do, can listen there repeatedly. No other process can reserve
 /// the address, and the kernel does not use the port for outgoing connections.
 #[derive(Debug)]
-pub struct HeldAddress {
+pub struct ReservedAddress {
     address: SocketAddr,
     _socket: Socket,
 }
@@ -20,7 +20,7 @@ enum Sharing {
     AfterBind,
 }
 
-impl HeldAddress {
+impl ReservedAddress {
     /// Reserves an unused address. If its port is 0, the kernel picks one.
     pub fn hold(wanted: SocketAddr) -> io::Result<Self> {
         Self::bind(wanted, Sharing::AfterBind)
@@ -28,7 +28,7 @@ impl HeldAddress {
 
     /// Reserves an address that has no listener, even if connections of an earlier listener linger there. This
     /// reservation is not exclusive: another call of this function succeeds too.
-    pub fn hold_again(wanted: SocketAddr) -> io::Result<Self> {
+    pub fn reserve_again(wanted: SocketAddr) -> io::Result<Self> {
         Self::bind(wanted, Sharing::BeforeBind)
     }
 
@@ -57,15 +57,15 @@ mod tests {
     use std::io::ErrorKind;
     use std::net::{SocketAddr, TcpListener, TcpStream};
 
-    use super::HeldAddress;
+    use super::ReservedAddress;
 
     fn assert_taken(address: SocketAddr) {
-        assert_eq!(HeldAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert_eq!(ReservedAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
     }
 
     #[test]
     fn reservation_is_exclusive_and_allows_listeners() {
-        let held = HeldAddress::on_loopback().unwrap();
+        let held = ReservedAddress::on_loopback().unwrap();
         for _ in 0..3 {
             assert_taken(held.address());
             let listener = TcpListener::bind(held.address()).unwrap();
@@ -81,12 +81,12 @@ mod tests {
     fn address_in_time_wait_can_be_reserved_again() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        assert_eq!(HeldAddress::hold_again(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert_eq!(ReservedAddress::reserve_again(address).unwrap_err().kind(), ErrorKind::AddrInUse);
         let connected = TcpStream::connect(address).unwrap();
         drop(listener.accept().unwrap());
         drop((connected, listener));
         assert_taken(address);
-        let held = HeldAddress::hold_again(address).unwrap();
+        let held = ReservedAddress::reserve_again(address).unwrap();
         TcpListener::bind(held.address()).unwrap();
     }
 }

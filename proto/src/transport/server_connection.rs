@@ -49,7 +49,7 @@ where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    serve_connection_with(service, stream, streams_limit, Liveness::USUAL, stop).await
+    serve_connection_with(service, stream, streams_limit, Liveness::STANDARD, stop).await
 }
 
 /// Serves a connection as [`serve_connection`] does, with the keepalive settings in `liveness`.

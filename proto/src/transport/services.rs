@@ -72,14 +72,14 @@ impl Services {
         self.with_acceptor(acceptor)
     }
 
-    /// Sets when the connection of a silent peer is closed. The default is [`Liveness::USUAL`].
+    /// Sets when the connection of a silent peer is closed. The default is [`Liveness::STANDARD`].
     #[must_use]
     pub fn with_liveness(self, liveness: Liveness) -> Self {
         Self { liveness: Some(liveness), ..self }
     }
 
     pub(super) fn liveness(&self) -> Liveness {
-        self.liveness.unwrap_or(Liveness::USUAL)
+        self.liveness.unwrap_or(Liveness::STANDARD)
     }
 
     pub(super) fn acceptor(&self) -> Option<&Acceptor> {

@@ -3,7 +3,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 
 use super::{BareCluster, Program};
 
@@ -15,7 +15,7 @@ fn daemons_of_a_cluster_have_their_addresses_to_themselves_before_they_run() {
     let listening = listening(cluster.root());
     assert_eq!(listening.len(), 5);
     for address in listening {
-        assert_eq!(HeldAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert_eq!(ReservedAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
     }
 }
 

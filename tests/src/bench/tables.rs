@@ -5,9 +5,9 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame};
-use cairn_node::Fatal;
+use cairn_node::FatalSignal;
 use cairn_node::store::{
-    Compression, LogSyncing, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target,
+    Compression, WalSyncMode, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target,
 };
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 
@@ -69,12 +69,12 @@ pub fn measure_tables(options: TablesOptions) -> Result<TablesFigures, TablesErr
         shares: MemoryShares::of(NODE_MEMORY_BYTES),
         bulk_from_bytes: 0,
         compression: Compression::None,
-        syncing: LogSyncing::Synced,
+        syncing: WalSyncMode::Synced,
     };
     fs::create_dir_all(&store_options.staging)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let (mut all, mut last) = (Latencies::default(), Latencies::default());
-    let store = Store::open(&store_options, Fatal::new())?;
+    let store = Store::open(&store_options, FatalSignal::new())?;
     for number in 0..options.tables {
         let took = runtime.block_on(seal_one(&store, number))?;
         all.add(took);
@@ -86,7 +86,7 @@ pub fn measure_tables(options: TablesOptions) -> Result<TablesFigures, TablesErr
     let peak_mib = peak_bytes(me) >> 20;
     drop(store);
     let started = Instant::now();
-    let reopened = Store::open(&store_options, Fatal::new())?;
+    let reopened = Store::open(&store_options, FatalSignal::new())?;
     let reopen_s = started.elapsed().as_secs_f64();
     let reopened_mib = current_bytes(me) >> 20;
     drop(reopened);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cairn_master::Environment;
 use cairn_master::store::LogWriting;
-use cairn_node::store::LogSyncing;
+use cairn_node::store::WalSyncMode;
 use cairn_tests::moved_clock::MovedClock;
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
@@ -119,7 +119,7 @@ impl Daemon {
                 Ok(cairn_master::run_in(environment, load(&arguments.config)?, std::future::pending()).await?)
             }
             Self::Node(arguments) => {
-                let syncing = if arguments.unsynced { LogSyncing::Unsynced } else { LogSyncing::Synced };
+                let syncing = if arguments.unsynced { WalSyncMode::Unsynced } else { WalSyncMode::Synced };
                 Ok(cairn_node::run_with(syncing, load(&arguments.config)?, std::future::pending()).await?)
             }
         }

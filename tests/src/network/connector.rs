@@ -1,6 +1,6 @@
 use std::io;
 
-use cairn_proto::transport::{ByteStream, Connector, Dialling, connect_by};
+use cairn_proto::transport::{ByteStream, Connector, Dialling, lazy_channel};
 use tonic::transport::{Channel, Endpoint};
 
 use super::{Network, Place};
@@ -20,7 +20,7 @@ impl NetworkConnector {
 
 impl Connector for NetworkConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        connect_by(self.clone(), endpoint)
+        lazy_channel(self.clone(), endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {

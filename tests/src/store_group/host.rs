@@ -65,7 +65,7 @@ fn settings() -> Settings {
         open_file_timeout: timing.open_file_timeout,
         nodes: NodeTiming { heartbeat: timing.node_heartbeat, suspect: timing.node_suspect, dead: timing.node_dead },
         orphan_sweep_period: timing.orphan_sweep_period,
-        nodes_ask_for_tokens: false,
+        nodes_require_tokens: false,
         repair: RepairSettings { bytes_per_second: 0, score: Score::default() },
     }
 }

@@ -191,7 +191,7 @@ impl Caller {
         let credentials = self.pem.as_ref().map(|pem| Credentials::of_variable("the test", pem).unwrap());
         let protection = credentials.map(|credentials| Protection::new(&credentials, false).unwrap());
         let connector: Arc<dyn Connector> = Protection::over(protection.as_ref(), Arc::new(TcpConnector), to);
-        channel(&*connector, address, Liveness::USUAL).unwrap()
+        channel(&*connector, address, Liveness::STANDARD).unwrap()
     }
 }
 

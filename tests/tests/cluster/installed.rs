@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 use cairn_tests::binary::cairn_program;
 use cairn_tests::status::ClusterStatus;
 use cairn_tests::{COMMAND_DEADLINE, Finished, ForegroundDaemon, Machine, wait};
@@ -72,7 +72,7 @@ fn daemons_of_the_example_configurations_tell_their_service_manager_that_they_se
     let folder = tempfile::tempdir().unwrap();
     let manager = UnixDatagram::bind(folder.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(START_DEADLINE)).unwrap();
-    let (master, node) = (HeldAddress::on_loopback().unwrap(), HeldAddress::on_loopback().unwrap());
+    let (master, node) = (ReservedAddress::on_loopback().unwrap(), ReservedAddress::on_loopback().unwrap());
     let start = |kind: &str, address: SocketAddr| {
         let config = example(&format!("{kind}.toml"))
             .replace("/var/lib/cairn", folder.path().to_str().unwrap())

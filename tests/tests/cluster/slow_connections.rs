@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_fs::client::{Client, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Credentials, Protection};
-use cairn_proto::transport::{ByteStream, Connector, Dialling, TcpConnector, connect_by};
+use cairn_proto::transport::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
 use cairn_tests::bare_cluster::{BareCluster, Program};
 use cairn_tests::binary::cairn_program;
 use cairn_tests::slow_resolver::with_slow_resolver;
@@ -32,7 +32,7 @@ struct DistantConnector;
 
 impl Connector for DistantConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        connect_by(self.clone(), endpoint)
+        lazy_channel(self.clone(), endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {

@@ -137,7 +137,7 @@ impl ShowArguments {
             }
             table.trim_fmt()
         };
-        console::answer(self.json, &SettingsOutput::from(settings), words)
+        console::print_result(self.json, &SettingsOutput::from(settings), words)
     }
 }
 

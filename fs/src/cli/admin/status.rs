@@ -11,7 +11,7 @@ use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, by_name, console, locality, master_state, node_state, number, plain_table, plural, size,
+    ExitStatus, Failure, sort_by_name, console, locality, master_state, node_state, number, plain_table, plural, size,
 };
 
 /// JSON output of `cairn status`.
@@ -107,7 +107,7 @@ struct NodeLine {
 
 /// Runs `cairn status`, which prints the elected master's view of the cluster.
 pub(crate) async fn status(arguments: QueryArguments) -> Result<ExitStatus, Failure> {
-    arguments.answer("status", async |client| client.status().await, ClusterStatus::text).await
+    arguments.query_and_print("status", async |client| client.status().await, ClusterStatus::text).await
 }
 
 impl From<GetStatusResponse> for ClusterStatus {
@@ -122,8 +122,8 @@ impl From<GetStatusResponse> for ClusterStatus {
             shortage: shortage(&status),
             warnings: warnings(&status.masters).into_iter().chain(recovery_warnings(&status)).collect(),
             redundancy: none.chain(counts).chain([("lost".to_owned(), status.lost_blobs)]).collect(),
-            masters: by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
-            nodes: by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
+            masters: sort_by_name(status.masters.into_iter().map(MasterLine::from), |master| &master.name),
+            nodes: sort_by_name(status.nodes.into_iter().map(NodeLine::from), |node| &node.name),
             lost_keys: status.lost_keys,
             failure_domains: status.domain_levels.into_iter().map(DomainLine::from).collect(),
             pending_repairs: status.pending_repairs,

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use cairn_proto::records::Key;
-use cairn_proto::storage::{DraftFile, create_data_dir, parent_of};
+use cairn_proto::storage::{AtomicFile, create_data_dir, parent_of};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 
@@ -173,7 +173,7 @@ impl Copier<'_> {
 
     /// Downloads the blob to `path`. The file appears only after it is verified and synced.
     async fn download(&self, found: FoundBlob, path: &Path) -> Result<(), Failure> {
-        let draft = create_data_dir(parent_of(path)).and_then(|()| DraftFile::create(path));
+        let draft = create_data_dir(parent_of(path)).and_then(|()| AtomicFile::create(path));
         let mut draft = draft.map_err(Failure::file("create", path))?;
         let reader = self.client.reader(Arc::new(found));
         let mut rows = reader.verified_rows();

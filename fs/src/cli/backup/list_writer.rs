@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use cairn_proto::storage::{DraftFile, parent_of, sync_dir};
+use cairn_proto::storage::{AtomicFile, parent_of, sync_dir};
 use serde::Serialize;
 
 use super::list_format::{FORMAT, Frame, Header, Record};
@@ -12,14 +12,14 @@ use crate::cli::output::Failure;
 
 /// A writer for a backup list. The file appears only at [`Self::publish`], so an interrupted backup leaves no list.
 pub(super) struct ListWriter {
-    draft: BufWriter<DraftFile>,
+    draft: BufWriter<AtomicFile>,
     checksum: blake3::Hasher,
     path: PathBuf,
 }
 
 impl ListWriter {
     pub(super) fn create(path: &Path, cluster: String, scope: Scope) -> Result<Self, Failure> {
-        let draft = DraftFile::create(path).map_err(Failure::file("create", path))?;
+        let draft = AtomicFile::create(path).map_err(Failure::file("create", path))?;
         let mut list = Self { draft: BufWriter::new(draft), checksum: blake3::Hasher::new(), path: path.to_owned() };
         list.write_line(&Frame::Backup(Header { format: FORMAT, cluster, scope }))?;
         Ok(list)

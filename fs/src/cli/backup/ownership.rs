@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 
 use cairn_proto::ids::ClusterId;
-use cairn_proto::storage::{DraftFile, sync_dir};
+use cairn_proto::storage::{AtomicFile, sync_dir};
 
 use super::directory::BackupDirectory;
 use super::key_snapshot::LIST_PAGE_SIZE;
@@ -73,7 +73,7 @@ fn recorded_owner(directory: &BackupDirectory) -> Result<Option<ClusterId>, Fail
 fn record_owner(directory: &BackupDirectory, cluster: ClusterId) -> Result<(), Failure> {
     let path = directory.root().join(OWNER_FILE);
     let write = || {
-        let mut draft = DraftFile::create(&path)?;
+        let mut draft = AtomicFile::create(&path)?;
         writeln!(draft, "{cluster}")?;
         draft.as_file().sync_all()?;
         draft.publish()?;

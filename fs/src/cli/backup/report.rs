@@ -22,7 +22,7 @@ pub(super) fn finish(
     text: impl FnOnce() -> String,
     status: ExitStatus,
 ) -> Result<ExitStatus, Failure> {
-    match console::answer(as_json, result, text) {
+    match console::print_result(as_json, result, text) {
         Err(failure) if !failure.is_closed_pipe() => Err(failure),
         _ => Ok(status),
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use cairn_proto::records::Attributes;
-use cairn_proto::storage::DraftFile;
+use cairn_proto::storage::AtomicFile;
 
 use crate::cli::output::{Failure, console};
 
@@ -23,7 +23,7 @@ pub(crate) enum GetTarget {
 /// A regular file that is being written.
 #[derive(Debug)]
 pub(crate) struct RegularTarget {
-    file: DraftFile,
+    file: AtomicFile,
     path: PathBuf,
     attributes: Attributes,
 }
@@ -76,7 +76,7 @@ impl GetTarget {
 
 impl RegularTarget {
     fn create(path: PathBuf, attributes: &Attributes) -> Result<Self, Failure> {
-        let file = DraftFile::create(&path);
+        let file = AtomicFile::create(&path);
         Ok(Self { file: file.map_err(Failure::file("create", path.clone()))?, path, attributes: *attributes })
     }
 

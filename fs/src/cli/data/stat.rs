@@ -75,7 +75,7 @@ impl StatArguments {
         let key = Key::try_from(self.key.as_str())?;
         let fetch = async |client: &Client| find(client, &key).await.map(|blob| BlobStatus::of(&key, &blob));
         let status = self.cluster.with_client("stat", fetch).await?;
-        console::answer(self.json, &status, || status.text())
+        console::print_result(self.json, &status, || status.text())
     }
 }
 

@@ -6,7 +6,7 @@ use super::failure::DevFailure;
 use super::settings::DevSettings;
 use crate::cli::config_file::{self, ClientConfigFile};
 use crate::cli::output::Failure;
-use crate::cli::security::CredentialsFolder;
+use crate::cli::security::CredentialsDirectory;
 
 /// First line of the generated `cairn.toml`.
 const HEADER: &str = "# Written by `cairn dev`. `cairn` commands read ./cairn-dev/cairn.toml to find the cluster.\n\n";
@@ -43,8 +43,8 @@ impl ClusterDirectory {
     }
 
     /// Returns the credentials directory of a secure cluster.
-    pub(crate) fn credentials(&self) -> CredentialsFolder {
-        CredentialsFolder::at(self.root.join("security"))
+    pub(crate) fn credentials(&self) -> CredentialsDirectory {
+        CredentialsDirectory::at(self.root.join("security"))
     }
 
     pub(crate) fn daemon_config(&self, name: &str) -> PathBuf {

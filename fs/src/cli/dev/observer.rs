@@ -223,7 +223,7 @@ async fn responds_to_get_leader(directory: &ClusterDirectory, master: &Daemon) -
     let file = Some(directory.credentials().master()).filter(|file| file.exists());
     let Ok(protection) = Protection::of_daemon(file.as_deref(), Peer::Master, true) else { return false };
     let connector = Protection::over(protection.as_ref(), Arc::new(TcpConnector), Peer::Master);
-    let Ok(channel) = channel(&*connector, &master.address, Liveness::USUAL) else { return false };
+    let Ok(channel) = channel(&*connector, &master.address, Liveness::STANDARD) else { return false };
     let mut metadata = MetadataClient::new(channel);
     timeout(STATUS_TIMEOUT, metadata.get_leader(GetLeaderRequest {})).await.is_ok_and(|answer| answer.is_ok())
 }

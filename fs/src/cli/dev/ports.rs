@@ -3,7 +3,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
 
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 
 /// Size of a cluster's port range. With base port P, masters use P+1 to P+9 and nodes use P+11 to P+90. The mount
 /// serves HTTP on P+10, and masters on P+91 to P+99.
@@ -28,24 +28,24 @@ pub(crate) enum PortError {
 /// concurrently from choosing the same ports.
 #[derive(Debug)]
 pub(crate) struct PortReservation {
-    _held: Vec<(HeldAddress, UnixDatagram)>,
+    _held: Vec<(ReservedAddress, UnixDatagram)>,
 }
 
 impl PortReservation {
     /// Reserves all `ports`, or fails and reserves none.
     pub(crate) fn reserve(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
-        Self::reserve_each(ports, HeldAddress::hold)
+        Self::reserve_each(ports, ReservedAddress::hold)
     }
 
     /// Reserves `ports` even if closed connections of a stopped cluster linger on them. Fails if a process listens on a
     /// port, or another starting cluster has reserved it.
     pub(crate) fn reserve_again(ports: impl IntoIterator<Item = u16>) -> Result<Self, PortError> {
-        Self::reserve_each(ports, HeldAddress::hold_again)
+        Self::reserve_each(ports, ReservedAddress::reserve_again)
     }
 
     fn reserve_each(
         ports: impl IntoIterator<Item = u16>,
-        hold: impl Fn(SocketAddr) -> io::Result<HeldAddress>,
+        hold: impl Fn(SocketAddr) -> io::Result<ReservedAddress>,
     ) -> Result<Self, PortError> {
         let hold = |port| {
             let taken = |source| PortError::InUse { port, source };
@@ -64,7 +64,7 @@ impl PortReservation {
     }
 }
 
-/// Locks a port against other starting clusters, which [`HeldAddress::hold_again`] cannot do. Like the port, an
+/// Locks a port against other starting clusters, which [`ReservedAddress::reserve_again`] cannot do. Like the port, an
 /// abstract socket belongs to the network namespace and is released when the process ends.
 fn lock(port: u16) -> io::Result<UnixDatagram> {
     UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(format!("cairn-dev-port-{port}"))?)

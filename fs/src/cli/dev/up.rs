@@ -109,7 +109,7 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
             }
         }
         () = signals.next() => {
-            signals.exit_at_next();
+            signals.exit_on_next_signal();
             return stop::stop_all(directory, &daemons).await;
         }
     }
@@ -119,7 +119,7 @@ pub(crate) async fn run(directory: &ClusterDirectory, arguments: UpArguments) ->
         return Ok(ExitStatus::Done);
     }
     supervise(&mut supervisor, &mut signals, directory).await?;
-    signals.exit_at_next();
+    signals.exit_on_next_signal();
     stop::stop_all(directory, &daemons).await
 }
 

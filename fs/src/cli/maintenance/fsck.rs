@@ -32,7 +32,7 @@ pub(crate) struct FsckArguments {
 impl FsckArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let report = self.cluster.with_client("fsck", async |client| self.check(client).await).await?;
-        console::answer(self.json, &report, || report.text())?;
+        console::print_result(self.json, &report, || report.text())?;
         Ok(if report.ok() { ExitStatus::Done } else { ExitStatus::NotReady })
     }
 
@@ -61,7 +61,7 @@ async fn check_metadata(client: &Client) -> Result<Report, Failure> {
 async fn check_metadata_once(client: &Client) -> Result<Report, ClientError> {
     let mut report = Report::default();
     let mut inspection = client.inspect().await?;
-    let mut progress = Progress::counting("chunks compared");
+    let mut progress = Progress::counter("chunks compared");
     while let Some(message) = inspection.next().await? {
         let finished = message.progress.is_some_and(|progress| progress.finished);
         progress.set(message.progress.map_or(0, |progress| progress.chunks));

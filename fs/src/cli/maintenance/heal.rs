@@ -40,9 +40,9 @@ impl HealArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let purpose = self.subject();
         match self.command {
-            HealCommand::Status(query) => query.answer(purpose, fetch_status, HealStatus::text).await,
+            HealCommand::Status(query) => query.query_and_print(purpose, fetch_status, HealStatus::text).await,
             HealCommand::Start(query) => {
-                query.answer(purpose, async |client| client.start_healing().await, HealStartOutput::text).await
+                query.query_and_print(purpose, async |client| client.start_healing().await, HealStartOutput::text).await
             }
         }
     }

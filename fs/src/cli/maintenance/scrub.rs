@@ -9,7 +9,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::cli::cluster::{ClusterArguments, QueryArguments};
-use crate::cli::output::{ExitStatus, Failure, by_name, console, duration, number, plain_table};
+use crate::cli::output::{ExitStatus, Failure, sort_by_name, console, duration, number, plain_table};
 use crate::client::Client;
 
 /// Arguments of `cairn scrub`.
@@ -41,7 +41,7 @@ impl ScrubArguments {
         let purpose = self.subject();
         match self.command {
             ScrubCommand::Status(query) => {
-                query.answer(purpose, async |client| client.scrub_status().await, ScrubStatus::text).await
+                query.query_and_print(purpose, async |client| client.scrub_status().await, ScrubStatus::text).await
             }
             ScrubCommand::Start(arguments) => arguments.run().await,
         }
@@ -76,7 +76,7 @@ struct NodeLine {
 
 impl From<GetScrubStatusResponse> for ScrubStatus {
     fn from(answer: GetScrubStatusResponse) -> Self {
-        Self { nodes: by_name(answer.nodes.into_iter().map(NodeLine::from), |node| &node.name) }
+        Self { nodes: sort_by_name(answer.nodes.into_iter().map(NodeLine::from), |node| &node.name) }
     }
 }
 
@@ -170,7 +170,7 @@ impl StartArguments {
         let (nodes, rate) = (self.nodes, self.rate.map_or(0, |rate| rate.as_u64()));
         let start = async |client: &Client| client.start_scrubs(nodes.clone(), rate).await;
         let started = ScrubStartOutput::from(self.cluster.with_client("scrub start", start).await?);
-        console::answer(self.json, &started, || started.text())?;
+        console::print_result(self.json, &started, || started.text())?;
         Ok(if started.failed.is_empty() { ExitStatus::Done } else { ExitStatus::Failed })
     }
 }

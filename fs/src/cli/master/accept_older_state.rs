@@ -36,7 +36,7 @@ impl AcceptOlderStateArguments {
         let older_state = review.status.older_state.clone().map(OlderStateLine::from);
         if !review.awaits_decision() {
             let text = || "The metadata is current; there is nothing to accept.";
-            return console::answer(json, &AcceptOutput { older_state, review: review.report(false) }, text);
+            return console::print_result(json, &AcceptOutput { older_state, review: review.report(false) }, text);
         }
         if let Some(older_state) = older_state.as_ref().filter(|_| !yes && !json) {
             console::line(format_args!("{}\n", older_state.text()))?;

@@ -45,7 +45,7 @@ impl AddArguments {
         let add = async |client: &Client| self.add(client).await;
         let added = self.cluster.with_client("master add", add).await?;
         let words = || format!("master {} ({}) is now a {}", added.id, added.name, added.role);
-        console::answer(self.json, &added, words)
+        console::print_result(self.json, &added, words)
     }
 
     async fn add(&self, client: &Client) -> Result<MasterLine, Failure> {

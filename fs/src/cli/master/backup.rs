@@ -46,7 +46,7 @@ impl BackupArguments {
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let written = self.cluster.with_client("master backup", async |client| write(client, &self.file).await).await?;
-        console::answer(self.json, &written, || format!("{}: {}", written.file.display(), size(written.bytes)))
+        console::print_result(self.json, &written, || format!("{}: {}", written.file.display(), size(written.bytes)))
     }
 }
 

@@ -32,7 +32,7 @@ impl LeaderArguments {
         let answer = self.cluster.with_client("master leader", async |client| client.leader().await).await?;
         let leader = leader(answer).ok_or_else(|| Failure::NotReady("no master is elected".to_owned()))?;
         let words = || format!("{} (epoch {}, until {})", leader.address, leader.epoch, leader.expires);
-        console::answer(self.json, &leader, words)
+        console::print_result(self.json, &leader, words)
     }
 }
 

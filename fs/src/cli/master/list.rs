@@ -38,7 +38,7 @@ impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let masters = self.cluster.open("master list").await?.masters().await?;
         let lines: Vec<MasterLine> = masters.into_iter().map(MasterLine::from).collect();
-        console::answer(self.json, &lines, || text(&lines))
+        console::print_result(self.json, &lines, || text(&lines))
     }
 }
 

@@ -64,7 +64,7 @@ impl RecoverArguments {
         let plan =
             if self.yes { cairn_master::recover(&config).await? } else { cairn_master::plan_recovery(&config).await? };
         let recovery = RecoveryReport::new(config.name, plan, self.yes);
-        console::answer(self.json, &recovery, || recovery.text())
+        console::print_result(self.json, &recovery, || recovery.text())
     }
 }
 

@@ -35,7 +35,7 @@ impl RemoveArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let id = self.master;
         self.cluster.with_client("master remove", async |client| client.remove_master(id).await).await?;
-        console::answer(self.json, &RemoveOutput { id, removed: true }, || {
+        console::print_result(self.json, &RemoveOutput { id, removed: true }, || {
             format!("master {id} was permanently removed")
         })
     }

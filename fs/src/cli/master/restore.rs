@@ -50,7 +50,7 @@ impl RestoreArguments {
         if self.json {
             console::message(restored.backup.access_key_warning());
         }
-        console::answer(self.json, &restored, || restored.text())
+        console::print_result(self.json, &restored, || restored.text())
     }
 }
 

@@ -48,7 +48,7 @@ impl TransferLeaderArguments {
         let lease = self.cluster.with_client("master transfer-leader", transfer).await?;
         let elected = TransferOutput { id: lease.master, address: lease.address, epoch: lease.epoch };
         let words = || format!("master {} at {} is now the elected master", elected.id, elected.address);
-        console::answer(self.json, &elected, words)
+        console::print_result(self.json, &elected, words)
     }
 
     async fn transfer(&self, client: &Client) -> Result<LeaderLease, Failure> {

@@ -41,7 +41,7 @@ impl VerifyArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let contents = verify(&self.file, "use another backup", || BackupReader::open(&self.file)).await?;
         let verified = VerifyOutput { file: self.file, backup: contents.into() };
-        console::answer(self.json, &verified, || {
+        console::print_result(self.json, &verified, || {
             format!("{}: verified {}", verified.file.display(), verified.backup.description())
         })
     }

@@ -8,7 +8,7 @@ use super::throughput::{POINT_INTERVAL, Throughput, ThroughputPoint};
 use crate::cli::admin::{ClusterStatus, Health, MasterLine};
 use crate::cli::maintenance::HealStatus;
 use crate::cli::node::Event;
-use crate::cli::output::by_name;
+use crate::cli::output::sort_by_name;
 use crate::client::ClientError;
 
 /// Group state that a master knows locally, without contacting the elected master.
@@ -100,7 +100,7 @@ impl ClusterView {
             master: local.name.to_owned(),
             version: VERSION,
             trouble,
-            masters: by_name(masters.into_iter().map(MasterLine::from), MasterLine::name),
+            masters: sort_by_name(masters.into_iter().map(MasterLine::from), MasterLine::name),
             lease: local.lease.map(|lease| Lease { epoch: lease.epoch, term: local.term, since_ms: lease.start_at_ms }),
             cluster,
             heal,

@@ -1,15 +1,15 @@
-use cairn_node::{NodeVitals, Vitals};
+use cairn_node::{NodeMetricsHandle, NodeMetrics};
 use cairn_proto::wire::{Device, GetStatsResponse};
 
 use super::{MetricsSnapshot, MonitoredDaemon};
 
 /// Source of a storage node's readiness and metrics.
 pub(crate) struct NodeMonitor {
-    vitals: NodeVitals,
+    vitals: NodeMetricsHandle,
 }
 
 impl NodeMonitor {
-    pub(crate) fn new(vitals: NodeVitals) -> Self {
+    pub(crate) fn new(vitals: NodeMetricsHandle) -> Self {
         Self { vitals }
     }
 }
@@ -39,7 +39,7 @@ impl MonitoredDaemon for NodeMonitor {
     }
 }
 
-fn add_node_metrics(snapshot: &MetricsSnapshot, vitals: &Vitals) {
+fn add_node_metrics(snapshot: &MetricsSnapshot, vitals: &NodeMetrics) {
     let GetStatsResponse { node, sealed_chunks, open_segments, refusing_writes, scrub, traffic, .. } = &vitals.stats;
     let devices = node.as_ref().map_or(&[][..], |node| &node.devices);
     let of_devices = |name, help, bytes: fn(&Device) -> u64| {
@@ -53,7 +53,7 @@ fn add_node_metrics(snapshot: &MetricsSnapshot, vitals: &Vitals) {
     snapshot.gauge("cairn_node_open_segments", "Number of segments open for writing on this node", *open_segments);
     let refuses = u64::from(!refusing_writes.is_empty());
     snapshot.gauge("cairn_node_refuses_writes", "1 while the node refuses writes; /readyz gives the reason", refuses);
-    let unasked = vitals.unasked.as_secs();
+    let unasked = vitals.since_heartbeat.as_secs();
     snapshot.gauge("cairn_node_master_silence_seconds", "Time since the elected master last polled this node", unasked);
     let (reads, rebuilds) = (vitals.free_read_streams as u64, vitals.free_rebuilds as u64);
     snapshot.gauge("cairn_node_free_read_streams", "Number of reads that can start without queueing", reads);

@@ -45,14 +45,14 @@ pub(super) async fn serve_until_shutdown(
                 send_outcome(request, &UmountOutcome { committed: 0, failures, users_limit_s }).await;
                 return Ok(finish_after_files_close(detached, client, signals).await);
             }
-            signals.exit_at_next();
+            signals.exit_on_next_signal();
             let outcome = finish_with_stop_timeout(detached, client).await;
             send_outcome(request, &outcome).await;
             Ok(outcome)
         }
         ShutdownReason::Signal | ShutdownReason::Unmounted => {
             // Another signal terminates the process immediately.
-            signals.exit_at_next();
+            signals.exit_on_next_signal();
             let detached = mount.detach().await.map_err(MountFailure::from)?;
             Ok(finish_with_stop_timeout(detached, client).await)
         }
@@ -100,7 +100,7 @@ async fn finish_after_files_close(
         }
         () = signals.next() => tracing::warn!("stopping while files are still open; committing their current contents"),
     }
-    signals.exit_at_next();
+    signals.exit_on_next_signal();
     finish(detached, client).await
 }
 

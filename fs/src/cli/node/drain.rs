@@ -60,7 +60,7 @@ impl DrainArguments {
         match drain.hindrance.clone() {
             Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
             hindrance => {
-                console::answer(self.json, &drain, || drain.text())?;
+                console::print_result(self.json, &drain, || drain.text())?;
                 Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
             }
         }

@@ -50,7 +50,7 @@ impl EventsArguments {
         };
         let events = self.cluster.with_client("node events", ask).await?;
         let events: Vec<Event> = events.into_iter().map(Event::from).collect();
-        console::answer(self.json, &events, || text(&events))
+        console::print_result(self.json, &events, || text(&events))
     }
 }
 

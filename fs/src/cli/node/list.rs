@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, by_name, console, duration, locality, node_state, number, plain_table, size,
+    ExitStatus, Failure, sort_by_name, console, duration, locality, node_state, number, plain_table, size,
 };
 
 /// Minimum length of an abbreviated node id in the text output.
@@ -76,8 +76,8 @@ impl From<&Device> for DeviceLine {
 impl ListArguments {
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
         let nodes = self.cluster.with_client("node list", async |client| client.nodes().await).await?;
-        let lines = by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.name);
-        console::answer(self.json, &lines, || text(&lines))
+        let lines = sort_by_name(nodes.into_iter().filter_map(NodeLine::of), |line| &line.name);
+        console::print_result(self.json, &lines, || text(&lines))
     }
 }
 

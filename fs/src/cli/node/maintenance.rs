@@ -45,6 +45,6 @@ impl MaintenanceArguments {
             let (name, duration) = (&node.name, humantime::format_duration(self.duration));
             format!("{name} is in maintenance for {duration}; to end it early, run cairn node undrain {name}")
         };
-        console::answer(self.json, &NodeChange::new(&node, "maintenance"), words)
+        console::print_result(self.json, &NodeChange::new(&node, "maintenance"), words)
     }
 }

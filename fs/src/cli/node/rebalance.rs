@@ -57,6 +57,6 @@ impl RebalanceArguments {
             };
             format!("{how}; {} moved since the last election", plural(moved_chunks, "chunk"))
         };
-        console::answer(self.json, &RebalanceStatus { stopped, running, moved_chunks }, words)
+        console::print_result(self.json, &RebalanceStatus { stopped, running, moved_chunks }, words)
     }
 }

@@ -62,7 +62,7 @@ impl RemoveArguments {
         match removal.hindrance.clone() {
             Some(why) if !self.json => Err(ClientError::NodeRefused { why }.into()),
             hindrance => {
-                console::answer(self.json, &removal, || removal.text(self.force))?;
+                console::print_result(self.json, &removal, || removal.text(self.force))?;
                 Ok(if hindrance.is_some() { ExitStatus::NotReady } else { ExitStatus::Done })
             }
         }

@@ -37,6 +37,6 @@ impl UndrainArguments {
         };
         let node = self.cluster.with_client("node undrain", undrain).await?;
         let words = || format!("{} is in service", node.name);
-        console::answer(self.json, &NodeChange::new(&node, "active"), words)
+        console::print_result(self.json, &NodeChange::new(&node, "active"), words)
     }
 }

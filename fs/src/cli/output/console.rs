@@ -43,7 +43,7 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
 }
 
 /// Prints the result of a command: as one line of JSON, or as text.
-pub(crate) fn answer<D: Display>(
+pub(crate) fn print_result<D: Display>(
     as_json: bool,
     value: &impl Serialize,
     text: impl FnOnce() -> D,

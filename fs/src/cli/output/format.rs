@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use cairn_proto::wire::{Label, MasterState, NodeState};
 
 /// Sorts items by name in natural order, so that `node-2` comes before `node-10`.
-pub(crate) fn by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
+pub(crate) fn sort_by_name<T>(lines: impl Iterator<Item = T>, name: impl Fn(&T) -> &str) -> Vec<T> {
     let mut lines: Vec<T> = lines.collect();
     lines.sort_by(|one, other| split_trailing_number(name(one)).cmp(&split_trailing_number(name(other))));
     lines

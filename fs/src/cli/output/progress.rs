@@ -24,7 +24,7 @@ impl Progress {
     }
 
     /// Creates a counter for an unknown number of items.
-    pub(crate) fn counting(subject: &str) -> Self {
+    pub(crate) fn counter(subject: &str) -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
         let style = ProgressStyle::with_template("{pos} {msg}").expect("the template is a constant");
         let bar = bar.with_style(style).with_message(subject.to_owned());

@@ -6,9 +6,9 @@ use crate::cli::output::Failure;
 
 /// The directory that holds a cluster's certificate authority and initial credentials.
 #[derive(Debug, Clone)]
-pub(crate) struct CredentialsFolder(PathBuf);
+pub(crate) struct CredentialsDirectory(PathBuf);
 
-impl CredentialsFolder {
+impl CredentialsDirectory {
     pub(crate) fn at(directory: impl Into<PathBuf>) -> Self {
         Self(directory.into())
     }

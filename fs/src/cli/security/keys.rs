@@ -1,4 +1,4 @@
-use cairn_master::access::time_text;
+use cairn_master::access::format_time;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;
@@ -110,7 +110,7 @@ impl ListArguments {
                 (false, true) => "disabled",
                 (false, false) => "enabled",
             };
-            let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), time_text);
+            let expires = line.expires_at_ms.map_or_else(|| "never".to_owned(), format_time);
             table.add_row([console::name(&line.name).into_owned(), may, state.to_owned(), line.id, expires]);
         }
         console::line(table.trim_fmt())?;
@@ -138,7 +138,7 @@ impl ChangeArguments {
         };
         let key = self.cluster.with_client("key", change).await?;
         let state = if disabled { "disabled" } else { "enabled" };
-        let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", time_text(at_ms)));
+        let until = key.expiry_ms().filter(|_| !disabled).map(|at_ms| format!(" until {}", format_time(at_ms)));
         console::line(format_args!("{} ({}) is {state}{}", key.name, id_text(&key), until.unwrap_or_default()))?;
         Ok(ExitStatus::Done)
     }

@@ -56,7 +56,7 @@ impl CertificateArguments {
     pub(super) fn run(self) -> Result<ExitStatus, Failure> {
         let authority = AuthorityCertificate::read(&self.authority)?;
         let shown = CertificateOutput { id: authority.id(), certificate: authority.to_pem() };
-        console::answer(self.json, &shown, || shown.certificate.trim_end())
+        console::print_result(self.json, &shown, || shown.certificate.trim_end())
     }
 }
 
@@ -90,7 +90,7 @@ impl TrustArguments {
             }
             let authorities = file.authorities().iter().map(AuthorityCertificate::id).collect();
             let line = TrustLine { file: path.display().to_string(), authorities };
-            console::answer(self.json, &line, || format!("{} trusts {}", line.file, line.authorities.join(", ")))?;
+            console::print_result(self.json, &line, || format!("{} trusts {}", line.file, line.authorities.join(", ")))?;
         }
         Ok(ExitStatus::Done)
     }

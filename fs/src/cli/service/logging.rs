@@ -94,7 +94,7 @@ fn parse_filter(text: &str) -> Result<EnvFilter, InvalidLogFilter> {
 }
 
 /// Installs logging to standard error if `CAIRN_LOG` is set. Used by commands that are not daemons.
-pub(crate) fn install_if_asked() -> Result<(), Failure> {
+pub(crate) fn install_logging_from_env() -> Result<(), Failure> {
     match std::env::var("CAIRN_LOG") {
         Ok(log) => LogArguments { log, log_format: LogFormat::Text }.install(),
         Err(_) => Ok(()),

@@ -40,11 +40,11 @@ impl StopSignals {
     /// Waits for the first stop signal. A second signal then exits the process immediately.
     pub(crate) async fn first(mut self) {
         self.next().await;
-        self.exit_at_next();
+        self.exit_on_next_signal();
     }
 
     /// Spawns a task that exits the process immediately on the next stop signal.
-    pub(crate) fn exit_at_next(mut self) {
+    pub(crate) fn exit_on_next_signal(mut self) {
         tokio::spawn(async move {
             self.next().await;
             exit_immediately(FORCED_EXIT_CODE);

@@ -3,7 +3,7 @@
 use sd_notify::NotifyState;
 
 /// Reports that this daemon is ready to serve. Does nothing without a service manager.
-pub(crate) fn tell_serving() {
+pub(crate) fn notify_ready() {
     if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::warn!(%error, "cannot notify the service manager of readiness; it may stop this daemon");
     }

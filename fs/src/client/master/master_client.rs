@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::security::Rejection;
-use cairn_proto::transport::{AnyMessage, Calls, Connector, DirectChannel, Liveness, Method, WireMessage};
+use cairn_proto::transport::{AnyMessage, RpcClient, Connector, DirectChannel, Liveness, Method, WireMessage};
 use cairn_proto::{Refusal, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -260,7 +260,7 @@ impl MasterClient {
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let made = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::USUAL)?;
+        let made = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::STANDARD)?;
         channels.insert(address.to_owned(), made.clone());
         Ok(made)
     }
@@ -276,7 +276,7 @@ impl MasterClient {
 }
 
 async fn send(channel: DirectChannel, path: &'static str, request: AnyMessage) -> Result<Response<Bytes>, Status> {
-    Calls::new(channel).send(path, request).await
+    RpcClient::new(channel).send(path, request).await
 }
 
 fn read<A: WireMessage>(response: Bytes) -> Result<A, ClientError> {
@@ -290,7 +290,7 @@ async fn attempt<T>(
     request: impl Future<Output = Result<Response<T>, Status>>,
     call: Call,
 ) -> Attempt<T> {
-    let connecting = channel.connect_unless_overtaken(others);
+    let connecting = channel.race_connect(others);
     let why = match timeout_at(call.deadline.min(Instant::now() + ATTEMPT_TIMEOUT), connecting).await {
         Ok(Ok(())) => return exchange(channel, request, call).await,
         Ok(Err(error)) => {

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame, Layout};
-use cairn_proto::transport::{Gone, MessageStream};
+use cairn_proto::transport::{PeerFailure, MessageStream};
 use cairn_proto::{Refusal, WireRefusal, wire};
 
 use cairn_proto::ids::SegmentId;
@@ -38,7 +38,7 @@ pub(crate) enum ChunkFailure {
     #[error("{0}")]
     Transport(String),
     #[error(transparent)]
-    Gone(#[from] Gone),
+    Gone(#[from] PeerFailure),
     #[error("the response ended before the last cell")]
     EndedEarly,
 }

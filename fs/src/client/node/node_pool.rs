@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::transport::{Connector, DirectChannel, Gone, Liveness, Vigil};
+use cairn_proto::transport::{Connector, DirectChannel, PeerFailure, Liveness, FailureDetector};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -67,7 +67,7 @@ pub(crate) struct NodeConnections {
     bulk_reads: DirectChannel,
     bulk_writes: DirectChannel,
     pub(crate) write_streams: Arc<Semaphore>,
-    vigil: Vigil,
+    vigil: FailureDetector,
     pub(crate) latency: Arc<LatencyEstimate>,
     /// The pool's connections, used to probe other nodes.
     known: Weak<KnownNodes>,
@@ -94,10 +94,10 @@ impl NodePool {
         if let Some(found) = connections.get(address) {
             return Ok(Arc::clone(found));
         }
-        let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::WATCHED);
+        let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MONITORED);
         let (small, bulk_reads, bulk_writes) = (connect()?, connect()?, connect()?);
         let made = Arc::new(NodeConnections {
-            vigil: Vigil::over(small.clone(), STALL_TIMEOUT).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
+            vigil: FailureDetector::over(small.clone(), STALL_TIMEOUT).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
             small,
             bulk_reads,
             bulk_writes,
@@ -122,7 +122,7 @@ impl NodePool {
     /// Waits until a master or any node responds, which shows that this client is connected.
     pub(crate) async fn wait_connected(&self) {
         let probe = async |channel: DirectChannel| {
-            while !channel.answers_probe().await {
+            while !channel.responds_to_ping().await {
                 sleep(PROBE_PAUSE).await;
             }
         };
@@ -149,8 +149,8 @@ impl NodePool {
 
 impl NodeConnections {
     /// Awaits `work` without a timeout, and fails only if the failure detector declares the node dead.
-    pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, Gone> {
-        self.vigil.unless_gone(|| self.others(), work).await
+    pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, PeerFailure> {
+        self.vigil.unless_failed(|| self.others(), work).await
     }
 
     /// Returns the small-request channels of the other nodes, most recently used first.

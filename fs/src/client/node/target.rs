@@ -4,7 +4,7 @@ use std::sync::Arc;
 use cairn_codec::Layout;
 use cairn_proto::ids::{IncarnationId, NodeId, SegmentId, TransactionId};
 use cairn_proto::records::{ChunkPlace, Node};
-use cairn_proto::transport::Gone;
+use cairn_proto::transport::PeerFailure;
 use cairn_proto::{Refusal, wire};
 
 use super::node_pool::{NodeConnections, NodePool};
@@ -98,7 +98,7 @@ pub(crate) enum TargetFailure {
     #[error("{0}")]
     Transport(String),
     #[error(transparent)]
-    Gone(#[from] Gone),
+    Gone(#[from] PeerFailure),
     #[error("invalid response: {0}")]
     InvalidResponse(String),
     #[error("its relay node {0} failed")]

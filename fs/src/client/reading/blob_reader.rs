@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{Digest, Layout, Piece, row_digest};
-use cairn_proto::records::KeptContents;
+use cairn_proto::records::InlineData;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -270,7 +270,7 @@ async fn run(fetch: Option<CellFetch>) {
 }
 
 /// Returns a data cell of an inline segment. `row` must be within the segment.
-fn inline_cell(contents: &KeptContents, layout: &Layout, row: u64, chunk: usize) -> Bytes {
+fn inline_cell(contents: &InlineData, layout: &Layout, row: u64, chunk: usize) -> Bytes {
     let length = contents.bytes().len();
     let row_start = usize::try_from(row).unwrap_or(length).saturating_mul(layout.row_size_bytes());
     let start = row_start.saturating_add(chunk * layout.cell_size_bytes()).min(length);

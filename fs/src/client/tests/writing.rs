@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cairn_codec::Layout;
 use cairn_proto::Refusal;
-use cairn_proto::records::KEPT_CONTENTS_LIMIT_BYTES;
+use cairn_proto::records::INLINE_DATA_LIMIT_BYTES;
 use futures_util::future::try_join_all;
 
 use super::{TEST_TIMEOUT, small_layout, wait_until};
@@ -50,7 +50,7 @@ async fn a_small_blob_takes_one_request_at_each_node_it_touches() {
 
 /// Connects a client that stores small segments inline.
 async fn inlining_client(cluster: &FakeCluster) -> Client {
-    let options = ClientOptions { kept_contents_bytes: KEPT_CONTENTS_LIMIT_BYTES, ..cluster.options() };
+    let options = ClientOptions { kept_contents_bytes: INLINE_DATA_LIMIT_BYTES, ..cluster.options() };
     Client::connect(options).await.unwrap()
 }
 

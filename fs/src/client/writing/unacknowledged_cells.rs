@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::transport::Gone;
+use cairn_proto::transport::PeerFailure;
 use tokio::time::{Instant, timeout};
 
 use super::outgoing_stream::QueuedCell;
@@ -64,7 +64,7 @@ impl UnacknowledgedCells {
             // The network may have just recovered.
             TargetFailure::Transport(_) => true,
             // Retrying a disk that hangs would double the writer's wait.
-            TargetFailure::Gone(Gone::Hangs(_)) => {
+            TargetFailure::Gone(PeerFailure::Hangs(_)) => {
                 nodes.master_contact.was_interrupted(self.first_sent.unwrap_or(failed_at), failed_at)
             }
             _ => return None,

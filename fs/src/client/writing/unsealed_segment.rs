@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use cairn_codec::Coder;
-use cairn_proto::records::{KEPT_CONTENTS_LIMIT_BYTES, KeptContents, Segment};
+use cairn_proto::records::{INLINE_DATA_LIMIT_BYTES, InlineData, Segment};
 use cairn_proto::wire;
 use futures_util::future::join_all;
 use lru::LruCache;
@@ -201,7 +201,7 @@ impl UnsealedSegment {
         }
         if row == 0 && self.rows.is_empty() {
             data = pad_with_zeros(data, self.unsent.as_ref().map_or(0, Bytes::len));
-            if data.len() <= self.connection.options.kept_contents_bytes.min(KEPT_CONTENTS_LIMIT_BYTES) {
+            if data.len() <= self.connection.options.kept_contents_bytes.min(INLINE_DATA_LIMIT_BYTES) {
                 self.unsent = Some(data);
                 return Ok(());
             }
@@ -304,8 +304,8 @@ impl UnsealedSegment {
 
     pub(super) async fn seal(&mut self, commit: Option<&BlobCommit>) -> Result<Segment, ClientError> {
         let layout = wire_layout::to_wire(self.coder.layout());
-        if let Some(contents) = self.unsent.clone().and_then(KeptContents::new) {
-            return Ok(Segment::kept(self.transaction.segment, layout, contents, self.transaction.id));
+        if let Some(contents) = self.unsent.clone().and_then(InlineData::new) {
+            return Ok(Segment::inline(self.transaction.segment, layout, contents, self.transaction.id));
         }
         let length_bytes =
             self.rows.segment_length().map_err(|error| ClientError::InvalidRequest { why: error.to_string() })?;

@@ -55,7 +55,7 @@ async fn expiry_revokes_tokens_once_and_survives_clock_rollback() {
         let token = keys.tokens.token(segment);
         clock.0.store(now_ms, Ordering::Relaxed);
         keys.disable_expired_now().await.unwrap();
-        assert_eq!(keys.tokens.for_nodes().unwrap().accept(segment, &token), !ends_tokens, "at {now_ms}");
+        assert_eq!(keys.tokens.verification_keys().unwrap().accept(segment, &token), !ends_tokens, "at {now_ms}");
         assert_eq!(keys.list().await.unwrap().keys[0].disabled, is_disabled, "at {now_ms}");
     }
 }

@@ -5,12 +5,12 @@ use cairn_proto::security::Peer;
 use cairn_proto::{Refusal, wire};
 
 use super::{blob_precondition, request_id};
-use crate::fakes::{World, refusal, settings};
+use crate::fakes::{TestCluster, refusal, settings};
 use crate::leader_state::Settings;
 
-async fn write_once() -> World {
+async fn write_once() -> TestCluster {
     let cluster = wire::ClusterSettings { overwrite: Some(wire::OverwritePolicy::Worm.into()), ..settings().cluster };
-    World::with_settings(6, Settings { cluster, ..settings() }).await
+    TestCluster::with_settings(6, Settings { cluster, ..settings() }).await
 }
 
 fn exists(key: &str) -> Refusal {
@@ -19,11 +19,11 @@ fn exists(key: &str) -> Refusal {
 
 #[tokio::test(start_paused = true)]
 async fn open_session_reports_write_once() {
-    let told = async |world: World| {
+    let told = async |world: TestCluster| {
         world.leader.open_session(wire::OpenSessionRequest::default(), Peer::Stranger).await.unwrap().write_once
     };
     assert!(told(write_once().await).await);
-    assert!(!told(World::new(6).await).await);
+    assert!(!told(TestCluster::new(6).await).await);
 }
 
 #[tokio::test(start_paused = true)]

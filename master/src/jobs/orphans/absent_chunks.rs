@@ -37,11 +37,11 @@ impl OrphanSweep {
     }
 
     async fn confirm_absent(&self, node: &Node, place: ChunkPlace, range: SegmentRange, suspected: Vec<DamagedChunk>) {
-        match list_range(self.nodes.orders(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
+        match list_range(self.nodes.commands(), node, range.after, range.through, CHUNKS_PER_ROUND).await {
             Ok(again) => {
                 let again = ids(&again);
                 for damaged in suspected.into_iter().filter(|damaged| !again.contains(&damaged.segment)) {
-                    self.repair.note_absent(place, damaged);
+                    self.repair.report_absent(place, damaged);
                 }
             }
             Err(error) => {

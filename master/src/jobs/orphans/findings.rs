@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{NodeChunks, OrphanSweep};
 use crate::failure::{Failure, StateError};
-use crate::inventory::{Claim, ListedChunk, claim_on, is_unknown};
+use crate::inventory::{Claim, ListedChunk, classify_chunk, may_be_lost_commit};
 use crate::jobs::relocation::{CONCURRENT_SEGMENTS, Relocation};
 use crate::keys;
 use crate::nodes::Nodes;
@@ -64,7 +64,7 @@ impl Findings {
     ) -> Result<Self, StateError> {
         let mut found = Self { place, misplaced: Vec::new(), orphans: Vec::new(), has_unknown: false };
         for chunk in chunks {
-            let claim = claim_on(state, place, chunk)?;
+            let claim = classify_chunk(state, place, chunk)?;
             if claim == Claim::Referenced {
                 continue;
             }
@@ -72,7 +72,7 @@ impl Findings {
                 found.orphans.push(*chunk);
             }
             if !state.exists(&keys::segment(chunk.segment))? {
-                found.has_unknown = found.has_unknown || is_unknown(state, nodes, place, chunk)?;
+                found.has_unknown = found.has_unknown || may_be_lost_commit(state, nodes, place, chunk)?;
             } else if is_older || matches!(claim, Claim::Orphan | Claim::Mismatched) {
                 // Repair and garbage collection normally handle the other chunks, but both pause while the metadata is
                 // an older copy.

@@ -11,7 +11,7 @@ use proptest::prelude::{ProptestConfig, Strategy, any, prop_oneof, proptest};
 use proptest::strategy::Just;
 use tokio::runtime::Builder;
 
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::keys;
 use crate::state::{State, decode_segment};
 use crate::store::Store;
@@ -56,7 +56,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// A test cluster and the state of its clients.
 struct Model {
-    world: World,
+    world: TestCluster,
     sessions: Vec<SessionId>,
     written: Vec<(SessionId, u64, wire::CommitBlobRequest)>,
     keys: Vec<String>,
@@ -137,7 +137,7 @@ impl Model {
 
     async fn collect(&self) {
         tokio::time::advance(Duration::from_secs(1)).await;
-        self.world.hear_nodes().await;
+        self.world.poll_nodes().await;
         for session in &self.sessions {
             self.world.heartbeat(*session).unwrap();
         }
@@ -152,7 +152,7 @@ impl Model {
         let mut collection = self.world.leader.collection();
         for _ in 0..4 {
             tokio::time::advance(Duration::from_secs(11)).await;
-            self.world.hear_nodes().await;
+            self.world.poll_nodes().await;
             let mut sweep = self.world.leader.orphan_sweep().unwrap();
             while sweep.round().await.unwrap() {}
             collection.round().await.unwrap();
@@ -161,7 +161,7 @@ impl Model {
 }
 
 /// Returns the nodes that each segment record references.
-fn named(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
+fn named(world: &TestCluster) -> BTreeMap<SegmentId, BTreeSet<u8>> {
     let mut named = BTreeMap::new();
     let view = world.store.view().unwrap();
     let visit = |key: &[u8], found: &crate::state::Stored<bytes::Bytes>| {
@@ -175,7 +175,7 @@ fn named(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
 }
 
 /// Returns the nodes that store a chunk of each segment.
-fn held(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
+fn held(world: &TestCluster) -> BTreeMap<SegmentId, BTreeSet<u8>> {
     let mut held: BTreeMap<SegmentId, BTreeSet<u8>> = BTreeMap::new();
     for number in 1..=NODES {
         for segment in world.nodes.with(number, |node| node.sealed.keys().copied().collect::<Vec<_>>()) {
@@ -186,7 +186,7 @@ fn held(world: &World) -> BTreeMap<SegmentId, BTreeSet<u8>> {
 }
 
 async fn check(steps: &[Step]) {
-    let world = World::new(NODES).await;
+    let world = TestCluster::new(NODES).await;
     let session = world.session().await;
     let mut model = Model { world, sessions: vec![session], written: Vec::new(), keys: Vec::new(), sequence: 0 };
     for step in steps {

@@ -6,7 +6,7 @@ use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire;
 
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::garbage::place_record;
 use crate::keys;
 use crate::records::{RepairRecord, SweepRecord};
@@ -14,14 +14,14 @@ use crate::state::encode;
 use crate::store::{Command, Epoch, Store};
 
 /// Adds a sealed chunk of an unknown segment to a node.
-fn add_orphan(world: &World, number: u8, session: SessionId) -> SegmentId {
+fn add_orphan(world: &TestCluster, number: u8, session: SessionId) -> SegmentId {
     let id = SegmentId::generate();
     world.nodes.with(number, |node| node.sealed.insert(id, session));
     id
 }
 
 /// Like [`add_orphan`], with a fixed segment id so that the listing order is known.
-fn add_orphan_at(world: &World, number: u8, id: u8) -> SegmentId {
+fn add_orphan_at(world: &TestCluster, number: u8, id: u8) -> SegmentId {
     let id = SegmentId::from_bytes([id; 16]);
     world.nodes.with(number, |node| node.sealed.insert(id, SessionId(999)));
     id
@@ -33,7 +33,7 @@ fn segment(request: &wire::CommitBlobRequest) -> SegmentId {
 
 #[tokio::test(start_paused = true)]
 async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
     let orphans: Vec<SegmentId> = (1..=6).map(|node| add_orphan(&world, node, SessionId(999))).collect();
@@ -45,7 +45,7 @@ async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut ids = Vec::new();
     for sequence in 1..=5 {
@@ -55,34 +55,34 @@ async fn chunk_missing_from_node_inventory_is_rebuilt_after_a_sweep() {
         world.nodes.with(node, |node| node.sealed.remove(&lost));
     }
     world.sweep().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
-    assert_eq!(world.leader.reconstruction().report().rebuilt_chunks, 3);
+    assert_eq!(world.leader.repair().report().rebuilt_chunks, 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn status_is_provisional_until_restarted_node_is_swept_and_repaired() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let lost = segment(&world.put(world.session().await, 1, "a").await);
     let world = world.elect_again().await;
-    let is_counting = async || {
-        world.leader.reconstruction().round().await.unwrap();
+    let is_backlog_provisional = async || {
+        world.leader.repair().round().await.unwrap();
         world.leader.status().await.unwrap().counting_repairs
     };
-    assert!(!is_counting().await, "an election by itself should not make the status provisional");
+    assert!(!is_backlog_provisional().await, "an election by itself should not make the status provisional");
     world.nodes.with(2, |node| {
         node.sealed.clear();
         node.boot = cairn_proto::ids::BootId::generate();
     });
-    world.hear_nodes().await;
-    assert!(is_counting().await);
+    world.poll_nodes().await;
+    assert!(is_backlog_provisional().await);
     world.sweep().await;
-    assert!(!is_counting().await && world.nodes.holders(lost) == 6);
+    assert!(!is_backlog_provisional().await && world.nodes.holders(lost) == 6);
 }
 
 #[tokio::test(start_paused = true)]
 async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let request = world.written(session, 1, "a", &opened, 20_000);
@@ -99,7 +99,7 @@ async fn sweep_keeps_uncommitted_chunks_of_a_live_session_unless_aborted() {
 
 #[tokio::test(start_paused = true)]
 async fn sweep_deletes_surplus_chunk_of_a_live_session() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     let named = segment(&world.put(session, 1, "a").await);
     let holders: Vec<u8> =
@@ -113,7 +113,7 @@ async fn sweep_deletes_surplus_chunk_of_a_live_session() {
 
 #[tokio::test(start_paused = true)]
 async fn sweep_keeps_rebuild_target() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let rebuilt = add_orphan(&world, 3, SessionId(u64::MAX));
     let place =
         ChunkPlace { node: NodeId::from_bytes([3; 16]), incarnation: world.nodes.with(3, |node| node.incarnation) };
@@ -132,33 +132,33 @@ async fn sweep_keeps_rebuild_target() {
 
 #[tokio::test(start_paused = true)]
 async fn one_round_sweeps_all_nodes() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let id = segment(&world.put(world.session().await, 1, "a").await);
     for node in [1, 6] {
         world.nodes.with(node, |node| node.sealed.remove(&id));
     }
     let mut job = world.leader.orphan_sweep().unwrap();
     assert!(job.round().await.unwrap() && !job.round().await.unwrap());
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!(world.nodes.holders(id), 6);
 }
 
 #[tokio::test(start_paused = true)]
 async fn sweep_finds_absent_chunks_on_an_empty_node() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (session, mut ids) = (world.session().await, Vec::new());
     for sequence in 1..=5 {
         ids.push(segment(&world.put(session, sequence, &format!("key {sequence}")).await));
     }
     world.nodes.with(3, |node| node.sealed.clear());
     world.sweep().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!(ids.iter().map(|id| world.nodes.holders(*id)).collect::<Vec<_>>(), [6; 5]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn sweep_resumes_after_election() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let orphans = [(2, 10), (2, 20), (2, 30), (3, 15), (3, 25)].map(|(node, id)| add_orphan_at(&world, node, id));
     // Fake nodes list two chunks per page, so the first range ends at 20.
     assert!(world.leader.orphan_sweep().unwrap().round().await.unwrap());
@@ -177,7 +177,7 @@ async fn sweep_resumes_after_election() {
 
 #[tokio::test(start_paused = true)]
 async fn resumed_sweep_covers_nodes_after_the_recorded_node() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let orphans = [(1, 30), (2, 10), (2, 31), (3, 11)].map(|(node, id)| add_orphan_at(&world, node, id));
     let (node, after) = (NodeId::from_bytes([2; 16]).to_wire(), SegmentId::from_bytes([20; 16]).to_wire());
     let mut command = Command::new();
@@ -189,7 +189,7 @@ async fn resumed_sweep_covers_nodes_after_the_recorded_node() {
 
 #[tokio::test(start_paused = true)]
 async fn unresponsive_node_is_swept_when_it_returns() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let orphans = [1, 2, 3].map(|node| add_orphan(&world, node, SessionId(999)));
     world.nodes.with(1, |node| node.up = false);
     let mut job = world.leader.orphan_sweep().unwrap();
@@ -198,7 +198,7 @@ async fn unresponsive_node_is_swept_when_it_returns() {
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [1, 0, 0]);
     world.nodes.with(1, |node| node.up = true);
     tokio::time::advance(Duration::from_secs(10)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     while job.round().await.unwrap() {}
     world.leader.collection().round().await.unwrap();
     assert_eq!(orphans.map(|orphan| world.nodes.holders(orphan)), [0, 0, 0]);
@@ -206,13 +206,13 @@ async fn unresponsive_node_is_swept_when_it_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn sweep_repeats_after_its_period() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     let mut job = world.leader.orphan_sweep().unwrap();
     while job.round().await.unwrap() {}
     add_orphan(&world, 1, SessionId(999));
     assert!(!job.round().await.unwrap());
     tokio::time::advance(Duration::from_hours(24)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert!(job.round().await.unwrap());
     assert_eq!(world.count(keys::GARBAGE), 1);
 }

@@ -142,7 +142,7 @@ fn improves_balance(source: &NodeFill, target: &NodeFill, length_bytes: u64) -> 
     let is_clear = source.fill() > target.fill().saturating_add(STOP_GAP);
     let (left, filled) =
         (source.held_bytes.saturating_sub(length_bytes), target.held_bytes.saturating_add(length_bytes));
-    is_clear && source.fill_with(left) >= target.fill_with(filled) && target.candidate.has_room(length_bytes)
+    is_clear && source.fill_with(left) >= target.fill_with(filled) && target.candidate.fits_chunk(length_bytes)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{QUIET_SCAN_INTERVAL, SCAN_INTERVAL};
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::keys;
 
 /// Capacity of each node. The 60 test blobs fill six nodes about halfway.
@@ -13,33 +13,33 @@ const BLOBS: u64 = 60;
 const MAX_GAP_PERCENT: u64 = 5;
 
 /// Adds a node with a capacity of `LIMIT_BYTES`.
-async fn add(world: &World, number: u8) {
+async fn add(world: &TestCluster, number: u8) {
     let info = world.nodes.add(number);
     world.nodes.with(number, |node| node.limit_bytes = LIMIT_BYTES);
     world.leader.nodes().join(None, info).await.unwrap();
 }
 
 /// Returns a cluster of six nodes with blobs and two empty nodes.
-async fn unbalanced_cluster() -> World {
-    let world = World::new(6).await;
+async fn unbalanced_cluster() -> TestCluster {
+    let world = TestCluster::new(6).await;
     for number in 1..=6 {
         world.nodes.with(number, |node| node.limit_bytes = LIMIT_BYTES);
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let session = world.session().await;
     for number in 1..=BLOBS {
         world.put(session, number, &number.to_string()).await;
     }
     add(&world, 7).await;
     add(&world, 8).await;
-    world.hear_nodes().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.poll_nodes().await;
+    world.leader.repair().round().await.unwrap();
     world
 }
 
 /// Returns a cluster that was balanced at the last scan. By the records it is now unbalanced, but the reported fill
 /// levels have not changed.
-async fn unbalanced_since_last_scan() -> World {
+async fn unbalanced_since_last_scan() -> TestCluster {
     let world = unbalanced_cluster().await;
     for limit_bytes in [1000 * LIMIT_BYTES, LIMIT_BYTES] {
         for number in 1..=8 {
@@ -51,27 +51,27 @@ async fn unbalanced_since_last_scan() -> World {
 }
 
 /// Advances the clock, runs one round, and returns the number of chunks moved.
-async fn moved_after(world: &World, time: Duration) -> usize {
+async fn moved_after(world: &TestCluster, time: Duration) -> usize {
     tokio::time::advance(time).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.leader.rebalancing().round().await.unwrap()
 }
 
 /// Runs rebalancing to completion and returns the number of chunks moved.
-async fn rebalance(world: &World) -> usize {
+async fn rebalance(world: &TestCluster) -> usize {
     let mut moved = 0;
     // Rebalancing ends with the first pass that moves nothing.
     for _ in 0..20 {
         moved += world.leader.rebalancing().round().await.unwrap();
         tokio::time::advance(Duration::from_secs(11)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         world.leader.collection().round().await.unwrap();
     }
     moved
 }
 
 /// Returns the difference between the highest and the lowest fill level, in percent.
-async fn gap(world: &World) -> u64 {
+async fn gap(world: &TestCluster) -> u64 {
     let listed = world.leader.administration().list().await.unwrap();
     let held = || listed.iter().map(|status| status.chunk_bytes);
     (held().max().unwrap() - held().min().unwrap()) * 100 / LIMIT_BYTES
@@ -100,7 +100,7 @@ async fn rebalancing_stop_and_resume_survive_elections() {
     world.leader.rebalancing().set_stopped(false).await.unwrap();
     assert!(world.leader.rebalancing().round().await.unwrap() > 0);
     let world = world.elect_again().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     rebalance(&world).await;
     assert!(gap(&world).await <= MAX_GAP_PERCENT);
 }
@@ -132,11 +132,11 @@ async fn rebalancing_moves_nothing_while_repairs_are_pending() {
     let world = unbalanced_cluster().await;
     world.nodes.with(1, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     for number in 7..=8 {
         world.nodes.with(number, |node| node.fail_rebuilds = true);
     }
-    world.leader.reconstruction().round().await.unwrap();
-    assert!(world.leader.reconstruction().pending() > 0);
+    world.leader.repair().round().await.unwrap();
+    assert!(world.leader.repair().pending() > 0);
     assert_eq!(world.leader.rebalancing().round().await.unwrap(), 0);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::ids::{NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::garbage::{garbage_record, place_record};
 use crate::keys;
 use crate::records::RepairRecord;
@@ -16,7 +16,7 @@ const DEAD: Duration = Duration::from_secs(6);
 
 /// A test cluster with one 4+2 file.
 struct Fixture {
-    world: World,
+    world: TestCluster,
     segment: SegmentId,
     /// The node of each chunk, followed by the remaining nodes.
     nodes: Vec<u8>,
@@ -24,7 +24,7 @@ struct Fixture {
 
 impl Fixture {
     async fn on(count: u8) -> Self {
-        let world = World::new(count).await;
+        let world = TestCluster::new(count).await;
         let commit = world.put(world.session().await, 1, "a").await;
         let mut stored =
             Self { world, segment: SegmentId::from_wire(&commit.extents[0].segment).unwrap(), nodes: Vec::new() };
@@ -63,7 +63,7 @@ impl Fixture {
 
     async fn collect_after(&self, time: Duration) {
         tokio::time::advance(time).await;
-        self.world.hear_nodes().await;
+        self.world.poll_nodes().await;
         self.world.leader.collection().round().await.unwrap();
     }
 }
@@ -75,14 +75,14 @@ async fn sweep_relocates_moved_chunks_after_restore() {
     for (from, to) in [(0, 6), (1, 0), (2, 1), (3, 7)] {
         world.nodes.move_chunk(*segment, nodes[from], nodes[to]);
     }
-    world.become_older().await;
+    world.mark_state_older().await;
     assert_eq!(world.leader.status().await.unwrap().comparing_nodes, 8);
     world.sweep().await;
     assert_eq!(stored.recorded().await, [6, 0, 1, 7, 4, 5].map(|index| nodes[index]));
     assert_eq!(world.leader.status().await.unwrap().comparing_nodes, 0);
     world.leader.accept_older_state(None).await.unwrap();
     world.sweep().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!((world.nodes.holders(*segment), world.count(keys::GARBAGE), world.count(keys::REPAIRS)), (6, 0, 0));
 }
 
@@ -93,7 +93,7 @@ async fn displaced_chunk_becomes_a_hole_and_is_repaired() {
     world.nodes.move_chunk(*segment, nodes[1], nodes[0]);
     world.sweep().await;
     assert_eq!(stored.recorded().await[..2], [0, nodes[0]]);
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     assert_eq!(stored.recorded().await[..2], [nodes[1], nodes[0]]);
 }
 
@@ -107,7 +107,7 @@ async fn stale_garbage_and_repair_records_do_not_delete_moved_chunks() {
     let target = Some(place_record(stored.place(nodes[7])));
     stored.write(keys::repair(*segment), &RepairRecord { target, target_chunk: 1, ..RepairRecord::default() }).await;
     for _ in 0..3 {
-        world.leader.reconstruction().round().await.unwrap();
+        world.leader.repair().round().await.unwrap();
         world.leader.collection().round().await.unwrap();
     }
     assert_eq!((&stored.recorded().await[..2], world.nodes.holders(*segment)), (&nodes[6..], 6));
@@ -130,7 +130,7 @@ async fn garbage_copy_replaces_chunk_only_once_its_node_is_dead() {
 #[tokio::test(start_paused = true)]
 async fn a_relocated_segment_is_no_longer_counted_as_a_pending_repair() {
     let stored = Fixture::on(7).await;
-    let repairs = stored.world.leader.reconstruction();
+    let repairs = stored.world.leader.repair();
     stored.world.nodes.move_chunk(stored.segment, stored.nodes[0], stored.nodes[6]);
     stored.world.nodes.with(stored.nodes[0], |node| node.up = false);
     stored.collect_after(DEAD).await;

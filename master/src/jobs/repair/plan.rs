@@ -8,7 +8,7 @@ use cairn_proto::wire::{self, NodeState};
 use super::Damage;
 use super::damage::empty_chunks_on_draining_nodes;
 use crate::failure::{Failure, StateError};
-use crate::garbage::{add_garbage, garbage_of, place_record};
+use crate::garbage::{add_garbage, read_garbage_places, place_record};
 use crate::inventory::started_rebuild;
 use crate::keys;
 use crate::nodes::PlaceState;
@@ -102,7 +102,7 @@ pub(super) fn plan_rebuild(
     }
     // Exclude places with pending garbage: the deletion could otherwise remove the newly rebuilt chunk.
     let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    let to_clear = garbage_of(&State(session), id)?.into_iter().chain(started_rebuild.map(|(_, place)| place));
+    let to_clear = read_garbage_places(&State(session), id)?.into_iter().chain(started_rebuild.map(|(_, place)| place));
     let excluded: Vec<ChunkPlace> = named.iter().copied().chain(to_clear).collect();
     let Some(target) = choose(&segment, chunk, &excluded) else {
         let can_be_cleared = choose(&segment, chunk, &named).is_some();
@@ -177,7 +177,7 @@ pub(super) fn plan_move(
     let ChunkMove { chunk, from, to, length_bytes } = *wanted;
     let is_there = segment.chunks.get(chunk).is_some_and(|chunk| chunk.place == Some(from));
     let mut excluded: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
-    excluded.extend(garbage_of(&State(session), id)?);
+    excluded.extend(read_garbage_places(&State(session), id)?);
     let is_free = excluded.iter().all(|place| place.node != to.node) && place_state(to) == PlaceState::Present;
     if !is_there || !is_free || Damage::of(&segment, &place_state).is_some() {
         return Ok(None);

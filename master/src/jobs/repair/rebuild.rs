@@ -16,11 +16,11 @@ use fail::fail_point;
 use rand::seq::SliceRandom;
 
 use super::plan::{ChunkMove, Rebuild, RepairPlan, plan_abort, plan_completion, plan_move, plan_rebuild};
-use super::{Damage, RebuildProgress, Reconstruction};
+use super::{Damage, RebuildProgress, Repair};
 use crate::failure::{Failure, StateError};
 use crate::inventory::stored_commit;
 use crate::nodes::{DamagedChunk, Member, PlaceState};
-use crate::scheduler::place_beside;
+use crate::scheduler::place_additional_chunk;
 use crate::state::State;
 use crate::store::StoreSession;
 
@@ -46,7 +46,7 @@ enum RebuildOutcome {
     Cancelled,
 }
 
-impl Reconstruction {
+impl Repair {
     /// Rebuilds or moves one chunk of a segment taken from the queue, and queues the segment again if work remains.
     pub(super) async fn repair_segment(self: Arc<Self>, id: SegmentId) -> Result<(), Failure> {
         let next = self.repair_taken(id).await;
@@ -159,7 +159,7 @@ impl Reconstruction {
             read.store(answer.read_bytes, Ordering::Relaxed);
         };
         let request = self.build_request(rebuild, in_place).await;
-        let made = self.nodes.orders().rebuild(&member.node, request, planned_at, &progress).await;
+        let made = self.nodes.commands().rebuild(&member.node, request, planned_at, &progress).await;
         let made = made.map_err(|error| error.to_string())?;
         in_flight.advance(expected.cells, self.clock.now());
         let made = Chunk::try_from(made).map_err(|error| error.to_string())?;
@@ -175,7 +175,7 @@ impl Reconstruction {
         let mut sources = self.sources(rebuild);
         sources.retain(|(chunk, _)| !in_place || *chunk != rebuild.chunk);
         let holders: Vec<&Node> = sources.iter().map(|(_, node)| node).collect();
-        let commit = stored_commit(self.nodes.orders(), &holders, rebuild.segment.id).await;
+        let commit = stored_commit(self.nodes.commands(), &holders, rebuild.segment.id).await;
         let sources = (sources.into_iter())
             .map(|(chunk, node)| wire::RebuildSource { chunk_index: narrow(chunk), address: node.address });
         wire::RebuildChunkRequest {
@@ -185,7 +185,7 @@ impl Reconstruction {
             sources: sources.collect(),
             bytes_per_second: self.share_bytes_per_second(),
             in_place,
-            token: self.nodes.orders().tokens().token(rebuild.segment.id),
+            token: self.nodes.commands().tokens().token(rebuild.segment.id),
             commit,
         }
     }
@@ -235,9 +235,9 @@ impl Reconstruction {
         candidates.retain(|candidate| !excluded.contains(&candidate.node));
         let places = segment.chunks.iter().filter_map(|chunk| chunk.place);
         let present = places.filter(|place| self.place_state(*place) == PlaceState::Present);
-        let kept = self.nodes.keepers(present.map(|place| place.node));
+        let kept = self.nodes.existing_holders(present.map(|place| place.node));
         let room = segment.chunks[chunk].length_bytes;
-        let node = place_beside(&kept, &candidates, &missing, room, self.settings.score, &mut rand::rng()).ok()?;
+        let node = place_additional_chunk(&kept, &candidates, &missing, room, self.settings.score, &mut rand::rng()).ok()?;
         self.nodes.table().get(node).map(|member| member.place())
     }
 
@@ -270,7 +270,7 @@ impl Reconstruction {
     }
 
     /// Schedules a repair in place for a chunk that is recorded on a responsive node but absent there.
-    pub fn note_absent(&self, place: ChunkPlace, damaged: DamagedChunk) {
+    pub fn report_absent(&self, place: ChunkPlace, damaged: DamagedChunk) {
         if self.nodes.absent_chunks().add(place, damaged) {
             let (segment, chunk, node) = (damaged.segment, damaged.chunk, place.node);
             tracing::error!(%segment, chunk, %node, "a recorded chunk is absent from its node; scheduling a repair");

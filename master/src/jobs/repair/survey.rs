@@ -6,7 +6,7 @@ use cairn_proto::ids::SegmentId;
 use cairn_proto::records::ChunkPlace;
 use tokio::time::Instant;
 
-use super::{Damage, Reconstruction};
+use super::{Damage, Repair};
 use crate::failure::{Failure, StateError};
 use crate::keys;
 use crate::nodes::{PlaceState, PlaceStates};
@@ -57,7 +57,7 @@ struct SurveyFindings {
     named: HashSet<ChunkPlace>,
 }
 
-impl Reconstruction {
+impl Repair {
     pub(super) fn survey_is_due(&self, place_states: &PlaceStates) -> bool {
         // A write that was opened before the drain began may have been reported only now.
         self.last_survey.lock().unreferenced.retain(|place| !self.nodes.has_open_writes(place.node));
@@ -99,7 +99,7 @@ impl Reconstruction {
     }
 
     /// Returns true if [`Self::pending`] may still rise because of a node change that has already happened.
-    pub fn is_counting(&self) -> bool {
+    pub fn is_backlog_provisional(&self) -> bool {
         let place_states = self.nodes.place_states(self.grace());
         // The order matters: the sweep records a node's absent chunks before it marks the node as compared.
         self.nodes.has_uncompared_restart()

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cairn_proto::ids::{IncarnationId, SegmentId, SessionId};
 use cairn_proto::wire;
 
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::keys;
 use crate::store::Epoch;
 
@@ -19,13 +19,13 @@ const DEAD: Duration = Duration::from_secs(6);
 const GRACE_EXPIRED: Duration = Duration::from_secs(66);
 
 /// Advances the clock, polls the nodes, and runs all repairs that are ready.
-async fn repair_after(world: &World, time: Duration) {
+async fn repair_after(world: &TestCluster, time: Duration) {
     tokio::time::advance(time).await;
-    world.hear_nodes().await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.poll_nodes().await;
+    world.leader.repair().round().await.unwrap();
 }
 
-async fn segment_of(world: &World, key: &str) -> wire::Segment {
+async fn segment_of(world: &TestCluster, key: &str) -> wire::Segment {
     world.look_up(key).await.unwrap().segments.remove(0)
 }
 
@@ -40,7 +40,7 @@ fn id_of(segment: &wire::Segment) -> SegmentId {
 }
 
 /// Commits a blob whose chunk 1 is a hole, and collects any garbage on the node intended for that chunk.
-async fn put_with_hole(world: &World, session: SessionId, key: &str) {
+async fn put_with_hole(world: &TestCluster, session: SessionId, key: &str) {
     let mut opened = world.open(session, 1, key, false).await.unwrap();
     opened.targets[1] = wire::NodeInfo::default();
     let request = world.written(session, 1, key, &opened, 20_000);
@@ -51,20 +51,20 @@ async fn put_with_hole(world: &World, session: SessionId, key: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn hole_is_repaired_immediately() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     assert_eq!(nodes_of(&segment_of(&world, "a").await).len(), 5);
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     let segment = segment_of(&world, "a").await;
     assert_eq!((nodes_of(&segment), segment.version), (vec![1, 2, 3, 4, 5, 6], 2));
-    assert_eq!((world.count(keys::REPAIRS), world.leader.reconstruction().pending()), (0, 0));
+    assert_eq!((world.count(keys::REPAIRS), world.leader.repair().pending()), (0, 0));
     assert_eq!(world.nodes.holders(id_of(&segment)), 6);
 }
 
 #[tokio::test(start_paused = true)]
 async fn dead_node_chunks_are_rebuilt_and_deleted_when_it_returns() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = nodes_of(&segment_of(&world, "a").await);
@@ -90,21 +90,21 @@ async fn dead_node_chunks_are_rebuilt_and_deleted_when_it_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn pending_repair_is_dropped_when_node_returns() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     world.nodes.with(3, |node| node.up = false);
     repair_after(&world, DEAD).await;
-    assert_eq!((segment_of(&world, "a").await, world.leader.reconstruction().pending()), (before.clone(), 1));
+    assert_eq!((segment_of(&world, "a").await, world.leader.repair().pending()), (before.clone(), 1));
     world.nodes.with(3, |node| node.up = true);
     repair_after(&world, Duration::from_secs(10)).await;
-    assert_eq!((segment_of(&world, "a").await, world.leader.reconstruction().pending()), (before, 0));
+    assert_eq!((segment_of(&world, "a").await, world.leader.repair().pending()), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn wiped_node_is_repaired_without_grace_period() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.nodes.with(4, |node| {
@@ -121,7 +121,7 @@ async fn wiped_node_is_repaired_without_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_rebuild_target_is_replaced_and_cleaned_up() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let kept = nodes_of(&segment_of(&world, "a").await);
@@ -146,10 +146,10 @@ async fn failed_rebuild_target_is_replaced_and_cleaned_up() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_repair_is_retried_without_a_survey() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
-    let job = world.leader.reconstruction();
+    let job = world.leader.repair();
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
     world.store.depose(Epoch(2));
@@ -157,7 +157,7 @@ async fn interrupted_repair_is_retried_without_a_survey() {
     world.store.depose(Epoch(1));
     assert_eq!((job.take(), job.pending()), (None, 1));
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(job.take(), Some(id));
     job.clone().repair_segment(id).await.unwrap();
     assert_eq!(nodes_of(&segment_of(&world, "a").await), [1, 2, 3, 4, 5, 6]);
@@ -165,7 +165,7 @@ async fn interrupted_repair_is_retried_without_a_survey() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
-    let world = World::new(9).await;
+    let world = TestCluster::new(9).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = nodes_of(&segment_of(&world, "a").await);
@@ -174,7 +174,7 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
     }
     repair_after(&world, DEAD).await;
     assert_eq!(
-        (nodes_of(&segment_of(&world, "a").await), world.leader.reconstruction().pending()),
+        (nodes_of(&segment_of(&world, "a").await), world.leader.repair().pending()),
         (before.clone(), 1)
     );
     world.nodes.with(before[0], |node| node.up = true);
@@ -190,7 +190,7 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
 }
 
 /// Makes nodes report the given chunks of `key` as damaged, and returns the node numbers.
-async fn damage_chunks(world: &World, key: &str, chunks: &[usize]) -> Vec<u8> {
+async fn damage_chunks(world: &TestCluster, key: &str, chunks: &[usize]) -> Vec<u8> {
     let segment = segment_of(world, key).await;
     let node = |chunk: &usize| segment.chunks[*chunk].node[0];
     for chunk in chunks {
@@ -202,7 +202,7 @@ async fn damage_chunks(world: &World, key: &str, chunks: &[usize]) -> Vec<u8> {
 
 #[tokio::test(start_paused = true)]
 async fn damaged_chunks_are_repaired_in_place() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
@@ -216,17 +216,17 @@ async fn damaged_chunks_are_repaired_in_place() {
         before,
         "nothing of it is on record"
     );
-    assert_eq!((world.count(keys::REPAIRS), world.leader.reconstruction().pending()), (0, 0));
+    assert_eq!((world.count(keys::REPAIRS), world.leader.repair().pending()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn missing_chunk_is_repaired_before_damaged_chunk() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let damaged = damage_chunks(&world, "a", &[3]).await[0];
-    world.hear_nodes().await;
-    let job = world.leader.reconstruction();
+    world.poll_nodes().await;
+    let job = world.leader.repair();
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     let id = job.take().unwrap();
     job.clone().repair_segment(id).await.unwrap();
@@ -239,31 +239,31 @@ async fn missing_chunk_is_repaired_before_damaged_chunk() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_repair_in_place_is_retried() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let damaged = damage_chunks(&world, "a", &[2]).await[0];
     world.nodes.with(damaged, |node| node.fail_rebuilds = true);
     repair_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.reconstruction().pending(), 1);
+    assert_eq!(world.leader.repair().pending(), 1);
     world.nodes.with(damaged, |node| node.fail_rebuilds = false);
     repair_after(&world, Duration::from_secs(6)).await;
-    assert_eq!(world.leader.reconstruction().pending(), 0);
+    assert_eq!(world.leader.repair().pending(), 0);
     assert!(world.nodes.with(damaged, |node| node.damaged.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn postponed_repair_is_retried_on_start_healing() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let kept = nodes_of(&segment_of(&world, "a").await);
     let free = (1..=6).find(|number| !kept.contains(number)).unwrap();
     world.nodes.with(free, |node| node.refusing_writes = "busy".to_owned());
     repair_after(&world, Duration::from_secs(1)).await;
-    let job = world.leader.reconstruction();
+    let job = world.leader.repair();
     world.nodes.with(free, |node| node.refusing_writes.clear());
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     job.scan(&mut Bytes::from_static(keys::REPAIRS)).await.unwrap();
     assert_eq!((job.take(), job.pending()), (None, 1), "a node that accepts writes again should not trigger a survey");
     let begun = world.leader.start_healing().await.unwrap();
@@ -274,7 +274,7 @@ async fn postponed_repair_is_retried_on_start_healing() {
 
 #[tokio::test(start_paused = true)]
 async fn damage_report_for_chunks_not_recorded_on_the_node_is_ignored() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let segment = segment_of(&world, "a").await;
@@ -286,13 +286,13 @@ async fn damage_report_for_chunks_not_recorded_on_the_node_is_ignored() {
         node.damaged.insert(SegmentId::generate(), 0);
     });
     repair_after(&world, Duration::from_secs(1)).await;
-    assert_eq!(world.leader.reconstruction().pending(), 0);
+    assert_eq!(world.leader.repair().pending(), 0);
     assert_eq!(segment_of(&world, "a").await, segment);
 }
 
 #[tokio::test(start_paused = true)]
 async fn scrub_starts_on_requested_or_all_responsive_nodes() {
-    let world = World::new(3).await;
+    let world = TestCluster::new(3).await;
     let start = |nodes: &[&str]| wire::StartScrubsRequest {
         nodes: nodes.iter().map(ToString::to_string).collect(),
         bytes_per_second: 0,
@@ -301,7 +301,7 @@ async fn scrub_starts_on_requested_or_all_responsive_nodes() {
     let answer = world.leader.nodes().start_scrubs(start(&["node-2", "node-9", "node-3"])).await;
     assert_eq!((answer.started, answer.failed.len()), (vec!["node-2".to_owned()], 2));
     tokio::time::advance(DEAD).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let answer = world.leader.nodes().start_scrubs(start(&[])).await;
     assert_eq!((answer.started.len(), answer.failed.len()), (2, 0));
     assert_eq!([1, 2, 3].map(|number| world.nodes.with(number, |node| node.scrubs_started)), [1, 2, 0]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_proto::ids::{NodeId, SegmentId, SessionId};
 use cairn_proto::records::ChunkPlace;
 
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::garbage::garbage_record;
 use crate::keys;
 use crate::state::encode;
@@ -18,10 +18,10 @@ const SPREAD: u128 = 1000;
 
 #[tokio::test(start_paused = true)]
 async fn garbage_on_dead_node_does_not_block_other_garbage() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.nodes.with(2, |node| node.up = false);
     tokio::time::advance(Duration::from_secs(6)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let mut command = Command::new();
     for number in 1..=RECORDS {
         let segment = SegmentId::from_bytes(number.to_be_bytes());

@@ -6,29 +6,29 @@ use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId, SegmentId};
 use cairn_proto::wire::{NodeEvent, NodeEventKind, NodeState};
 
 use super::event_log::EVENTS_LIMIT;
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::keys;
 
 fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-fn events(world: &World, number: u8) -> Vec<NodeEvent> {
+fn events(world: &TestCluster, number: u8) -> Vec<NodeEvent> {
     world.leader.nodes().events(id(number)).unwrap()
 }
 
-fn kinds(world: &World, number: u8) -> Vec<NodeEventKind> {
+fn kinds(world: &TestCluster, number: u8) -> Vec<NodeEventKind> {
     events(world, number).iter().map(NodeEvent::kind).collect()
 }
 
-async fn after(world: &World, seconds: u64) {
+async fn after(world: &TestCluster, seconds: u64) {
     tokio::time::advance(Duration::from_secs(seconds)).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn election_neither_loses_nor_duplicates_events() {
-    let world = World::new(2).await;
+    let world = TestCluster::new(2).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 3).await;
     after(&world, 3).await;
@@ -50,7 +50,7 @@ async fn election_neither_loses_nor_duplicates_events() {
 
 #[tokio::test(start_paused = true)]
 async fn recovery_of_suspect_node_is_logged() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 3).await;
     world.nodes.with(1, |node| node.up = true);
@@ -60,7 +60,7 @@ async fn recovery_of_suspect_node_is_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn planned_stop_and_data_loss_are_logged() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let boot = world.nodes.with(1, |node| node.boot);
     world.leader.nodes().leave(id(1), boot, Some(Duration::from_mins(1))).await.unwrap();
     world.nodes.with(1, |node| {
@@ -80,7 +80,7 @@ async fn planned_stop_and_data_loss_are_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn maintenance_drain_and_removal_are_logged_as_node_events() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let set = async |wanted| {
         world.leader.administration().set_intent(id(1), wanted, Duration::from_mins(10)).await.unwrap();
         after(&world, 1).await;
@@ -88,7 +88,7 @@ async fn maintenance_drain_and_removal_are_logged_as_node_events() {
     set(NodeState::Maintenance).await;
     set(NodeState::Active).await;
     set(NodeState::Draining).await;
-    world.leader.reconstruction().round().await.unwrap();
+    world.leader.repair().round().await.unwrap();
     world.leader.administration().remove(id(1), false).await.unwrap();
     let told = [
         NodeEventKind::Joined,
@@ -102,7 +102,7 @@ async fn maintenance_drain_and_removal_are_logged_as_node_events() {
 
 #[tokio::test(start_paused = true)]
 async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let mut copy = world.nodes.info(1);
     copy.address = "127.0.0.1:9999".to_owned();
     copy.boot = BootId::generate().to_wire();
@@ -122,7 +122,7 @@ async fn refused_joins_are_logged_once_per_cause_and_only_for_known_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn start_and_end_of_conditions_are_logged() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     let segment = SegmentId::generate();
     world.nodes.with(1, |node| {
         node.damaged.insert(segment, 0);
@@ -146,7 +146,7 @@ async fn start_and_end_of_conditions_are_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn flapping_condition_is_rate_limited_and_log_is_bounded() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     after(&world, 11).await;
     for second in 0..20 {
         world.nodes.with(1, |node| node.refusing_writes = if second % 2 == 0 { "full" } else { "" }.to_owned());
@@ -162,7 +162,7 @@ async fn flapping_condition_is_rate_limited_and_log_is_bounded() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_is_logged_once_if_heartbeat_precedes_join() {
-    let world = World::new(1).await;
+    let world = TestCluster::new(1).await;
     world.nodes.with(1, |node| node.up = false);
     after(&world, 6).await;
     world.nodes.with(1, |node| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use cairn_proto::transport::{HeldAddress, Liveness, Services, TcpConnector, channel, serve_all};
+use cairn_proto::transport::{ReservedAddress, Liveness, Services, TcpConnector, channel, serve_all};
 use cairn_proto::wire::raft_client::RaftClient;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -36,7 +36,7 @@ pub(super) struct Cluster {
     root: TempDir,
     members: Vec<Member>,
     /// Reservations that keep a stopped member's port from being reused.
-    held: Vec<HeldAddress>,
+    held: Vec<ReservedAddress>,
     /// Number of initial members. The other members join later.
     initial_members: usize,
     limits: LogLimits,
@@ -86,7 +86,7 @@ impl Cluster {
 
     /// Defines a member with the next id, without starting it. Returns its index.
     fn define_member(&mut self) -> usize {
-        let (id, held) = (self.members.len() as u64 + 1, HeldAddress::on_loopback().unwrap());
+        let (id, held) = (self.members.len() as u64 + 1, ReservedAddress::on_loopback().unwrap());
         self.members.push(Member { id, name: format!("master-{id}"), address: held.address().to_string() });
         self.held.push(held);
         self.masters.push(None);

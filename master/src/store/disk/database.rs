@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use cairn_proto::storage::{ManifestError, ManifestWatch, check_manifest, drop_torn_record, forget_manifest};
+use cairn_proto::storage::{ManifestError, ManifestWatcher, check_manifest, truncate_torn_record, remove_manifest_mark};
 use rocksdb::{
     BlockBasedOptions, DB, DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteOptions, properties,
 };
@@ -34,7 +34,7 @@ const MAX_COMPACTION_BYTES: u64 = 512 << 20;
 pub(crate) struct Database {
     // Drop order matters: the manifest watch must see the closed database, and `closed` must fire last.
     db: DB,
-    _watch: ManifestWatch,
+    _watch: ManifestWatcher,
     closed: watch::Sender<()>,
 }
 
@@ -63,13 +63,13 @@ impl Database {
     /// would delete the files that a truncated manifest no longer lists.
     pub(crate) fn open(dir: &Path, create: bool, recovery: WalRecovery) -> Result<Self, DatabaseError> {
         if create && !dir.join("CURRENT").exists() {
-            forget_manifest(dir)?;
+            remove_manifest_mark(dir)?;
         } else {
             check_manifest(dir)?;
-            drop_torn_record(dir, || DB::list_cf(&Options::default(), dir).is_ok())?;
+            truncate_torn_record(dir, || DB::list_cf(&Options::default(), dir).is_ok())?;
         }
         let db = DB::open(&options(create, recovery), dir)?;
-        let watch = ManifestWatch::start(dir)?;
+        let watch = ManifestWatcher::start(dir)?;
         Ok(Self { db, _watch: watch, closed: watch::Sender::new(()) })
     }
 

@@ -43,7 +43,7 @@ impl Bootstrap {
     /// Runs until this master has bootstrapped a group or has become a member of one.
     pub(super) async fn run(self) -> Result<(), BootstrapError> {
         let mut last_logged = String::new();
-        while !self.group.is_grouped().await? {
+        while !self.group.is_initialized().await? {
             match decide(&self.own, &self.query_peers().await) {
                 BootstrapDecision::CreateGroup(members) => return Ok(self.group.bootstrap(members).await?),
                 BootstrapDecision::AlreadyMember => {}

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 
 use super::super::{Command, Expected};
-use super::{Claims, CommandQueue, Turn};
+use super::{Claims, CommandQueue, KeyLockGuard};
 
 /// The way a test command uses a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,8 +28,8 @@ fn claims(uses: &[(u8, KeyUse)]) -> Claims {
 }
 
 /// Polls once and returns true if the locks are granted.
-fn is_granted(turn: &mut Turn) -> bool {
-    turn.come().now_or_never().is_some()
+fn is_granted(turn: &mut KeyLockGuard) -> bool {
+    turn.acquire().now_or_never().is_some()
 }
 
 #[test]
@@ -91,10 +91,10 @@ async fn acquire_reports_whether_it_waited() {
     let queue = CommandQueue::default();
     let mut first = queue.enter(claims(&[(1, KeyUse::Both)]));
     let mut second = queue.enter(claims(&[(1, KeyUse::Both)]));
-    assert!(!first.come().await);
+    assert!(!first.acquire().await);
     drop(first);
-    assert!(second.come().await);
-    assert!(!second.come().await, "the key is already held");
+    assert!(second.acquire().await);
+    assert!(!second.acquire().await, "the key is already held");
 }
 
 #[derive(Debug, Clone)]
@@ -116,7 +116,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// A command that is running or waiting.
 struct ActiveCommand {
     uses: Vec<(u8, KeyUse)>,
-    turn: Turn,
+    turn: KeyLockGuard,
     running: bool,
 }
 

@@ -134,7 +134,7 @@ impl Group {
     }
 
     /// Returns true if this master's log or vote shows that it has belonged to a group.
-    pub(crate) async fn is_grouped(&self) -> Result<bool, StartError> {
+    pub(crate) async fn is_initialized(&self) -> Result<bool, StartError> {
         self.raft.is_initialized().await.map_err(|error| StartError::storage(&error))
     }
 

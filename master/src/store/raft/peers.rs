@@ -192,7 +192,7 @@ impl Peers {
     /// Exchanges identities with the master at `address`.
     pub(crate) async fn introduce(&self, address: &str, own: &Introduction) -> Result<PeerResponse, IntroduceError> {
         let channel = DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MASTERS)?;
-        let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.connect_unless_overtaken(Vec::new));
+        let connected = tokio::time::timeout(INTRODUCE_CONNECT_DEADLINE, channel.race_connect(Vec::new));
         let connected = connected.await.map_err(|_| Status::deadline_exceeded("timed out connecting"))?;
         connected.map_err(|error| Status::from_error(error.into()))?;
         let mut client = RaftClient::new(channel);

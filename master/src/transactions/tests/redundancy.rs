@@ -6,7 +6,7 @@ use cairn_proto::ids::{BootId, SessionId};
 use cairn_proto::wire::{self, NodeRole};
 
 use super::{heartbeat, named};
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 
 /// Builds a report in which the first node has `role` and the other nodes hold their chunks.
 fn report(session: SessionId, opened: &wire::OpenTransactionResponse, role: NodeRole) -> wire::OpenTransactionState {
@@ -16,24 +16,24 @@ fn report(session: SessionId, opened: &wire::OpenTransactionResponse, role: Node
     wire::OpenTransactionState { chunks: 6, boots, roles, ..named(session, 1, opened, false) }
 }
 
-fn degraded(world: &World, session: SessionId, report: wire::OpenTransactionState) -> Vec<wire::DegradedSegment> {
+fn degraded(world: &TestCluster, session: SessionId, report: wire::OpenTransactionState) -> Vec<wire::DegradedSegment> {
     world.leader.heartbeat(heartbeat(session, vec![report])).unwrap().degraded
 }
 
-async fn restoring_and_degraded(world: &World) -> (u64, u64) {
+async fn restoring_and_degraded(world: &TestCluster) -> (u64, u64) {
     let status = world.leader.status().await.unwrap();
     (status.restoring_writes, status.degraded_writes)
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_restart_degrades_a_write_until_the_chunk_is_restored() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
     assert_eq!(restoring_and_degraded(&world).await, (0, 0));
     let boot = BootId::generate();
     world.nodes.with(opened.targets[0].id[0], |node| node.boot = boot);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     assert_eq!(restoring_and_degraded(&world).await, (1, 0));
 
     let ended_boots = vec![opened.targets[0].boot.clone()];
@@ -49,12 +49,12 @@ async fn node_restart_degrades_a_write_until_the_chunk_is_restored() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_node_is_reported_and_counts_as_restoring_only_with_a_free_node() {
     for (nodes, counts) in [(6, (0, 1)), (7, (1, 0))] {
-        let world = World::new(nodes).await;
+        let world = TestCluster::new(nodes).await;
         let session = world.session().await;
         let opened = world.open(session, 1, "a", false).await.unwrap();
         world.nodes.with(opened.targets[0].id[0], |node| node.up = false);
         tokio::time::advance(Duration::from_secs(5)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         let found = degraded(&world, session, report(session, &opened, NodeRole::Holds));
         assert_eq!(found[0].dead_boots, [opened.targets[0].boot.clone()]);
         assert_eq!(restoring_and_degraded(&world).await, counts);
@@ -64,7 +64,7 @@ async fn a_dead_node_is_reported_and_counts_as_restoring_only_with_a_free_node()
 #[tokio::test(start_paused = true)]
 async fn a_reusable_node_is_chosen_only_if_no_other_is_free() {
     for (nodes, is_reused) in [(6, true), (7, false)] {
-        let world = World::new(nodes).await;
+        let world = TestCluster::new(nodes).await;
         let session = world.session().await;
         let opened = world.open(session, 1, "a", false).await.unwrap();
         assert_eq!(degraded(&world, session, report(session, &opened, NodeRole::Lost))[0].has_free_node, !is_reused);
@@ -79,7 +79,7 @@ async fn a_reusable_node_is_chosen_only_if_no_other_is_free() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_master_awaits_the_reports_of_sessions_for_a_limited_time() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let (live, _dead) = (world.session().await, world.session().await);
     let world = world.elect_again().await;
     assert_eq!(world.leader.status().await.unwrap().unreported_sessions, 2);

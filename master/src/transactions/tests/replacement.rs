@@ -8,8 +8,8 @@ use cairn_proto::{Refusal, wire};
 
 use super::{named, nodes_of};
 use crate::failure::Failure;
-use crate::fakes::{World, refusal};
-use crate::garbage::garbage_of;
+use crate::fakes::{TestCluster, refusal};
+use crate::garbage::read_garbage_places;
 use crate::state::State;
 use crate::store::Store;
 
@@ -19,7 +19,7 @@ fn id(number: u8) -> NodeId {
 
 /// Requests a replacement for the first node without boot ids, as format 1 clients do.
 async fn replace(
-    world: &World,
+    world: &TestCluster,
     session: SessionId,
     opened: &wire::OpenTransactionResponse,
 ) -> Result<wire::NodeInfo, Failure> {
@@ -28,7 +28,7 @@ async fn replace(
 
 /// Requests a replacement for the first node, reporting the given boot ids.
 async fn replace_with_boots(
-    world: &World,
+    world: &TestCluster,
     session: SessionId,
     opened: &wire::OpenTransactionResponse,
     boots: Vec<Bytes>,
@@ -44,7 +44,7 @@ async fn replace_with_boots(
 
 #[tokio::test(start_paused = true)]
 async fn replacement_is_an_unused_node_that_admitted_the_session() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let target = replace(&world, session, &opened).await.unwrap();
@@ -59,7 +59,7 @@ async fn replacement_is_an_unused_node_that_admitted_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn replacement_works_after_an_election() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let world = world.elect_again().await;
@@ -73,7 +73,7 @@ async fn replacement_works_after_an_election() {
 /// Locations that were written to but that the commit does not use become garbage.
 #[tokio::test(start_paused = true)]
 async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     let mut opened = world.open(session, 1, "a", false).await.unwrap();
     let target = replace(&world, session, &opened).await.unwrap();
@@ -82,13 +82,13 @@ async fn chunk_on_a_replaced_node_is_garbage_after_commit() {
     let segment = SegmentId::from_wire(&request.sealed.as_ref().unwrap().id).unwrap();
     world.leader.blobs().commit(request).await.unwrap();
     assert_eq!(world.count(crate::keys::GARBAGE), 1);
-    let garbage = garbage_of(&State(world.store.view().unwrap().as_ref()), segment).unwrap();
+    let garbage = read_garbage_places(&State(world.store.view().unwrap().as_ref()), segment).unwrap();
     assert_eq!(garbage.iter().map(|place| place.node.to_wire()).collect::<Vec<_>>(), [lost.id]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn replacement_skips_a_node_that_fails_admission() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let free: Vec<u8> = (1..=8).filter(|number| !nodes_of(&opened).contains(&id(*number).to_wire())).collect();
@@ -98,7 +98,7 @@ async fn replacement_skips_a_node_that_fails_admission() {
 
 #[tokio::test(start_paused = true)]
 async fn replacement_fails_without_a_spare_node() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let refused = refusal(replace(&world, session, &opened).await);
@@ -107,7 +107,7 @@ async fn replacement_fails_without_a_spare_node() {
 
 #[tokio::test(start_paused = true)]
 async fn restarted_node_can_replace_itself() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let boots: Vec<Bytes> = opened.targets.iter().map(|target| target.boot.clone()).collect();
@@ -116,7 +116,7 @@ async fn restarted_node_can_replace_itself() {
     for number in 1..=6 {
         world.nodes.with(number, |node| node.boot = BootId::generate());
     }
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     let target = replace_with_boots(&world, session, &opened, boots).await.unwrap();
     assert_eq!(target.id, opened.targets[0].id);
     world.nodes.with(target.id[0], |node| assert_eq!(target.boot, node.boot.to_wire()));
@@ -129,7 +129,7 @@ async fn restarted_node_can_replace_itself() {
 
 #[tokio::test(start_paused = true)]
 async fn replacement_fails_for_an_ended_transaction() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     let opened = world.open(session, 1, "a", false).await.unwrap();
     let abort = wire::AbortTransactionRequest {

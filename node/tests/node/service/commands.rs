@@ -27,7 +27,7 @@ async fn deposed_master_is_refused_after_restart() {
     let node = node.await.unwrap();
     let address = node.address();
     let run = tokio::spawn(node.run_until(std::future::pending()));
-    let mut control = NodeControlClient::new(channel(&TcpConnector, &address.to_string(), Liveness::USUAL).unwrap());
+    let mut control = NodeControlClient::new(channel(&TcpConnector, &address.to_string(), Liveness::STANDARD).unwrap());
     let status = control.create_blob(admission(older)).await.unwrap_err();
     assert!(has_reason(&status, "STALE_ORDER"), "{status}");
     run.abort();

@@ -4,7 +4,7 @@ use std::time::Duration;
 use cairn_node::{Config, JoinError, RunError, RunningNode};
 use cairn_proto::Refusal;
 use cairn_proto::ids::ClusterId;
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 use tokio::time::timeout;
 
 use super::cluster::{FakeMaster, JoinResponse, TestNode, config};
@@ -48,7 +48,7 @@ async fn wiped_node_joins_as_new_incarnation() {
 #[tokio::test]
 async fn new_node_can_reuse_address_of_stopped_node() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let held = HeldAddress::on_loopback().unwrap();
+    let held = ReservedAddress::on_loopback().unwrap();
     let master = FakeMaster::start(JoinResponse::Accept(ClusterId::generate())).await;
     let at = |dir: &Path| Config { listen: held.address(), ..config(dir, &[master.address.to_string()]) };
     TestNode::start_with_config(at(dirs[0].path()), &master).await.stop().await.unwrap();

@@ -76,10 +76,10 @@ async fn serve_with(protection: Protection, guard: Arc<OnlyA>) -> String {
 
 async fn ask(connector: Arc<dyn Connector>, address: &str, key: &str) -> Result<String, Status> {
     let request = || GetValueRequest { key: key.to_owned() };
-    let direct = DirectChannel::new(Arc::clone(&connector), address, Liveness::USUAL).unwrap();
+    let direct = DirectChannel::new(Arc::clone(&connector), address, Liveness::STANDARD).unwrap();
     let first = KeyValueClient::new(direct).get(request()).await;
     // A tonic channel connects through its own code path and must get the same result.
-    let second = KeyValueClient::new(channel(&*connector, address, Liveness::USUAL).unwrap()).get(request()).await;
+    let second = KeyValueClient::new(channel(&*connector, address, Liveness::STANDARD).unwrap()).get(request()).await;
     assert_eq!(first.is_ok(), second.is_ok(), "{first:?} and {second:?}");
     Ok(String::from_utf8(first?.into_inner().value.unwrap_or_default().to_vec()).unwrap())
 }
@@ -130,8 +130,8 @@ async fn foreign_credentials_fail_the_connection_with_their_cause() {
         let (authority, other) = (create(), create());
         let address = serve(&authority, Arc::default()).await;
         let rejection = async |pem: &str| {
-            let channel = DirectChannel::new(by(pem, Peer::Master), &address, Liveness::USUAL).unwrap();
-            channel.connect_unless_overtaken(Vec::new).await.map_err(|error| Rejection::find(&error))
+            let channel = DirectChannel::new(by(pem, Peer::Master), &address, Liveness::STANDARD).unwrap();
+            channel.race_connect(Vec::new).await.map_err(|error| Rejection::find(&error))
         };
         let foreign = other.issue(Peer::Administrator).unwrap();
         assert_eq!(rejection(&foreign).await, Err(Some(Rejection::PeerUntrusted)));

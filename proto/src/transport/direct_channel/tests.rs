@@ -104,7 +104,7 @@ impl Pipes {
     }
 
     fn client(&self) -> KeyValueClient {
-        let channel = DirectChannel::new(Arc::new(self.clone()), "peer:1", Liveness::USUAL).unwrap();
+        let channel = DirectChannel::new(Arc::new(self.clone()), "peer:1", Liveness::STANDARD).unwrap();
         KeyValueClient::new(channel)
     }
 
@@ -297,7 +297,7 @@ async fn request_fails_after_ping_timeout() {
     let pipes = Pipes::default();
     let started = Instant::now();
     pipes.client().get(get("key")).await.unwrap_err();
-    let limit = Liveness::USUAL.interval() + Liveness::USUAL.deadline();
+    let limit = Liveness::STANDARD.interval() + Liveness::STANDARD.deadline();
     assert!((limit..limit + Duration::from_secs(1)).contains(&started.elapsed()), "{:?}", started.elapsed());
 }
 
@@ -320,13 +320,13 @@ impl Connector for Delayed {
 }
 
 fn connecting_in(pipes: &Pipes, delay: Duration) -> DirectChannel {
-    DirectChannel::new(Arc::new(Delayed(pipes.clone(), delay)), "peer:1", Liveness::USUAL).unwrap()
+    DirectChannel::new(Arc::new(Delayed(pipes.clone(), delay)), "peer:1", Liveness::STANDARD).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_connection_is_waited_for_if_the_alternatives_are_as_slow() {
     let (pipes, delay, started) = (Pipes::served(), Duration::from_millis(1200), Instant::now());
-    connecting_in(&pipes, delay).connect_unless_overtaken(|| vec![connecting_in(&pipes, delay)]).await.unwrap();
+    connecting_in(&pipes, delay).race_connect(|| vec![connecting_in(&pipes, delay)]).await.unwrap();
     assert_eq!(started.elapsed(), delay);
 }
 
@@ -335,10 +335,10 @@ async fn slow_connection_yields_to_alternative_and_completes_later() {
     let (pipes, delay, started) = (Pipes::served(), Duration::from_secs(3), Instant::now());
     let (distant, near) = (connecting_in(&pipes, delay), connecting_in(&pipes, Duration::ZERO));
     for _ in 0..3 {
-        distant.connect_unless_overtaken(|| vec![near.clone()]).await.unwrap_err();
+        distant.race_connect(|| vec![near.clone()]).await.unwrap_err();
     }
     assert_eq!(started.elapsed(), Duration::from_millis(500));
     tokio::time::sleep(delay).await;
-    distant.connect_unless_overtaken(|| vec![near.clone()]).await.unwrap();
+    distant.race_connect(|| vec![near.clone()]).await.unwrap();
     assert_eq!(pipes.dialled(), 2);
 }

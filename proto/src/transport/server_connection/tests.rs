@@ -162,7 +162,7 @@ async fn connection_closes_after_ping_timeout() {
     let _unmoved = client::handshake::<_>(stream).await.unwrap();
     let started = Instant::now();
     ended.await.unwrap().unwrap();
-    let limit = 2 * Liveness::USUAL.interval() + Liveness::USUAL.deadline();
+    let limit = 2 * Liveness::STANDARD.interval() + Liveness::STANDARD.deadline();
     assert!(started.elapsed() <= limit + Duration::from_secs(1), "{:?}", started.elapsed());
 }
 
@@ -170,6 +170,6 @@ async fn connection_closes_after_ping_timeout() {
 async fn connection_stays_open_while_pings_succeed() {
     let (stream, _ended) = serve(empty, &CancellationToken::new());
     let client = connect(stream).await;
-    sleep(10 * Liveness::USUAL.interval()).await;
+    sleep(10 * Liveness::STANDARD.interval()).await;
     get(&client, "").await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use cairn_proto::transport::{ByteStream, Connector, Dialling, connect_by};
+use cairn_proto::transport::{ByteStream, Connector, Dialling, lazy_channel};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
@@ -21,7 +21,7 @@ impl CountedConnector {
 
 impl Connector for CountedConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
-        connect_by(self.clone(), endpoint)
+        lazy_channel(self.clone(), endpoint)
     }
 
     fn dial(&self, address: &str) -> Dialling {

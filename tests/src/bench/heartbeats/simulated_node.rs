@@ -45,7 +45,7 @@ pub fn simulate_nodes(nodes: u32, master: &str) -> Result<(), SimulationError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let beats = Arc::new(AtomicU64::new(0));
     let connector: &dyn Connector = &TcpConnector;
-    let channel = runtime.block_on(async { channel(connector, master, Liveness::USUAL) });
+    let channel = runtime.block_on(async { channel(connector, master, Liveness::STANDARD) });
     let channel = channel.map_err(|error| SimulationError::Address(error.to_string()))?;
     let counted = Arc::clone(&beats);
     let joining = runtime.spawn(async move {

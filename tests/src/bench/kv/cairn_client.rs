@@ -24,7 +24,7 @@ pub(super) struct CairnClient {
 impl CairnClient {
     /// Registers with the elected master. Needs a runtime of tokio.
     pub(super) async fn connect(elected: &str) -> Result<Self, KvError> {
-        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::USUAL)
+        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::STANDARD)
             .map_err(|error| KvError::Cluster { what: "connect to the elected master", said: error.to_string() })?;
         let mut metadata = MetadataClient::new(connection.clone());
         let request =

@@ -82,7 +82,7 @@ async fn elected(cluster: &DevCluster) -> Result<String, KvError> {
     let cluster_error = |said: String| KvError::Cluster { what: WHAT, said };
     let first = cluster.masters().split(',').next().unwrap_or_default();
     let connection =
-        channel(&TcpConnector, first, Liveness::USUAL).map_err(|error| cluster_error(error.to_string()))?;
+        channel(&TcpConnector, first, Liveness::STANDARD).map_err(|error| cluster_error(error.to_string()))?;
     let answer = MetadataClient::new(connection).get_leader(wire::GetLeaderRequest {}).await;
     let address = answer.map_err(KvError::refused(WHAT))?.into_inner().address;
     if address.is_empty() { Err(cluster_error("nobody".to_owned())) } else { Ok(address) }

@@ -52,6 +52,6 @@ pub(super) async fn leads(member: &str) -> Result<Option<bool>, KvError> {
 }
 
 fn connection(member: &str) -> Result<DirectChannel, KvError> {
-    DirectChannel::new(Arc::new(TcpConnector), member, Liveness::USUAL)
+    DirectChannel::new(Arc::new(TcpConnector), member, Liveness::STANDARD)
         .map_err(|error: InvalidAddress| KvError::Cluster { what: "connect to etcd", said: error.to_string() })
 }

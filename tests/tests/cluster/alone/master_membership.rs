@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use cairn_proto::transport::HeldAddress;
+use cairn_proto::transport::ReservedAddress;
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, wait, workload};
 use rand::RngExt;
@@ -33,8 +33,8 @@ struct Leader {
 }
 
 /// Starts a fourth master that waits to be added, and listens.
-fn start_fourth(cluster: &DevCluster) -> (ForegroundDaemon, HeldAddress) {
-    let held = HeldAddress::on_loopback().unwrap();
+fn start_fourth(cluster: &DevCluster) -> (ForegroundDaemon, ReservedAddress) {
+    let held = ReservedAddress::on_loopback().unwrap();
     let address = held.address();
     let join: Vec<&str> = cluster.masters().split(',').collect();
     let config = format!(

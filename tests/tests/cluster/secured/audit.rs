@@ -46,7 +46,7 @@ fn refusals_are_logged_or_counted_and_probes_are_not() {
     }
 
     Runtime::new().unwrap().block_on(async {
-        let mut anonymous = MetadataClient::new(channel(&TcpConnector, cluster.masters(), Liveness::USUAL).unwrap());
+        let mut anonymous = MetadataClient::new(channel(&TcpConnector, cluster.masters(), Liveness::STANDARD).unwrap());
         for _ in 0..FLOOD {
             anonymous.get_leader(GetLeaderRequest {}).await.unwrap_err();
         }

@@ -7,7 +7,7 @@ use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind};
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
-use crate::cli::output::{by_name, plural, size};
+use crate::cli::output::{sort_by_name, plural, size};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;
@@ -32,7 +32,7 @@ fn problem_with_names<'a>(
     subject: &str,
     advice: &str,
 ) -> Option<Problem> {
-    let names = by_name(names, |name| name);
+    let names = sort_by_name(names, |name| name);
     let (shown, rest) = names.split_at(names.len().min(MAX_LISTED_NAMES));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
     (!shown.is_empty()).then(|| Problem::new(kind, format!("{subject}: {}{more}; {advice}", shown.join(", "))))

@@ -83,7 +83,7 @@ impl AdoptArguments {
             report.failed.push(key.to_owned());
             status = failure.exit_status();
         }
-        console::answer(self.json, &report, || report.text())?;
+        console::print_result(self.json, &report, || report.text())?;
         listing.warn_about_unreachable_nodes("orphans adopt");
         Ok(status)
     }

@@ -6,11 +6,11 @@ use cairn_proto::ids::{IncarnationId, NodeId, SegmentId};
 use cairn_proto::records::ChunkPlace;
 
 use super::{GRACE_EXPIRED, id_of, nodes_of, repair_after, segment_of};
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::nodes::DamagedChunk;
 
 /// Removes a chunk from its node without changing the segment record.
-async fn lose_chunk(world: &World, key: &str, chunk: usize) -> (ChunkPlace, DamagedChunk) {
+async fn lose_chunk(world: &TestCluster, key: &str, chunk: usize) -> (ChunkPlace, DamagedChunk) {
     let segment = segment_of(world, key).await;
     let (id, number) = (id_of(&segment), segment.chunks[chunk].node[0]);
     let incarnation = world.nodes.with(number, |node| {
@@ -22,17 +22,17 @@ async fn lose_chunk(world: &World, key: &str, chunk: usize) -> (ChunkPlace, Dama
 
 #[tokio::test(start_paused = true)]
 async fn reported_absent_chunk_is_rebuilt_in_place() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 5, "the master has not detected the absent chunk yet");
-    let job = world.leader.reconstruction();
-    job.note_absent(place, damaged);
-    job.note_absent(place, DamagedChunk { chunk: 3, ..damaged });
-    job.note_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 });
+    let job = world.leader.repair();
+    job.report_absent(place, damaged);
+    job.report_absent(place, DamagedChunk { chunk: 3, ..damaged });
+    job.report_absent(place, DamagedChunk { segment: SegmentId::generate(), chunk: 1 });
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!((world.nodes.holders(damaged.segment), segment_of(&world, "a").await), (6, before));
     repair_after(&world, Duration::from_secs(1)).await;
@@ -41,16 +41,16 @@ async fn reported_absent_chunk_is_rebuilt_in_place() {
 
 #[tokio::test(start_paused = true)]
 async fn file_with_too_many_absent_chunks_is_reported_lost() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     world.put(session, 2, "b").await;
     for chunk in 0..3 {
         let (place, damaged) = lose_chunk(&world, "a", chunk).await;
-        world.leader.reconstruction().note_absent(place, damaged);
+        world.leader.repair().report_absent(place, damaged);
     }
     repair_after(&world, Duration::from_secs(10)).await;
-    let report = world.leader.reconstruction().report();
+    let report = world.leader.repair().report();
     assert_eq!((report.pending, report.unreadable), (1, 1));
     let status = world.leader.status().await.unwrap();
     assert_eq!((status.lost_blobs, status.lost_keys), (1, vec!["a".to_owned()]));
@@ -58,27 +58,27 @@ async fn file_with_too_many_absent_chunks_is_reported_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn absent_chunk_of_dead_node_is_rebuilt_elsewhere() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     world.nodes.with(place.node.as_bytes()[0], |node| node.up = false);
-    world.leader.reconstruction().note_absent(place, damaged);
+    world.leader.repair().report_absent(place, damaged);
     repair_after(&world, GRACE_EXPIRED).await;
     let healed = segment_of(&world, "a").await;
     assert!(!nodes_of(&healed).contains(&place.node.as_bytes()[0]), "the chunk should be rebuilt on another node");
-    assert_eq!((world.nodes.holders(damaged.segment), world.leader.reconstruction().pending()), (6, 0));
+    assert_eq!((world.nodes.holders(damaged.segment), world.leader.repair().pending()), (6, 0));
 }
 
 /// Fills the table of absent chunks with entries for unrecorded segments at `place`.
-fn fill(world: &World, place: ChunkPlace) {
+fn fill(world: &TestCluster, place: ChunkPlace) {
     let invented = || DamagedChunk { segment: SegmentId::generate(), chunk: 1 };
     while world.leader.nodes().absent_chunks().add(place, invented()) {}
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_is_swept_again_after_absent_chunk_table_overflows() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
@@ -94,20 +94,20 @@ async fn node_is_swept_again_after_absent_chunk_table_overflows() {
 
 #[tokio::test(start_paused = true)]
 async fn absent_chunks_of_a_wiped_node_free_their_table_slots() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let (place, damaged) = lose_chunk(&world, "a", 2).await;
     fill(&world, ChunkPlace { incarnation: IncarnationId::generate(), ..place });
     repair_after(&world, Duration::from_secs(1)).await;
-    world.leader.reconstruction().note_absent(place, damaged);
+    world.leader.repair().report_absent(place, damaged);
     repair_after(&world, Duration::from_secs(1)).await;
     assert_eq!(world.nodes.holders(damaged.segment), 6);
 }
 
 #[tokio::test(start_paused = true)]
 async fn absent_chunk_is_found_again_after_an_election_during_the_sweep() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let segment = segment_of(&world, "a").await;

@@ -7,7 +7,7 @@ use cairn_proto::records::ChunkPlace;
 use cairn_proto::wire::NodeState;
 
 use super::{id_of, nodes_of, put_with_hole, segment_of};
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::jobs::repair::plan::{ChunkMove, RepairPlan, plan_completion, plan_move, plan_rebuild};
 use crate::keys;
 use crate::ledger::Ledger;
@@ -15,7 +15,7 @@ use crate::nodes::PlaceState;
 use crate::store::{Epoch, Store, StoreSession};
 
 /// Returns the current place of node `number`.
-fn place(world: &World, number: u8) -> ChunkPlace {
+fn place(world: &TestCluster, number: u8) -> ChunkPlace {
     ChunkPlace {
         node: NodeId::from_bytes([number; 16]),
         incarnation: world.nodes.with(number, |node| node.incarnation),
@@ -24,7 +24,7 @@ fn place(world: &World, number: u8) -> ChunkPlace {
 
 #[tokio::test(start_paused = true)]
 async fn blob_deleted_during_repair_leaves_no_chunks() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     put_with_hole(&world, session, "a").await;
     let id = id_of(&segment_of(&world, "a").await);
@@ -44,7 +44,7 @@ async fn blob_deleted_during_repair_leaves_no_chunks() {
     for _ in 0..4 {
         collection.round().await.unwrap();
         tokio::time::advance(Duration::from_secs(5)).await;
-        world.hear_nodes().await;
+        world.poll_nodes().await;
         world.heartbeat(session).unwrap();
     }
     assert!(!ledger.transact(|session| plan_completion(session, &rebuild, here)).await.unwrap().result);
@@ -55,7 +55,7 @@ async fn blob_deleted_during_repair_leaves_no_chunks() {
 
 #[tokio::test(start_paused = true)]
 async fn move_to_removed_or_draining_target_is_discarded_unless_needed() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;

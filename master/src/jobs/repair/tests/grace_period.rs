@@ -7,12 +7,12 @@ use cairn_proto::wire;
 use tokio::time::timeout;
 
 use super::{DEAD, GRACE_EXPIRED, nodes_of, repair_after, segment_of};
-use crate::fakes::World;
+use crate::fakes::TestCluster;
 use crate::keys;
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_rebuilt_if_node_returns_within_grace_period() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
@@ -21,19 +21,19 @@ async fn nothing_is_rebuilt_if_node_returns_within_grace_period() {
     for _ in 0..5 {
         repair_after(&world, Duration::from_secs(10)).await;
     }
-    let report = world.leader.reconstruction().report();
+    let report = world.leader.repair().report();
     assert_eq!((report.pending, report.awaited, report.awaited_s), (1, 1, Some(15)));
-    assert!(!world.leader.reconstruction().is_idle(), "rebalancing should pause while a node is awaited");
+    assert!(!world.leader.repair().is_idle(), "rebalancing should pause while a node is awaited");
     world.nodes.with(away, |node| node.up = true);
     repair_after(&world, Duration::from_secs(1)).await;
-    let report = world.leader.reconstruction().report();
+    let report = world.leader.repair().report();
     assert_eq!((report.pending, report.awaited_s, report.rebuilt_chunks), (0, None, 0));
     assert_eq!((segment_of(&world, "a").await, world.count(keys::REPAIRS)), (before, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn segment_without_spare_chunks_is_repaired_immediately() {
-    let world = World::new(8).await;
+    let world = TestCluster::new(8).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let away = nodes_of(&segment_of(&world, "a").await);
@@ -48,7 +48,7 @@ async fn segment_without_spare_chunks_is_repaired_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn rebuild_is_cancelled_when_node_returns() {
-    let world = World::new(7).await;
+    let world = TestCluster::new(7).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let before = segment_of(&world, "a").await;
@@ -56,9 +56,9 @@ async fn rebuild_is_cancelled_when_node_returns() {
     let spare = (1..=7).find(|number| !nodes_of(&before).contains(number)).unwrap();
     world.nodes.with(away, |node| node.up = false);
     tokio::time::advance(GRACE_EXPIRED).await;
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     world.nodes.with(spare, |node| node.stuck = true);
-    let job = world.leader.reconstruction();
+    let job = world.leader.repair();
     let mut from = Bytes::from_static(keys::REPAIRS);
     job.scan(&mut from).await.unwrap();
     let repair = tokio::spawn(job.clone().repair_segment(job.take().unwrap()));
@@ -67,7 +67,7 @@ async fn rebuild_is_cancelled_when_node_returns() {
     }
     world.nodes.with(away, |node| node.up = true);
     world.nodes.with(spare, |node| node.stuck = false);
-    world.hear_nodes().await;
+    world.poll_nodes().await;
     job.scan(&mut from).await.unwrap();
     timeout(Duration::from_secs(1), repair).await.expect("the rebuild should be cancelled").unwrap().unwrap();
     repair_after(&world, Duration::from_secs(1)).await;
@@ -78,7 +78,7 @@ async fn rebuild_is_cancelled_when_node_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn replaced_node_is_repaired_without_grace_period() {
-    let world = World::new(6).await;
+    let world = TestCluster::new(6).await;
     let session = world.session().await;
     world.put(session, 1, "a").await;
     let old = world.nodes.info(3);
