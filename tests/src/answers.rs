@@ -1,4 +1,4 @@
-//! When the requests of a load were answered.
+//! Response timestamps of a load generator, used to measure request rates and outages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,84 +7,82 @@ use parking_lot::Mutex;
 
 use crate::wait;
 
-/// With fewer answers a second before the fault, a run shows nothing.
-const LEAST_RATE: f64 = 10.0;
-/// How long that may take to show, in the periods over which it is counted.
-const PERIODS: u32 = 20;
+/// Minimum responses per second before a fault. A run with less load is inconclusive.
+const MIN_RATE: f64 = 10.0;
+/// Number of measurement periods within which the load must reach [`MIN_RATE`].
+const MAX_PERIODS: u32 = 20;
 
-/// A request that was answered.
+/// The send and response times of one request.
 #[derive(Debug, Clone, Copy)]
-struct Answered {
+struct ResponseTiming {
     invoked_at: Instant,
-    answered_at: Instant,
+    responded_at: Instant,
 }
 
-/// The answers so far, of all clients.
+/// A log of the response times of all clients. Clones share the log.
 #[derive(Debug, Clone, Default)]
-pub struct Answers {
-    all: Arc<Mutex<Vec<Answered>>>,
+pub struct ResponseLog {
+    all: Arc<Mutex<Vec<ResponseTiming>>>,
 }
 
-impl Answers {
-    /// A request sent at `invoked_at` was answered now.
-    pub fn note(&self, invoked_at: Instant) {
+impl ResponseLog {
+    /// Records that a request sent at `invoked_at` has just received its response.
+    pub fn record(&self, invoked_at: Instant) {
         let mut all = self.all.lock();
-        // Under the lock, so that they are in order.
-        all.push(Answered { invoked_at, answered_at: Instant::now() });
+        // Reading the clock under the lock keeps the log sorted by response time.
+        all.push(ResponseTiming { invoked_at, responded_at: Instant::now() });
     }
 
-    /// How many.
+    /// Returns the number of responses so far.
     pub fn count(&self) -> usize {
         self.all.lock().len()
     }
 
-    /// From a moment to the first answer of a request that was sent after it, if one was.
+    /// Returns the time from `moment` to the first response to a request sent after `moment`, if there is one.
     pub fn service_after(&self, moment: Instant) -> Option<Duration> {
         let all = self.all.lock();
-        let first = all.iter().find(|answered| answered.invoked_at >= moment)?;
-        Some(first.answered_at - moment)
+        let first = all.iter().find(|timing| timing.invoked_at >= moment)?;
+        Some(first.responded_at - moment)
     }
 
-    /// The longest time without an answer between the first and the last one.
+    /// Returns the longest interval between two consecutive responses.
     pub fn longest_gap(&self) -> Duration {
         let first = self.all.lock().first().copied();
-        first.map_or(Duration::ZERO, |first| self.longest_gap_since(first.answered_at))
+        first.map_or(Duration::ZERO, |first| self.longest_gap_since(first.responded_at))
     }
 
-    /// The same between a moment and the last answer.
+    /// Returns the longest interval without a response between `moment` and the last response.
     pub fn longest_gap_since(&self, moment: Instant) -> Duration {
         let all = self.all.lock();
-        let answered = all.iter().map(|answered| answered.answered_at).filter(|answered_at| *answered_at > moment);
-        let gaps = answered.scan(moment, |last, next| Some(next - std::mem::replace(last, next)));
+        let timing = all.iter().map(|timing| timing.responded_at).filter(|responded_at| *responded_at > moment);
+        let gaps = timing.scan(moment, |last, next| Some(next - std::mem::replace(last, next)));
         gaps.max().unwrap_or_default()
     }
 
-    /// Answers in a second, over the last `period`.
+    /// Returns the responses per second over the last `period`.
     pub fn rate(&self, period: Duration) -> f64 {
         let now = Instant::now();
         let all = self.all.lock();
-        #[allow(clippy::cast_precision_loss, reason = "some thousands")]
-        let recent = all
-            .iter()
-            .rev()
-            .take_while(|answered| now.saturating_duration_since(answered.answered_at) <= period)
-            .count() as f64;
+        #[allow(clippy::cast_precision_loss, reason = "the count is in the thousands")]
+        let recent =
+            all.iter().rev().take_while(|timing| now.saturating_duration_since(timing.responded_at) <= period).count()
+                as f64;
         recent / period.as_secs_f64()
     }
 
-    /// Returns after a `period` in which enough happened. The run is void if none comes: the machine may stand still
-    /// for one, but not for all of them.
+    /// Waits for a `period` in which the load reaches the minimum rate. Tries several periods, because the machine may
+    /// stall during one.
     ///
     /// # Panics
-    /// When it is.
+    /// Panics if the minimum rate is never reached, which makes the run inconclusive.
     #[track_caller]
     pub fn require_load(&self, period: Duration) {
         let mut highest: f64 = 0.0;
-        let loaded = wait::within(period * PERIODS, || {
+        let loaded = wait::within(period * MAX_PERIODS, || {
             highest = highest.max(self.rate(period));
-            (highest >= LEAST_RATE).then_some(())
+            (highest >= MIN_RATE).then_some(())
         });
-        assert!(loaded.is_some(), "void: {highest:.0} answers a second before the fault, {LEAST_RATE} needed");
+        assert!(loaded.is_some(), "inconclusive: {highest:.0} responses per second before the fault, need {MIN_RATE}");
     }
 }
 
@@ -92,39 +90,39 @@ impl Answers {
 mod tests {
     use std::thread;
 
-    use super::{Answers, Duration, Instant, wait};
+    use super::{Duration, Instant, ResponseLog, wait};
 
     #[test]
-    fn service_is_back_with_a_request_that_was_sent_after_the_fault() {
-        let answers = Answers::default();
+    fn recovery_time_ignores_requests_sent_before_the_fault() {
+        let log = ResponseLog::default();
         let before = Instant::now();
         let fault = before + Duration::from_micros(1);
-        answers.note(before);
-        assert_eq!(answers.service_after(fault), None);
-        answers.note(fault);
-        assert!(answers.service_after(fault).is_some());
-        assert_eq!(answers.count(), 2);
+        log.record(before);
+        assert_eq!(log.service_after(fault), None);
+        log.record(fault);
+        assert!(log.service_after(fault).is_some());
+        assert_eq!(log.count(), 2);
     }
 
     #[test]
-    #[should_panic(expected = "void: 5 answers a second")]
-    fn a_run_without_load_is_void() {
-        let answers = Answers::default();
-        answers.note(Instant::now());
-        answers.require_load(Duration::from_millis(200));
+    #[should_panic(expected = "inconclusive: 5 responses per second")]
+    fn require_load_panics_if_rate_is_too_low() {
+        let log = ResponseLog::default();
+        log.record(Instant::now());
+        log.require_load(Duration::from_millis(200));
     }
 
     #[test]
-    fn a_load_may_stand_still_for_a_moment() {
+    fn require_load_tolerates_a_short_stall() {
         const PERIOD: Duration = Duration::from_millis(500);
-        let (answers, asked_at) = (Answers::default(), Instant::now());
-        let loading = answers.clone();
+        let (log, asked_at) = (ResponseLog::default(), Instant::now());
+        let loading = log.clone();
         let load = thread::spawn(move || {
-            wait::until_true("a moment passes", 2 * PERIOD, || asked_at.elapsed() > PERIOD / 5);
-            (0..50).for_each(|_| loading.note(Instant::now()));
+            wait::until_true("a short delay has passed", 2 * PERIOD, || asked_at.elapsed() > PERIOD / 5);
+            (0..50).for_each(|_| loading.record(Instant::now()));
         });
-        answers.require_load(PERIOD);
-        assert!(asked_at.elapsed() > PERIOD / 5, "there was no load yet");
+        log.require_load(PERIOD);
+        assert!(asked_at.elapsed() > PERIOD / 5, "`require_load` returned before the load started");
         load.join().unwrap();
     }
 }

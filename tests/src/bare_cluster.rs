@@ -1,4 +1,4 @@
-//! Masters and nodes as children of the test itself, with configurations that the test writes.
+//! A cluster whose masters and nodes are child processes of the test, with configuration files that the test writes.
 
 #[cfg(test)]
 mod tests;
@@ -12,37 +12,37 @@ use std::time::Duration;
 use cairn_proto::transport::ReservedAddress;
 use tempfile::TempDir;
 
-use crate::binary::{cairn_program, profile_directory, subject_program};
+use crate::binary::{cairn_program, profile_directory, subject_binary};
 use crate::foreground::ForegroundDaemon;
 use crate::fuse::notice;
 use crate::moved_clock::MovedClock;
 use crate::process::Process;
 use crate::wait;
 
-/// From the signal that ends a daemon to the end of its process.
-const END_DEADLINE: Duration = Duration::from_secs(20);
+/// Timeout for a daemon to exit after a signal.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Lines of each log that a failed test shows.
-const SHOWN_LINES: usize = 25;
+/// Number of lines of each log that a failed test prints.
+const LOG_TAIL_LINES: usize = 25;
 
-/// Short enough for several purges between two faults.
+/// Raft log limits that cause several purges between two faults.
 const SHORT_LOGS: &str = "[log]\nkeep_entries = 200\nsnapshot_every_entries = 150\n";
 
-/// Short enough for several sessions and collections in one test.
-const SHORT_MEMORY: &str = "[timing]\nsession_timeout = \"3s\"\ncollection_grace = \"500ms\"\n";
+/// Timeouts that let sessions expire and garbage collection run several times in one test.
+const SHORT_TIMEOUTS: &str = "[timing]\nsession_timeout = \"3s\"\ncollection_grace = \"500ms\"\n";
 
-/// What runs the daemons.
+/// The binary and mode with which a daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
-    /// `cairn` itself.
+    /// The regular `cairn` binary.
     Cairn,
-    /// The same in another environment: nothing of it is ever durable.
+    /// `cairn-subject` with syncs disabled, so that no write is durable.
     Unsynced,
-    /// The same, with wall clocks that the test moves.
+    /// `cairn-subject` with a wall clock that the test can shift.
     MovedClocks,
 }
 
-/// A daemon, running or not.
+/// A configured daemon, which may or may not be running.
 #[derive(Debug)]
 struct Daemon {
     name: String,
@@ -51,36 +51,36 @@ struct Daemon {
     running: Option<ForegroundDaemon>,
 }
 
-/// A group of masters and some nodes. All end when it is dropped.
+/// A cluster of masters and nodes that run as child processes. Dropping the cluster kills them.
 #[derive(Debug)]
 pub struct BareCluster {
-    // Dropped before the folder is removed.
+    // Declared before `root`, so that the daemons exit before their directory is removed.
     daemons: Vec<Daemon>,
     members: Vec<(u64, String)>,
     layout: String,
     short_logs: bool,
-    soon_forgotten: bool,
-    held: Vec<ReservedAddress>,
+    short_timeouts: bool,
+    held: Vec<HeldAddress>,
     root: TempDir,
 }
 
-fn hold_address() -> ReservedAddress {
-    ReservedAddress::on_loopback().expect("the machine has a free port")
+fn hold_address() -> HeldAddress {
+    HeldAddress::on_loopback().expect("failed to reserve a loopback port")
 }
 
-/// A folder on the disk of the build, for clusters.
+/// Creates a temporary cluster directory under the cargo target directory.
 ///
 /// # Panics
-/// When it cannot be made.
+/// Panics if the directory cannot be created.
 #[must_use]
 pub fn folder_on_disk() -> TempDir {
     let parent = profile_directory().join("clusters");
-    fs::create_dir_all(&parent).expect("the target directory can be written");
-    tempfile::Builder::new().prefix("bare-").tempdir_in(parent).expect("a folder can be made")
+    fs::create_dir_all(&parent).expect("failed to write to the target directory");
+    tempfile::Builder::new().prefix("bare-").tempdir_in(parent).expect("failed to create a directory")
 }
 
 impl BareCluster {
-    /// Configurations for so many masters; nothing runs yet.
+    /// Writes configuration files for `count` masters without starting them.
     #[must_use]
     pub fn of_masters(count: u64, layout: &str, program: Program) -> Self {
         let held: Vec<_> = (0..count).map(|_| hold_address()).collect();
@@ -91,8 +91,7 @@ impl BareCluster {
         cluster
     }
 
-    /// As [`Self::of_masters`], for masters whose addresses are known: by `members` to others, by `listen` to the
-    /// kernel.
+    /// Like [`Self::of_masters`], but with explicit addresses: masters advertise `members` and bind to `listen`.
     #[must_use]
     pub fn with_members(members: Vec<(u64, String)>, listen: &[(u64, String)], layout: &str, program: Program) -> Self {
         let mut cluster = Self {
@@ -100,7 +99,7 @@ impl BareCluster {
             members,
             layout: layout.to_owned(),
             short_logs: false,
-            soon_forgotten: false,
+            short_timeouts: false,
             held: Vec::new(),
             root: folder_on_disk(),
         };
@@ -111,7 +110,7 @@ impl BareCluster {
         cluster
     }
 
-    /// Has masters that do not run yet take snapshots all the time, and purge their logs behind them.
+    /// Configures the masters to snapshot and purge their Raft logs frequently. Call this before starting them.
     #[must_use]
     pub fn with_short_logs(mut self) -> Self {
         self.short_logs = true;
@@ -121,109 +120,110 @@ impl BareCluster {
         self
     }
 
-    /// Has masters that do not run yet end silent sessions and collect deleted blobs within seconds.
+    /// Configures the masters to expire idle sessions and collect deleted blobs within seconds. Call this before
+    /// starting them.
     #[must_use]
     pub fn with_short_memory(mut self) -> Self {
-        self.soon_forgotten = true;
+        self.short_timeouts = true;
         for (id, address) in &self.members {
             self.set_listen(*id, address);
         }
         self
     }
 
-    /// Has a master listen elsewhere from its next start on.
+    /// Rewrites a master's configuration with a new listen address, which takes effect at the next start.
     ///
     /// # Panics
-    /// When its configuration cannot be written.
+    /// Panics if the configuration file cannot be written.
     pub fn set_listen(&self, id: u64, listen: &str) {
         let (name, layout) = (master_name(id), &self.layout);
         let data = self.data(&name);
-        let mut config = format!("id = {id}\nname = {name:?}\ndir = {:?}\nlisten = {listen:?}\n", text(&data));
-        writeln!(config, "layout = {layout:?}").expect("a string takes any text");
+        let mut config = format!("id = {id}\nname = {name:?}\ndir = {:?}\nlisten = {listen:?}\n", path_str(&data));
+        writeln!(config, "layout = {layout:?}").expect("writing to a string cannot fail");
         if self.short_logs {
             config.push_str(SHORT_LOGS);
         }
-        if self.soon_forgotten {
-            config.push_str(SHORT_MEMORY);
+        if self.short_timeouts {
+            config.push_str(SHORT_TIMEOUTS);
         }
         for (id, address) in &self.members {
             let name = master_name(*id);
             let member = format!("[[members]]\nid = {id}\nname = {name:?}\naddress = {address:?}");
-            writeln!(config, "{member}").expect("a string takes any text");
+            writeln!(config, "{member}").expect("writing to a string cannot fail");
         }
-        fs::write(self.config(&name), config).expect("the test's folder can be written");
+        fs::write(self.config(&name), config).expect("failed to write to the test directory");
     }
 
-    /// One more node; it does not run yet.
+    /// Writes the configuration of a new node without starting the node.
     ///
     /// # Panics
-    /// When its configuration cannot be written.
+    /// Panics if the configuration file cannot be written.
     pub fn add_node(&mut self, name: &str, program: Program) {
         let held = hold_address();
         let (dir, listen, masters) = (self.data(name), held.address().to_string(), self.addresses());
-        let dir = text(&dir);
+        let dir = path_str(&dir);
         let config = format!("name = {name:?}\ndir = {dir:?}\nlisten = {listen:?}\nmasters = {masters:?}\n");
-        fs::write(self.config(name), config).expect("the test's folder can be written");
+        fs::write(self.config(name), config).expect("failed to write to the test directory");
         self.held.push(held);
         self.daemons.push(Daemon { name: name.to_owned(), kind: "node", program, running: None });
     }
 
-    /// Has a node store so much at most from its next start on.
+    /// Sets a node's storage limit, which takes effect at the next start.
     ///
     /// # Panics
-    /// When its configuration cannot be written.
+    /// Panics if the configuration file cannot be written.
     pub fn set_node_limit(&self, name: &str, limit: &str) {
         let path = self.config(name);
-        let mut config = fs::read_to_string(&path).expect("the node was added");
-        writeln!(config, "limit = {limit:?}").expect("a string takes any text");
-        fs::write(&path, config).expect("the test's folder can be written");
+        let mut config = fs::read_to_string(&path).expect("failed to read the node's configuration");
+        writeln!(config, "limit = {limit:?}").expect("writing to a string cannot fail");
+        fs::write(&path, config).expect("failed to write to the test directory");
     }
 
-    /// Sets a key outside of all tables in the configuration of a daemon, which counts from its next start on.
+    /// Sets a top-level key in a daemon's configuration, which takes effect at the next start.
     ///
     /// # Panics
-    /// When its configuration cannot be written.
+    /// Panics if the configuration file cannot be written.
     pub fn configure(&self, name: &str, key: &str, value: impl Into<toml::Value>) {
         self.set(name, key, Some(value.into()));
     }
 
-    /// Takes such a key out again.
+    /// Removes a top-level key from a daemon's configuration.
     ///
     /// # Panics
-    /// When its configuration cannot be written.
+    /// Panics if the configuration file cannot be written.
     pub fn leave_out(&self, name: &str, key: &str) {
         self.set(name, key, None);
     }
 
     fn set(&self, name: &str, key: &str, value: Option<toml::Value>) {
         let path = self.config(name);
-        let config = fs::read_to_string(&path).expect("the daemon was added");
+        let config = fs::read_to_string(&path).expect("failed to read the daemon's configuration");
         let others = config.lines().filter(|line| !line.starts_with(&format!("{key} =")));
-        // In front: behind a table it would belong to that.
+        // The key goes first, because TOML assigns a key after a table header to that table.
         let line = value.map(|value| format!("{key} = {value}"));
         let lines: Vec<String> = line.into_iter().chain(others.map(str::to_owned)).collect();
-        fs::write(&path, lines.join("\n") + "\n").expect("the test's folder can be written");
+        fs::write(&path, lines.join("\n") + "\n").expect("failed to write to the test directory");
     }
 
-    /// The folder of everything.
+    /// Returns the directory that contains all files of the cluster.
     #[must_use]
     pub fn root(&self) -> &Path {
         self.root.path()
     }
 
-    /// The folder that holds the data folders of all daemons: what a test mounts a disk at.
+    /// Returns the parent of all data directories. Tests can mount a disk there.
     #[must_use]
     pub fn disk(&self) -> PathBuf {
         self.root().join("disk")
     }
 
-    /// The data folder of a daemon.
+    /// Returns a daemon's data directory.
     #[must_use]
     pub fn data(&self, name: &str) -> PathBuf {
         self.disk().join(name)
     }
 
-    /// The configuration file of a daemon.
+    /// Returns the path of a daemon's configuration file.
     #[must_use]
     pub fn config(&self, name: &str) -> PathBuf {
         self.root().join(format!("{name}.toml"))
@@ -237,16 +237,16 @@ impl BareCluster {
         self.root().join(format!("{name}.offset"))
     }
 
-    /// Addresses of all masters, as others know them.
+    /// Returns the advertised addresses of all masters.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|(_, address)| address.clone()).collect()
     }
 
-    /// The name of the master at an address.
+    /// Returns the name of the master that advertises `address`.
     ///
     /// # Panics
-    /// When there is none.
+    /// Panics if no master has that address.
     #[must_use]
     #[track_caller]
     pub fn master_at(&self, address: &str) -> String {
@@ -254,13 +254,13 @@ impl BareCluster {
         found.map_or_else(|| panic!("no master at {address:?}"), |(id, _)| master_name(*id))
     }
 
-    /// Names of all daemons.
+    /// Returns the names of all daemons.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.daemons.iter().map(|daemon| daemon.name.clone()).collect()
     }
 
-    /// Starts every daemon that does not run.
+    /// Starts every daemon that is not running.
     pub fn start_all(&mut self) {
         for name in self.names() {
             if self.process(&name).is_none() {
@@ -269,116 +269,116 @@ impl BareCluster {
         }
     }
 
-    /// Starts a daemon on the data it left.
+    /// Starts a daemon on its existing data directory.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     pub fn start(&mut self, name: &str) {
         self.start_with(name, &[]);
     }
 
-    /// Starts a daemon that aborts at a point of its code once it is told to by [`Self::arm`].
+    /// Starts a daemon that aborts at the failpoint `point` after [`Self::arm`] has been called.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     pub fn start_to_crash(&mut self, name: &str, point: &str) {
-        let arming = self.arming(name);
-        // Absent when nothing was armed before.
-        let _ = fs::remove_file(&arming);
-        self.start_with(name, &["--crash-at", point, "--crash-when", text(&arming)]);
+        let arm_file = self.arm_file(name);
+        // The file exists only if an earlier run was armed.
+        let _ = fs::remove_file(&arm_file);
+        self.start_with(name, &["--crash-at", point, "--crash-when", path_str(&arm_file)]);
     }
 
-    /// Has a daemon crash when it comes to its point.
+    /// Arms a daemon's failpoint, so that the daemon aborts when it next reaches that point.
     ///
     /// # Panics
-    /// When the test's folder cannot be written.
+    /// Panics if the test directory is not writable.
     pub fn arm(&self, name: &str) {
-        fs::write(self.arming(name), "").expect("the test's folder can be written");
+        fs::write(self.arm_file(name), "").expect("failed to write to the test directory");
     }
 
-    fn arming(&self, name: &str) -> PathBuf {
+    fn arm_file(&self, name: &str) -> PathBuf {
         self.root().join(format!("{name}.armed"))
     }
 
     fn start_with(&mut self, name: &str, crash: &[&str]) {
-        fs::create_dir_all(self.disk()).expect("the test's folder can be written");
+        fs::create_dir_all(self.disk()).expect("failed to write to the test directory");
         let (config, log, offset) = (self.config(name), self.log(name), self.clock_offset(name));
         let daemon = self.daemon(name);
-        let mut arguments = [crash, &[daemon.kind, "--config", text(&config)]].concat();
+        let mut arguments = [crash, &[daemon.kind, "--config", path_str(&config)]].concat();
         let program = match daemon.program {
             Program::Cairn if crash.is_empty() => cairn_program(),
-            Program::Cairn => subject_program(),
+            Program::Cairn => subject_binary(),
             Program::Unsynced => {
                 arguments.push("--unsynced");
-                subject_program()
+                subject_binary()
             }
             Program::MovedClocks => {
                 MovedClock::set(&offset, 0);
-                arguments.extend(["--clock-offset", text(&offset)]);
-                subject_program()
+                arguments.extend(["--clock-offset", path_str(&offset)]);
+                subject_binary()
             }
         };
         daemon.running = Some(ForegroundDaemon::of(&program, &arguments, &log));
     }
 
-    /// The process of a daemon, if it runs.
+    /// Returns a daemon's process, or `None` if the daemon is not running.
     pub fn process(&mut self, name: &str) -> Option<Process> {
         let running = self.daemon(name).running.as_mut()?;
         running.ended().is_none().then(|| running.process())
     }
 
-    /// The processes of all daemons that run.
+    /// Returns the processes of all running daemons.
     pub fn processes(&mut self) -> Vec<Process> {
         let names = self.names();
         names.iter().filter_map(|name| self.process(name)).collect()
     }
 
-    /// `kill -9` of a daemon that runs.
+    /// Kills a daemon with SIGKILL and waits for it to exit.
     ///
     /// # Panics
-    /// When it does not.
+    /// Panics if the daemon is not running.
     #[track_caller]
     pub fn kill(&mut self, name: &str) {
-        let process = self.process(name).unwrap_or_else(|| panic!("{name} does not run"));
+        let process = self.process(name).unwrap_or_else(|| panic!("{name} is not running"));
         process.kill();
-        wait::until_true(&format!("{name} is gone"), END_DEADLINE, || self.process(name).is_none());
+        wait::until_true(&format!("{name} has exited"), EXIT_TIMEOUT, || self.process(name).is_none());
     }
 
-    /// Waits for the end of a daemon that was started.
+    /// Waits for a daemon to exit and returns its exit status.
     ///
     /// # Panics
-    /// When it was never started, or does not end.
+    /// Panics if the daemon was never started or does not exit in time.
     #[track_caller]
     pub fn wait_end(&mut self, name: &str) -> ExitStatus {
         let started = self.daemon(name).running.as_mut();
-        started.unwrap_or_else(|| panic!("{name} was never started")).wait_end(END_DEADLINE)
+        started.unwrap_or_else(|| panic!("{name} was never started")).wait_end(EXIT_TIMEOUT)
     }
 
-    /// Moves the wall clock of a master that was started with [`Program::MovedClocks`].
+    /// Sets the wall clock offset of a master that was started with [`Program::MovedClocks`].
     pub fn move_clock(&self, name: &str, milliseconds: i64) {
         MovedClock::set(&self.clock_offset(name), milliseconds);
     }
 
-    /// All a daemon has said.
+    /// Returns a daemon's complete log.
     #[must_use]
     pub fn said(&self, name: &str) -> String {
         fs::read_to_string(self.log(name)).unwrap_or_default()
     }
 
-    /// The last lines of every daemon's log.
+    /// Returns the last lines of every daemon's log.
     #[must_use]
     pub fn last_words(&self) -> String {
         let last = |name: &String| {
             let said = self.said(name);
             let lines: Vec<&str> = said.lines().collect();
-            format!("{name} said:\n{}", lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n"))
+            format!("log of {name}:\n{}", lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
         };
         self.names().iter().map(last).collect::<Vec<_>>().join("\n")
     }
 
     fn daemon(&mut self, name: &str) -> &mut Daemon {
         let found = self.daemons.iter_mut().find(|daemon| daemon.name == name);
-        found.unwrap_or_else(|| panic!("no daemon {name}"))
+        found.unwrap_or_else(|| panic!("no daemon is named {name}"))
     }
 }
 
@@ -394,6 +394,6 @@ fn master_name(id: u64) -> String {
     format!("master-{id}")
 }
 
-fn text(path: &Path) -> &str {
-    path.to_str().expect("the harness makes UTF-8 paths")
+fn path_str(path: &Path) -> &str {
+    path.to_str().expect("the path is not UTF-8")
 }

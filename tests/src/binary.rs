@@ -1,43 +1,44 @@
-//! Where the `cairn` program under test is.
+//! Paths of the binaries under test.
 
 use std::path::{Path, PathBuf};
 
-/// The profile folder that this test or benchmark was built into, such as `target/release`.
+/// Returns the cargo profile directory of the running test or benchmark, such as `target/release`.
 ///
 /// # Panics
-/// When the running program is not in a cargo target directory.
+/// Panics if the running binary is not in a cargo target directory.
 #[must_use]
 pub fn profile_directory() -> PathBuf {
-    let program = std::env::current_exe().expect("the running program has a path");
+    let program = std::env::current_exe().expect("failed to get the path of the running binary");
     profile_directory_of(&program).unwrap_or_else(|| panic!("{} is not in a cargo target directory", program.display()))
 }
 
 fn profile_directory_of(program: &Path) -> Option<PathBuf> {
-    let folder = program.parent()?;
-    let folder = if folder.file_name()? == "deps" { folder.parent()? } else { folder };
-    Some(folder.to_path_buf())
+    let directory = program.parent()?;
+    let directory = if directory.file_name()? == "deps" { directory.parent()? } else { directory };
+    Some(directory.to_path_buf())
 }
 
-/// The program that runs masters and nodes in environments that no configuration can ask for.
+/// Returns the path of `cairn-subject`, which runs masters and nodes with test-only faults.
 ///
 /// # Panics
-/// When it was not built.
+/// Panics if the binary has not been built.
 #[must_use]
-pub fn subject_program() -> PathBuf {
-    built("cairn-subject")
+pub fn subject_binary() -> PathBuf {
+    built_binary("cairn-subject")
 }
 
-/// The `cairn` program, built before the tests run; it belongs to another package, so cargo does not
-/// build it for them. `CAIRN_PROGRAM` names another build to test instead.
+/// Returns the path of the `cairn` binary, or the value of `CAIRN_PROGRAM` if that is set.
+///
+/// The binary belongs to another package, so cargo does not build it for these tests.
 ///
 /// # Panics
-/// When it was not built.
+/// Panics if the binary has not been built.
 #[must_use]
 pub fn cairn_program() -> PathBuf {
-    std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built("cairn"), PathBuf::from)
+    std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built_binary("cairn"), PathBuf::from)
 }
 
-fn built(name: &str) -> PathBuf {
+fn built_binary(name: &str) -> PathBuf {
     let program = profile_directory().join(name);
     assert!(
         program.is_file(),
@@ -53,7 +54,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     #[test]
-    fn tests_and_programs_of_one_profile_share_its_folder() {
+    fn tests_and_binaries_share_the_profile_directory() {
         let expected = Some(PathBuf::from("/t/release"));
         assert_eq!(profile_directory_of(Path::new("/t/release/deps/cluster-0123")), expected);
         assert_eq!(profile_directory_of(Path::new("/t/release/cairn-bench")), expected);

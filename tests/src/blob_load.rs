@@ -1,4 +1,4 @@
-//! Clients that write blobs through the client library, and what of them must be there afterwards.
+//! A load generator that writes blobs through the client library and later verifies every committed blob.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::answers::Answers;
+use crate::answers::ResponseLog;
 use crate::wait;
 use crate::workload::random_bytes;
 
 const THREADS: usize = 2;
-/// Clients that write blobs which go through the log of a node.
+/// Number of clients that write small blobs, which a node stores through its write-ahead log.
 const SMALL_WRITERS: usize = 16;
 const SMALL_BYTES: std::ops::RangeInclusive<usize> = 1..=65_536;
-/// One more writes blobs which go to tables of their own: so many, and the power goes with one of them half written, or
-/// with nothing but small ones in the log.
+/// Number of large blobs that one additional client writes. A node stores each large blob in separate tables. The
+/// number varies, so that a power cut hits either a half-written large blob or a log with only small blobs.
 const LARGE_BLOBS: std::ops::RangeInclusive<usize> = 2..=3;
 const LARGE_BYTES: std::ops::RangeInclusive<usize> = 9 << 20..=12 << 20;
-/// In which a blob can be read once its node serves.
+/// Timeout for reading a blob once a node is active.
 const READ_DEADLINE: Duration = Duration::from_secs(5);
-/// In which enough blobs for any test are committed.
-const PATIENCE: Duration = Duration::from_mins(2);
+/// Timeout for committing as many blobs as any test needs.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Writers under way.
+/// A running set of blob writers.
 pub struct BlobLoad {
     runtime: Runtime,
     shared: Arc<Shared>,
@@ -38,43 +38,43 @@ pub struct BlobLoad {
 /// Blobs whose commit was acknowledged.
 #[derive(Debug)]
 pub struct CommittedBlobs {
-    blobs: Vec<Committed>,
+    blobs: Vec<CommittedBlob>,
 }
 
-/// A committed blob that is not there as it was written.
+/// The reason why a committed blob could not be read back intact.
 #[derive(Debug, thiserror::Error)]
 pub enum MissingBlob {
-    /// Nobody can tell, because no node serves.
-    #[error("no node serves")]
-    NoNode,
-    /// Its key is gone.
-    #[error("{key} was committed and is gone")]
-    Gone {
-        /// The key.
+    /// No node is active, so the blob cannot be checked.
+    #[error("no node is active")]
+    NoActiveNode,
+    /// The blob's key no longer exists.
+    #[error("{key} was committed but no longer exists")]
+    KeyMissing {
+        /// The blob's key.
         key: String,
     },
-    /// It reads, and not as it was written.
-    #[error("{key} has other bytes than were committed")]
-    OtherBytes {
-        /// The key.
+    /// The blob is readable, but its content differs from what was written.
+    #[error("the content of {key} differs from what was committed")]
+    ContentMismatch {
+        /// The blob's key.
         key: String,
     },
-    /// It cannot be read.
-    #[error("{key} is lost: {source}")]
+    /// Reading the blob failed.
+    #[error("cannot read {key}: {source}")]
     Unreadable {
-        /// The key.
+        /// The blob's key.
         key: String,
-        /// Why.
+        /// The read error.
         source: ClientError,
     },
 }
 
 impl MissingBlob {
-    /// Whether its bytes are gone, and not only out of reach.
+    /// Returns true if the data is lost, as opposed to temporarily unreachable.
     pub fn is_lost(&self) -> bool {
         match self {
-            Self::NoNode => false,
-            Self::Gone { .. } | Self::OtherBytes { .. } => true,
+            Self::NoActiveNode => false,
+            Self::KeyMissing { .. } | Self::ContentMismatch { .. } => true,
             Self::Unreadable { source, .. } => {
                 matches!(source, ClientError::TooFewChunks { .. } | ClientError::Corrupt { .. })
             }
@@ -83,7 +83,7 @@ impl MissingBlob {
 }
 
 #[derive(Debug, Clone)]
-struct Committed {
+struct CommittedBlob {
     key: Key,
     seed: u64,
     size_bytes: usize,
@@ -92,33 +92,34 @@ struct Committed {
 struct Shared {
     masters: Vec<String>,
     next: AtomicU64,
-    answers: Answers,
-    committed: Mutex<Vec<Committed>>,
+    responses: ResponseLog,
+    committed: Mutex<Vec<CommittedBlob>>,
     failures: Mutex<Vec<String>>,
 }
 
 impl fmt::Debug for BlobLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BlobLoad").field("answers", &self.shared.answers.count()).finish_non_exhaustive()
+        f.debug_struct("BlobLoad").field("responses", &self.shared.responses.count()).finish_non_exhaustive()
     }
 }
 
 impl BlobLoad {
-    /// Starts the writers once a node serves.
+    /// Waits for an active node, then starts the writers.
     ///
     /// # Panics
-    /// When none does.
+    /// Panics if no node becomes active in time.
     #[must_use]
     pub fn start(masters: Vec<String>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-        let runtime = runtime.expect("a runtime can be made");
-        let asking = runtime.block_on(connect(&masters, PATIENCE));
-        wait::until_true("a node serves", PATIENCE, || runtime.block_on(a_node_serves(&asking)));
+        let runtime = runtime.expect("failed to create a runtime");
+        let status_client = runtime.block_on(connect(&masters, WAIT_TIMEOUT));
+        wait::until_true("a node is active", WAIT_TIMEOUT, || runtime.block_on(has_active_node(&status_client)));
         let shared = Arc::new(Shared {
             masters,
-            // Keys of several loads on one cluster differ, and say which bytes they have.
+            // A random start keeps the keys of several loads on one cluster distinct. The number also seeds the blob's
+            // content.
             next: AtomicU64::new(u64::from(rand::random::<u32>()) << 32),
-            answers: Answers::default(),
+            responses: ResponseLog::default(),
             committed: Mutex::default(),
             failures: Mutex::default(),
         });
@@ -129,42 +130,42 @@ impl BlobLoad {
         Self { runtime, shared }
     }
 
-    /// Waits until large blobs are committed, and then so many more of any size: with a large one, a node has what it held
-    /// of the others written out. The run is void if that was too slow.
+    /// Waits until the large blobs are committed, then for `more` further blobs of any size. The order matters, because
+    /// a large blob makes the node flush the small blobs that it has buffered.
     ///
     /// # Panics
-    /// When a blob could not be written.
+    /// Panics if a write fails, or if the load is too slow for a conclusive run.
     #[track_caller]
     pub fn run_until(&self, more: usize) {
         self.wait_committed("large blobs are committed", || {
-            let is_large = |blob: &&Committed| blob.size_bytes >= *LARGE_BYTES.start();
+            let is_large = |blob: &&CommittedBlob| blob.size_bytes >= *LARGE_BYTES.start();
             self.shared.committed.lock().iter().filter(is_large).count() >= *LARGE_BLOBS.start()
         });
         let enough = self.shared.committed.lock().len() + more;
         self.wait_committed("more blobs are committed", || self.shared.committed.lock().len() >= enough);
-        self.shared.answers.require_load(Duration::from_secs(2));
+        self.shared.responses.require_load(Duration::from_secs(2));
     }
 
-    /// Blobs that were committed in a second, lately.
+    /// Returns the commits per second over the last two seconds.
     pub fn rate(&self) -> f64 {
-        self.shared.answers.rate(Duration::from_secs(2))
+        self.shared.responses.rate(Duration::from_secs(2))
     }
 
     #[track_caller]
     fn wait_committed(&self, what: &str, enough: impl Fn() -> bool) {
-        wait::until_true(what, PATIENCE, || {
+        wait::until_true(what, WAIT_TIMEOUT, || {
             let failures = self.shared.failures.lock().clone();
-            assert_eq!(failures, Vec::<String>::new(), "every blob is written before the fault");
+            assert_eq!(failures, Vec::<String>::new(), "writes failed before the fault was injected");
             enough()
         });
     }
 
-    /// What is committed by now.
+    /// Returns the blobs committed so far.
     pub fn committed(&self) -> CommittedBlobs {
         CommittedBlobs { blobs: self.shared.committed.lock().clone() }
     }
 
-    /// Ends the writers in the middle of everything.
+    /// Aborts the writers without waiting for requests in flight, and returns the blobs committed so far.
     pub fn abandon(self) -> CommittedBlobs {
         let committed = self.committed();
         self.runtime.shutdown_background();
@@ -174,16 +175,16 @@ impl BlobLoad {
 
 impl Shared {
     async fn work(self: Arc<Self>, sizes: std::ops::RangeInclusive<usize>, count: usize) {
-        let client = connect(&self.masters, PATIENCE).await;
+        let client = connect(&self.masters, WAIT_TIMEOUT).await;
         for _ in 0..count {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
             let size_bytes = rand::rng().random_range(sizes.clone());
-            let key = Key::try_from(format!("blob-{seed}")).expect("it is short and plain");
+            let key = Key::try_from(format!("blob-{seed}")).expect("invalid key");
             let invoked_at = Instant::now();
             match write(&client, &key, &random_bytes(seed, size_bytes)).await {
                 Ok(()) => {
-                    self.committed.lock().push(Committed { key, seed, size_bytes });
-                    self.answers.note(invoked_at);
+                    self.committed.lock().push(CommittedBlob { key, seed, size_bytes });
+                    self.responses.record(invoked_at);
                 }
                 Err(error) => self.failures.lock().push(error.to_string()),
             }
@@ -192,45 +193,46 @@ impl Shared {
 }
 
 impl CommittedBlobs {
-    /// How many.
+    /// Returns the number of blobs.
     pub fn count(&self) -> usize {
         self.blobs.len()
     }
 
-    /// Bytes of all.
+    /// Returns the total size of the blobs.
     pub fn bytes(&self) -> usize {
         self.blobs.iter().map(|blob| blob.size_bytes).sum()
     }
 
-    /// Reads every one of them through a new client, once a node serves, and compares all bytes; says what is lost.
+    /// Waits for an active node, then reads every blob through a new client and compares its content. Fails at the
+    /// first blob that is missing or differs.
     ///
     /// # Panics
-    /// When the machine gives no threads.
+    /// Panics if the runtime cannot be created or the client cannot connect.
     pub fn read_all(&self, masters: &[String], return_deadline: Duration) -> Result<(), MissingBlob> {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-        let runtime = runtime.expect("a runtime can be made");
-        let asking = runtime.block_on(connect(masters, return_deadline));
-        let serves = || runtime.block_on(a_node_serves(&asking)).then_some(());
-        wait::within(return_deadline, serves).ok_or(MissingBlob::NoNode)?;
+        let runtime = runtime.expect("failed to create a runtime");
+        let status_client = runtime.block_on(connect(masters, return_deadline));
+        let serves = || runtime.block_on(has_active_node(&status_client)).then_some(());
+        wait::within(return_deadline, serves).ok_or(MissingBlob::NoActiveNode)?;
         let client = runtime.block_on(connect(masters, READ_DEADLINE));
         for blob in &self.blobs {
             let found = runtime.block_on(read(&client, &blob.key));
             blob.compare(found)?;
         }
         runtime.block_on(client.close());
-        runtime.block_on(asking.close());
+        runtime.block_on(status_client.close());
         Ok(())
     }
 }
 
-impl Committed {
+impl CommittedBlob {
     fn compare(&self, found: Result<Option<Vec<u8>>, ClientError>) -> Result<(), MissingBlob> {
         let key = || self.key.as_str().to_owned();
         match found {
             Err(source) => Err(MissingBlob::Unreadable { key: key(), source }),
-            Ok(None) => Err(MissingBlob::Gone { key: key() }),
+            Ok(None) => Err(MissingBlob::KeyMissing { key: key() }),
             Ok(Some(bytes)) if bytes != random_bytes(self.seed, self.size_bytes) => {
-                Err(MissingBlob::OtherBytes { key: key() })
+                Err(MissingBlob::ContentMismatch { key: key() })
             }
             Ok(Some(_)) => Ok(()),
         }
@@ -242,7 +244,7 @@ async fn connect(masters: &[String], deadline: Duration) -> Client {
     Client::connect(options).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-async fn a_node_serves(client: &Client) -> bool {
+async fn has_active_node(client: &Client) -> bool {
     let status = client.status().await;
     status.is_ok_and(|status| status.nodes.iter().any(|node| node.state() == wire::NodeState::Active))
 }

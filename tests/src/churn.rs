@@ -1,4 +1,4 @@
-//! Clients that write blobs and delete them again, so that everything a cluster does in the background has work.
+//! A load generator that keeps writing and deleting blobs, so that all background jobs of a cluster have work.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,12 +16,12 @@ use crate::wait;
 use crate::workload::random_bytes;
 
 const THREADS: usize = 2;
-/// Blobs that each writer leaves before it deletes the first of them.
+/// Number of blobs that each writer keeps before it deletes its oldest one.
 const KEPT_BLOBS: usize = 6;
-/// In which a writer that is stopped is through.
-const PATIENCE: Duration = Duration::from_mins(2);
+/// Timeout for writers to make progress or to stop.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Writers under way.
+/// A running set of clients that write and delete blobs.
 pub struct Churn {
     runtime: Runtime,
     shared: Arc<Shared>,
@@ -42,16 +42,17 @@ impl fmt::Debug for Churn {
 }
 
 impl Churn {
-    /// Starts so many writers of blobs of up to `size_bytes`, which all go to nodes.
+    /// Starts `writers` clients that write blobs of up to `size_bytes`. Inline data is disabled, so all blobs are
+    /// stored on nodes.
     ///
     /// # Panics
-    /// When the cluster is not reached.
+    /// Panics if the cluster is unreachable.
     #[must_use]
     pub fn start(masters: Vec<String>, writers: u64, size_bytes: usize) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-        let runtime = runtime.expect("a runtime can be made");
+        let runtime = runtime.expect("failed to create a runtime");
         let options = ClientOptions { kept_contents_bytes: 0, cache_bytes: 0, ..ClientOptions::new(masters, "churn") };
-        let client = runtime.block_on(Client::connect(options)).expect("the cluster answers");
+        let client = runtime.block_on(Client::connect(options)).expect("failed to connect to the cluster");
         let (tasks, stop, shared) = (TaskTracker::new(), watch::Sender::new(false), Arc::new(Shared::default()));
         for writer in 0..writers {
             let work = write(client.clone(), writer, size_bytes, Arc::clone(&shared), stop.subscribe());
@@ -60,29 +61,29 @@ impl Churn {
         Self { runtime, shared, tasks, stop }
     }
 
-    /// Blobs that were written.
+    /// Returns the number of blobs written so far.
     #[must_use]
     pub fn written(&self) -> u64 {
         self.shared.written.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more blobs are written.
+    /// Waits until `more` further blobs have been written.
     #[track_caller]
     pub fn wait_written(&self, more: u64) {
         let enough = self.written() + more;
-        wait::until_true("more blobs are written", PATIENCE, || self.written() >= enough);
+        wait::until_true("more blobs are written", WAIT_TIMEOUT, || self.written() >= enough);
     }
 
-    /// Stops the writers; answers how many operations failed.
+    /// Stops the writers and returns the number of failed operations.
     ///
     /// # Panics
-    /// When one does not end.
+    /// Panics if a writer does not stop in time.
     #[track_caller]
     pub fn stop(self) -> u64 {
         self.stop.send_replace(true);
         self.tasks.close();
-        let over = self.runtime.block_on(async { tokio::time::timeout(PATIENCE, self.tasks.wait()).await });
-        assert!(over.is_ok(), "a writer is not through after {PATIENCE:?}");
+        let over = self.runtime.block_on(async { tokio::time::timeout(WAIT_TIMEOUT, self.tasks.wait()).await });
+        assert!(over.is_ok(), "a writer did not stop within {WAIT_TIMEOUT:?}");
         self.shared.failed.load(Ordering::Relaxed)
     }
 }
@@ -93,7 +94,7 @@ async fn write(client: Client, writer: u64, size_bytes: usize, shared: Arc<Share
         if *stop.borrow() {
             return;
         }
-        let key = Key::try_from(format!("churn {writer} {number}")).expect("a key");
+        let key = Key::try_from(format!("churn {writer} {number}")).expect("invalid key");
         let seed = writer << 32 | number;
         let length = 1 + usize::try_from(seed.wrapping_mul(7919)).unwrap_or(1) % size_bytes;
         let outcome = put(&client, &key, &random_bytes(seed, length)).await;

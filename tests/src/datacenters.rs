@@ -1,4 +1,4 @@
-//! Datacenters on one machine: network namespaces with one link each, whose bytes the kernel counts.
+//! Simulated datacenters: one network namespace each, connected by links whose traffic the kernel counts.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,14 +11,16 @@ use crate::finished::Finished;
 use crate::foreground::ForegroundDaemon;
 use crate::fuse::notice;
 
-/// What runs a program in a network namespace. `ip netns exec` would give it mounts of its own as well, and disks that other
-/// tests unmount would stay mounted there.
-const ENTER: &str = "nsenter";
-/// One call of `ip`.
+/// The command that runs a program in a network namespace. `ip netns exec` would also create a mount namespace, in
+/// which disks that other tests unmount would stay mounted.
+const NSENTER: &str = "nsenter";
+/// Timeout for one `ip` command.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Datacenters 1, 2, ... that reach each other through a bridge in a namespace of its own, so that nothing of the
-/// machine's network changes and any number of them may be there at once. All goes when this is dropped.
+/// A set of network namespaces, numbered from 1, that are connected by a bridge.
+///
+/// The bridge has its own namespace, so the host's network is unchanged and several sets can coexist. Dropping the set
+/// deletes all its namespaces.
 #[derive(Debug)]
 pub struct Datacenters {
     tag: String,
@@ -41,17 +43,17 @@ struct Bytes {
     bytes: u64,
 }
 
-/// Bytes that passed the link of a datacenter.
+/// Byte counters of a datacenter's link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Traffic {
-    /// Those that left it.
+    /// Bytes that left the datacenter.
     pub sent_bytes: u64,
-    /// Those that came in.
+    /// Bytes that entered the datacenter.
     pub received_bytes: u64,
 }
 
 impl Traffic {
-    /// What passed after `earlier`.
+    /// Returns the traffic since the `earlier` reading.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
         Self {
@@ -62,23 +64,23 @@ impl Traffic {
 }
 
 impl Datacenters {
-    /// Whether this process may have networks of its own. If not, the test that asks says so and shows nothing.
+    /// Returns true if this process may create network namespaces. Otherwise prints a notice that the test is skipped.
     #[must_use]
     pub fn are_possible() -> bool {
         let possible = Uid::effective().is_root();
         if !possible {
-            notice("skipped: network namespaces take root");
+            notice("skipped: creating network namespaces requires root");
         }
         possible
     }
 
-    /// So many datacenters, all links up.
+    /// Creates `count` datacenters with all links up.
     ///
     /// # Panics
-    /// When they cannot be made.
+    /// Panics if a namespace or link cannot be created.
     #[must_use]
     pub fn new(count: usize) -> Self {
-        // From here on what was made is taken away again, whatever fails.
+        // Constructed first, so that `Drop` cleans up if a later step fails.
         let datacenters = Self { tag: format!("cairn-{:08x}", rand::random::<u32>()), count };
         let hub = datacenters.hub();
         ip(&["netns", "add", &hub]);
@@ -96,50 +98,50 @@ impl Datacenters {
         datacenters
     }
 
-    /// Their numbers, from 1.
+    /// Returns the datacenter numbers, starting at 1.
     pub fn numbers(&self) -> impl Iterator<Item = usize> + use<> {
         1..=self.count
     }
 
-    /// The address of everything in a datacenter.
+    /// Returns the IP address that all processes in a datacenter share.
     #[must_use]
     pub fn address(&self, number: usize) -> String {
         address(number)
     }
 
-    /// A program that runs in a datacenter.
+    /// Returns a command that runs `program` in a datacenter.
     #[must_use]
     pub fn command(&self, number: usize, program: &Path) -> Command {
-        let mut command = Command::new(ENTER);
+        let mut command = Command::new(NSENTER);
         command.arg(self.network(number)).arg(program);
         command
     }
 
-    /// A daemon that runs in a datacenter.
+    /// Starts a daemon in a datacenter.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn daemon(&self, number: usize, program: &Path, arguments: &[&str], log: &Path) -> ForegroundDaemon {
-        let (network, program) = (self.network(number), program.to_str().expect("the harness makes UTF-8 paths"));
+        let (network, program) = (self.network(number), program.to_str().expect("the path is not UTF-8"));
         let words = [&[network.as_str(), program], arguments].concat();
-        // It becomes the program itself, so that its process is the daemon's.
-        ForegroundDaemon::of(Path::new(ENTER), &words, log)
+        // `nsenter` execs the program, so the child process is the daemon itself.
+        ForegroundDaemon::of(Path::new(NSENTER), &words, log)
     }
 
-    /// Cuts a datacenter off, or connects it again.
+    /// Disconnects or reconnects a datacenter.
     pub fn set_connected(&self, number: usize, connected: bool) {
         ip(&["-n", &self.hub(), "link", "set", &link(number), if connected { "up" } else { "down" }]);
     }
 
-    /// What has passed the link of a datacenter.
+    /// Returns the byte counters of a datacenter's link.
     ///
     /// # Panics
-    /// When the kernel does not say.
+    /// Panics if the link statistics cannot be read.
     #[must_use]
     pub fn traffic(&self, number: usize) -> Traffic {
         let links: Vec<Link> = ip(&["-n", &self.hub(), "-j", "-s", "link", "show", &link(number)]).json();
-        let counted = &links.first().expect("the link is there").stats64;
+        let counted = &links.first().expect("`ip link show` listed no link").stats64;
         // Counted at the bridge, which receives what the datacenter sends.
         Traffic { sent_bytes: counted.rx.bytes, received_bytes: counted.tx.bytes }
     }
@@ -160,7 +162,7 @@ impl Datacenters {
 impl Drop for Datacenters {
     fn drop(&mut self) {
         for namespace in self.numbers().map(|number| self.namespace(number)).chain([self.hub()]) {
-            // Not a panic: the others are to go, too.
+            // Do not panic on failure: the remaining namespaces must still be deleted.
             let deleted = Command::new("ip").args(["netns", "delete", &namespace]).output();
             if !deleted.is_ok_and(|output| output.status.success()) {
                 notice(&format!("could not delete the network namespace {namespace}"));
@@ -195,7 +197,7 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(30);
 
     #[test]
-    fn namespaces_go_with_a_test_that_fails() {
+    fn namespaces_are_deleted_on_panic() {
         if !Datacenters::are_possible() {
             return;
         }
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_carries_and_counts_bytes_until_it_is_cut() {
+    fn link_counts_traffic_and_can_be_cut() {
         if !Datacenters::are_possible() {
             return;
         }
@@ -229,7 +231,7 @@ mod tests {
         );
         let connect = format!("exec 3<> /dev/tcp/{second}/80");
         let reaches = || Finished::of(datacenters.command(1, shell).args(["-c", &connect]), DEADLINE).succeeded();
-        crate::wait::until_true("the server is reached", DEADLINE, reaches);
+        crate::wait::until_true("the server is reachable", DEADLINE, reaches);
         let before = datacenters.traffic(1);
         assert!(before.sent_bytes > 0 && before.received_bytes > 0, "{before:?}");
         datacenters.set_connected(2, false);

@@ -24,22 +24,24 @@ use crate::status::{ClusterStatus, DaemonStatus, DevStatus};
 use crate::wait;
 use crate::watchdog::{Watchdog, end};
 
-/// From `cairn dev --daemon` to its answer that all is ready.
+/// Timeout for `cairn dev --daemon` to report that the cluster is ready.
 const START_DEADLINE: Duration = Duration::from_secs(90);
-/// A daemon that was started again serves.
+/// Timeout for a restarted daemon to serve requests.
 const REJOIN_DEADLINE: Duration = Duration::from_mins(1);
-/// An ordinary command against a cluster that works.
+/// Timeout for an ordinary command against a healthy cluster.
 pub const COMMAND_DEADLINE: Duration = Duration::from_mins(1);
-/// Base ports of clusters, a hundred apart; `cairn dev` itself takes lower ones first.
+/// The lowest base port of a test cluster. Base ports are 100 apart; by default, `cairn dev` tries lower ports first.
 const FIRST_BASE_PORT: u16 = 10_000;
-const CLUSTERS: u16 = 220;
-/// Counts the clusters that this process has started.
+const PORT_RANGES: u16 = 220;
+/// Number of clusters that this process has started.
 static NEXT_CLUSTER: AtomicU32 = AtomicU32::new(0);
-/// Bytes of each log that a failed test shows.
-const SHOWN_LOG_BYTES: usize = 3000;
+/// Number of bytes of each log that a failed test prints.
+const LOG_TAIL_BYTES: usize = 3000;
 
-/// Daemons, their data, and folders beside them for the test. All goes when it is dropped; after a
-/// panic the logs stay, and their tails are printed.
+/// A `cairn dev` cluster in a temporary directory.
+///
+/// Dropping the cluster kills its daemons and removes the directory. After a panic, the logs are kept and their tails
+/// are printed.
 #[derive(Debug)]
 pub struct DevCluster {
     root: Option<TempDir>,
@@ -50,45 +52,46 @@ pub struct DevCluster {
 }
 
 impl DevCluster {
-    /// Starts a cluster and waits until all of it is ready.
+    /// Starts a cluster and waits until it is ready.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// Panics if the cluster fails to start.
     #[must_use]
     #[track_caller]
     pub fn start(options: ClusterOptions) -> Self {
         let parent = profile_directory().join("clusters");
-        fs::create_dir_all(&parent).expect("the target directory can be written");
+        fs::create_dir_all(&parent).expect("failed to write to the target directory");
         Self::start_in(&parent, options)
     }
 
-    /// The same, in a new folder of a folder that is there.
+    /// Starts a cluster in a new subdirectory of the existing directory `parent`.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// Panics if the cluster fails to start.
     #[must_use]
     #[track_caller]
     pub fn start_in(parent: &Path, options: ClusterOptions) -> Self {
         Self::start_on(parent, options, |_| ())
     }
 
-    /// The same, on what `prepare` puts into the DIR of `cairn dev`.
+    /// Like [`Self::start_in`], but first lets `prepare` populate the `--dir` of `cairn dev`.
     ///
     /// # Panics
-    /// When it does not come up.
+    /// Panics if the cluster fails to start.
     #[must_use]
     #[track_caller]
     pub fn start_on(parent: &Path, options: ClusterOptions, prepare: impl FnOnce(&Path)) -> Self {
-        let root = tempfile::Builder::new().prefix("cluster-").tempdir_in(parent).expect("a folder can be made");
+        let root =
+            tempfile::Builder::new().prefix("cluster-").tempdir_in(parent).expect("failed to create a directory");
         let dir = root.path().join("dev");
-        fs::create_dir(&dir).expect("the test's folder can be written");
+        fs::create_dir(&dir).expect("failed to write to the test directory");
         prepare(&dir);
-        // A cluster that was built before has its ports already.
+        // An existing cluster already has its ports in `cairn.toml`.
         let is_new = !dir.join("cairn.toml").exists();
         let mut cluster = Self {
             base_port: None,
             masters: String::new(),
-            _watchdog: Watchdog::over(&dir, &root.path().join("mount"), options.life_limit),
+            _watchdog: Watchdog::start(&dir, &root.path().join("mount"), options.max_lifetime),
             root: Some(root),
             options,
         };
@@ -101,30 +104,31 @@ impl DevCluster {
         cluster
     }
 
-    /// Takes ports that no other cluster of this process is given, so that they stay free while this one is stopped.
+    /// Starts the cluster on a port range that no other cluster of this process uses, so that the ports stay free while
+    /// the cluster is stopped.
     #[track_caller]
     fn start_on_free_ports(&mut self) {
-        for _ in 0..CLUSTERS {
-            // Other processes begin elsewhere.
+        for _ in 0..PORT_RANGES {
+            // The process ID makes concurrent test processes start at different ranges.
             let number = NEXT_CLUSTER.fetch_add(1, Ordering::Relaxed) + std::process::id();
-            let base_port = number % u32::from(CLUSTERS) * 100 + u32::from(FIRST_BASE_PORT);
-            self.base_port = Some(u16::try_from(base_port).expect("all are below the ports that the kernel gives out"));
+            let base_port = number % u32::from(PORT_RANGES) * 100 + u32::from(FIRST_BASE_PORT);
+            self.base_port = Some(u16::try_from(base_port).expect("base port out of range"));
             let started = self.start_command(START_DEADLINE);
             if started.succeeded() || !started.stderr.contains("is not free") {
                 started.expect_success();
                 return;
             }
         }
-        panic!("no ports are free for a cluster");
+        panic!("no free port range for a cluster");
     }
 
-    /// Starts every daemon on the data that is there, as after a reboot, and waits until all is ready.
+    /// Starts every daemon on its existing data, as after a reboot, and waits until the cluster is ready.
     #[track_caller]
     pub fn start_again(&self) {
         self.start_command(START_DEADLINE).expect_success();
     }
 
-    /// `cairn dev` with this cluster's options, whatever comes of it.
+    /// Runs `cairn dev` with this cluster's options. Does not check the exit status.
     #[track_caller]
     pub fn start_command(&self, deadline: Duration) -> Finished {
         let mut command = Command::new(cairn_program());
@@ -143,89 +147,89 @@ impl DevCluster {
             command.arg("--secure");
         }
         if self.options.mounted {
-            fs::create_dir_all(self.mount_path()).expect("the test's folder can be written");
+            fs::create_dir_all(self.mount_path()).expect("failed to write to the test directory");
             command.arg("--mount").arg(self.mount_path());
         }
         Finished::of(&mut command, deadline)
     }
 
     fn root(&self) -> &Path {
-        self.root.as_ref().expect("only drop takes the folder").path()
+        self.root.as_ref().expect("the directory is only taken on drop").path()
     }
 
-    /// The DIR of `cairn dev`.
+    /// Returns the `--dir` of `cairn dev`.
     #[must_use]
     pub fn dir(&self) -> PathBuf {
         self.root().join("dev")
     }
 
-    /// Where `cairn dev` mounts, if the options say so.
+    /// Returns the mount point that `cairn dev` uses if the options request a mount.
     #[must_use]
     pub fn mount_path(&self) -> PathBuf {
         self.root().join("mount")
     }
 
-    /// A folder for the test's own files, on the same disk.
+    /// Creates a scratch directory for the test on the cluster's disk, and returns its path.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// Panics if the directory cannot be created.
     #[must_use]
     pub fn folder(&self, name: &str) -> PathBuf {
         let folder = self.root().join(name);
-        fs::create_dir_all(&folder).expect("the test's folder can be written");
+        fs::create_dir_all(&folder).expect("failed to write to the test directory");
         folder
     }
 
-    /// The file of credentials of a secured cluster that has this name.
+    /// Returns the path of the credentials file `name` of a secured cluster.
     #[must_use]
     pub fn credentials(&self, name: &str) -> PathBuf {
         self.dir().join("security").join(format!("{name}.pem"))
     }
 
-    /// The data folder of a daemon.
+    /// Returns a daemon's data directory.
     #[must_use]
     pub fn data(&self, name: &str) -> PathBuf {
         self.dir().join("data").join(name)
     }
 
-    /// All a daemon has said.
+    /// Returns a daemon's complete log.
     #[must_use]
     pub fn log(&self, name: &str) -> String {
         fs::read_to_string(self.dir().join("log").join(format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// Names of the nodes.
+    /// Returns the names of the nodes.
     #[must_use]
     pub fn node_names(&self) -> Vec<String> {
         (1..=self.options.nodes).map(|number| format!("node-{number}")).collect()
     }
 
-    /// Names of the masters.
+    /// Returns the names of the masters.
     #[must_use]
     pub fn master_names(&self) -> Vec<String> {
         (1..=self.options.masters).map(|number| format!("master-{number}")).collect()
     }
 
-    /// `cairn dev status`.
+    /// Returns the daemons that `cairn dev status` lists.
     #[must_use]
     #[track_caller]
     pub fn daemons(&self) -> Vec<DaemonStatus> {
         self.dev("status", &["--json"]).expect_success().json::<DevStatus>().daemons
     }
 
-    /// The address of a daemon.
+    /// Returns a daemon's address.
     ///
     /// # Panics
-    /// When `cairn dev status` does not name one.
+    /// Panics if `cairn dev status` lists no address for the daemon.
     #[must_use]
     #[track_caller]
     pub fn address(&self, name: &str) -> String {
         let daemons = self.daemons();
         let address = daemons.iter().find(|daemon| daemon.name == name).and_then(|daemon| daemon.address.clone());
-        address.unwrap_or_else(|| panic!("no address of {name} in {daemons:?}"))
+        address.unwrap_or_else(|| panic!("no address for {name} in {daemons:?}"))
     }
 
-    /// The list for `--masters`.
+    /// Returns the comma-separated master addresses, for `--masters`.
     #[must_use]
     pub fn masters(&self) -> &str {
         &self.masters
@@ -236,7 +240,7 @@ impl DevCluster {
         masters.filter_map(|daemon| daemon.address).collect::<Vec<_>>().join(",")
     }
 
-    /// `cairn` with `arguments`, with the cluster's masters in its environment.
+    /// Returns a `cairn` command with `arguments` and with the cluster's masters in its environment.
     #[must_use]
     pub fn cairn(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(cairn_program());
@@ -247,7 +251,7 @@ impl DevCluster {
         command
     }
 
-    /// Runs `cairn` with `arguments` to its end.
+    /// Runs `cairn` with `arguments` and waits for it to exit.
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> Finished {
         Finished::of(&mut self.cairn(arguments), COMMAND_DEADLINE)
@@ -260,78 +264,78 @@ impl DevCluster {
         Finished::of(&mut command, START_DEADLINE)
     }
 
-    /// `cairn status`.
+    /// Returns the parsed output of `cairn status`.
     #[must_use]
     #[track_caller]
     pub fn status(&self) -> ClusterStatus {
         self.run(&["status", "--json"]).expect_success().json()
     }
 
-    /// The process of a daemon.
+    /// Returns a daemon's process.
     ///
     /// # Panics
-    /// When it does not run.
+    /// Panics if the daemon is not running.
     #[must_use]
     #[track_caller]
     pub fn process(&self, name: &str) -> Process {
         let file = self.dir().join("run").join(format!("{name}.pid"));
         let process = Process::from_pid_file(&file).filter(|process| process.belongs_to(self.root()));
-        process.unwrap_or_else(|| panic!("{} names no daemon that runs", file.display()))
+        process.unwrap_or_else(|| panic!("{} does not refer to a running daemon", file.display()))
     }
 
-    /// `cairn dev stop`, whatever comes of it.
+    /// Runs `cairn dev stop`. Does not check the exit status.
     #[track_caller]
     pub fn dev_stop(&self) -> Finished {
         self.dev("stop", &[])
     }
 
-    /// Waits until each of the named nodes has this state in `cairn status`.
+    /// Waits until `cairn status` shows all of the named nodes in `state`.
     #[track_caller]
     pub fn wait_nodes<Name: AsRef<str>>(&self, deadline: Duration, state: &str, names: &[Name]) {
         let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
         wait::until_true(&format!("{names:?} are {state}"), deadline, || {
-            let answer = self.run(&["status", "--json"]);
-            answer.succeeded() && {
-                let status = answer.json::<ClusterStatus>();
+            let response = self.run(&["status", "--json"]);
+            response.succeeded() && {
+                let status = response.json::<ClusterStatus>();
                 names.iter().all(|name| status.nodes.iter().any(|node| node.name == *name && node.state == state))
             }
         });
     }
 
-    /// Addresses of the masters that it was started with.
+    /// Returns the addresses of the masters that the cluster was started with.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.masters.split(',').map(str::to_owned).collect()
     }
 
-    /// Disk space that the folders of all nodes take.
+    /// Returns the disk space that the data directories of all nodes use.
     ///
     /// # Panics
-    /// When one cannot be read.
+    /// Panics if a data directory cannot be read.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
         self.node_names().iter().map(|name| allocated_bytes(&self.data(name))).sum()
     }
 
-    /// Name of the elected master.
+    /// Waits until a master is elected and returns its name.
     #[must_use]
     #[track_caller]
     pub fn elected(&self) -> String {
         wait::until("a master is elected", REJOIN_DEADLINE, || {
-            let answer = self.run(&["status", "--json"]);
-            let status = answer.succeeded().then(|| answer.json::<ClusterStatus>())?;
+            let response = self.run(&["status", "--json"]);
+            let status = response.succeeded().then(|| response.json::<ClusterStatus>())?;
             status.elected().map(|master| master.name.clone())
         })
     }
 
-    /// Mounts the cluster once more, by a daemon of its own.
+    /// Starts an additional mount of the cluster with its own daemon.
     #[must_use]
     #[track_caller]
     pub fn mount(&self, name: &str) -> Mount {
         self.mount_with(name, &[])
     }
 
-    /// Mounts the cluster once more, with further arguments.
+    /// Starts an additional mount of the cluster, passing `options` to `cairn mount`.
     #[must_use]
     #[track_caller]
     pub fn mount_with(&self, name: &str, options: &[&str]) -> Mount {
@@ -339,14 +343,14 @@ impl DevCluster {
         Mount::start(&self.root().join(name), &self.masters, options, &log)
     }
 
-    fn show_logs(&self) {
+    fn print_log_tails(&self) {
         let mut out = io::stderr();
         for folder in [self.dir().join("log"), self.root().join("test-logs")] {
             for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
                 let text = fs::read(entry.path()).unwrap_or_default();
-                let tail = String::from_utf8_lossy(&text[text.len().saturating_sub(SHOWN_LOG_BYTES)..]).into_owned();
+                let tail = String::from_utf8_lossy(&text[text.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned();
                 let shown = writeln!(out, "---- {} ----\n{tail}", entry.path().display());
-                shown.expect("standard error is open");
+                shown.expect("failed to write to standard error");
             }
         }
     }
@@ -356,8 +360,8 @@ impl Drop for DevCluster {
     fn drop(&mut self) {
         end(&self.dir(), &self.mount_path());
         if thread::panicking() {
-            self.show_logs();
-            let kept = self.root.take().expect("only drop takes the folder").keep();
+            self.print_log_tails();
+            let kept = self.root.take().expect("the directory is only taken on drop").keep();
             for daemon in fs::read_dir(kept.join("dev/data")).into_iter().flatten().flatten() {
                 if fs::remove_dir_all(daemon.path()).is_err() {
                     fuse::notice(&format!("could not remove {}", daemon.path().display()));

@@ -1,5 +1,6 @@
-//! Requests to one master and no other, however long it takes to answer: the client library would go on to the next one,
-//! and what a master says late would be heard by nobody.
+//! A load generator that sends requests to a single master and waits indefinitely for the responses.
+//!
+//! The client library would fail over to another master, so it would never observe a late, stale response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,66 +18,66 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::file_load::{seen, shared_file};
+use crate::file_load::{random_shared_file, size_as_value};
 use crate::history::{Action, History};
 use crate::value_load::{CurrentKeys, ValueLoad};
 use crate::wait;
 
-/// Clients of each kind that send one request after the other.
+/// Number of sequential clients per request kind.
 const CLIENTS: usize = 6;
-/// Pause between two requests of one of them.
-const PACE: Duration = Duration::from_millis(5);
-/// How often one more is sent that waits for nobody: also while nothing is answered.
-const STEADY_PACE: Duration = Duration::from_millis(50);
-/// Requests sent meanwhile that tell that time has passed: one of each client that then waits for its answer, and the
-/// rest by those who wait for nobody, at the pace above.
+/// Interval between the requests of a sequential client.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval of the open-loop clients, which keep sending even while no responses arrive.
+const OPEN_LOOP_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of further requests that show that time has passed: one from each sequential client, which then blocks, and
+/// six from the open-loop clients.
 const FURTHER_REQUESTS: u64 = 3 * CLIENTS as u64 + 6;
-/// Clients are numbered from here in the history.
+/// The first client ID that this load uses in the history.
 const FIRST_CLIENT: u64 = 1000;
-/// In which what a test waits for is done.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// Timeout for every wait in this module.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What is asked of the master.
+/// The kind of a direct request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DirectKind {
-    /// The value of a key.
+    /// Reads the value of a key.
     Get,
-    /// A file by its name.
+    /// Looks up a file by its key.
     LookUp,
-    /// To make a value longer.
+    /// Appends to the value of a key.
     Append,
 }
 
 impl DirectKind {
-    /// Every kind.
+    /// All request kinds.
     pub const ALL: [Self; 3] = [Self::Get, Self::LookUp, Self::Append];
 }
 
-/// What became of a request.
+/// The outcome of a direct request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirectOutcome {
-    /// The master served it.
+    /// The master served the request.
     Served,
-    /// The master refused.
+    /// The master refused the request.
     Refused(Refusal),
-    /// The connection broke.
+    /// The connection failed.
     Broken(String),
 }
 
-/// A request that is over.
+/// A completed direct request.
 #[derive(Debug, Clone)]
 pub struct DirectRequest {
-    /// What was asked.
+    /// The kind of request.
     pub kind: DirectKind,
-    /// When.
+    /// The time at which the request was sent.
     pub sent_at: Instant,
-    /// When it was over.
+    /// The time at which the request completed.
     pub ended_at: Instant,
-    /// What became of it.
+    /// The outcome of the request.
     pub outcome: DirectOutcome,
 }
 
-/// Requests under way, all of them in the history of a load.
+/// Running clients that send requests to a single master and record them in the history of a [`ValueLoad`].
 #[derive(Debug)]
 pub struct DirectRequests {
     tasks: TaskTracker,
@@ -89,19 +90,19 @@ struct Shared {
     keys: CurrentKeys,
     history: History,
     next_client: AtomicU64,
-    under_way: Mutex<UnderWay>,
-    ended: Mutex<Vec<DirectRequest>>,
+    in_flight: Mutex<InFlight>,
+    completed: Mutex<Vec<DirectRequest>>,
 }
 
-/// Requests without an answer.
+/// The requests that have been sent and have no response yet.
 #[derive(Default)]
-struct UnderWay {
+struct InFlight {
     sent: u64,
     since: BTreeMap<u64, (DirectKind, Instant)>,
 }
 
-/// A request that was sent.
-struct Sent {
+/// A handle to a request in flight.
+struct SentRequest {
     number: u64,
     kind: DirectKind,
     at: Instant,
@@ -114,7 +115,7 @@ impl std::fmt::Debug for Shared {
 }
 
 impl DirectRequests {
-    /// Starts clients of the master at `address`, which must be elected.
+    /// Starts clients that send requests to `address`, which must be the elected master.
     #[must_use]
     pub fn start(load: &ValueLoad, address: &str) -> Self {
         let shared = Arc::new(Shared {
@@ -122,16 +123,16 @@ impl DirectRequests {
             keys: load.current_keys(),
             history: load.history().clone(),
             next_client: AtomicU64::new(FIRST_CLIENT),
-            under_way: Mutex::default(),
-            ended: Mutex::default(),
+            in_flight: Mutex::default(),
+            completed: Mutex::default(),
         });
         let (tasks, stop) = (TaskTracker::new(), watch::Sender::new(false));
         let runtime = load.runtime().handle();
         for kind in [DirectKind::Get, DirectKind::LookUp] {
             for _ in 0..CLIENTS {
-                tasks.spawn_on(Arc::clone(&shared).one_by_one(kind, stop.subscribe()), runtime);
+                tasks.spawn_on(Arc::clone(&shared).read_sequentially(kind, stop.subscribe()), runtime);
             }
-            tasks.spawn_on(Arc::clone(&shared).steadily(kind, tasks.clone(), stop.subscribe()), runtime);
+            tasks.spawn_on(Arc::clone(&shared).read_open_loop(kind, tasks.clone(), stop.subscribe()), runtime);
         }
         for _ in 0..CLIENTS {
             tasks.spawn_on(Arc::clone(&shared).append(stop.subscribe()), runtime);
@@ -139,57 +140,60 @@ impl DirectRequests {
         Self { tasks, stop, shared }
     }
 
-    /// Waits until so many more requests are over.
+    /// Waits until `more` further requests have completed.
     #[track_caller]
     pub fn wait_ended(&self, more: usize) {
-        let enough = self.shared.ended.lock().len() + more;
-        let what = format!("{more} more direct requests are over");
-        wait::until_true(&what, PATIENCE, || self.shared.ended.lock().len() >= enough);
+        let enough = self.shared.completed.lock().len() + more;
+        let what = format!("{more} more direct requests have completed");
+        wait::until_true(&what, WAIT_TIMEOUT, || self.shared.completed.lock().len() >= enough);
     }
 
-    /// Waits until so many requests of each kind that were sent after this moment are over, whatever has piled up until then.
+    /// Waits until `count` requests of each kind that were sent after `moment` have completed, regardless of any
+    /// backlog.
     #[track_caller]
     pub fn wait_ended_of_each(&self, moment: Instant, count: usize) {
-        let what = format!("{count} direct requests of each kind are sent and over");
-        wait::until_true(&what, PATIENCE, || {
-            let ended = self.shared.ended.lock();
-            let of = |kind| ended.iter().filter(|request| request.kind == kind && request.sent_at > moment).count();
+        let what = format!("{count} direct requests of each kind have completed");
+        wait::until_true(&what, WAIT_TIMEOUT, || {
+            let completed = self.shared.completed.lock();
+            let of = |kind| completed.iter().filter(|request| request.kind == kind && request.sent_at > moment).count();
             DirectKind::ALL.into_iter().all(|kind| of(kind) >= count)
         });
     }
 
-    /// Whether a request of each kind that was sent before this moment is still without an answer, once further ones have
-    /// been sent: so that no answer is on its way any more.
+    /// Returns true if a request of each kind that was sent before `moment` is still in flight. First waits for further
+    /// requests to be sent, so that responses already in transit have arrived.
     #[track_caller]
     pub fn are_under_way_since(&self, moment: Instant) -> bool {
-        let enough = self.shared.under_way.lock().sent + FURTHER_REQUESTS;
-        wait::until_true("further direct requests are sent", PATIENCE, || self.shared.under_way.lock().sent >= enough);
-        let under_way = self.shared.under_way.lock();
-        let is_under_way = |kind| under_way.since.values().any(|(of, sent_at)| *of == kind && *sent_at < moment);
-        DirectKind::ALL.into_iter().all(is_under_way)
+        let enough = self.shared.in_flight.lock().sent + FURTHER_REQUESTS;
+        wait::until_true("further direct requests are sent", WAIT_TIMEOUT, || {
+            self.shared.in_flight.lock().sent >= enough
+        });
+        let in_flight = self.shared.in_flight.lock();
+        let is_in_flight = |kind| in_flight.since.values().any(|(of, sent_at)| *of == kind && *sent_at < moment);
+        DirectKind::ALL.into_iter().all(is_in_flight)
     }
 
-    /// Sends nothing more, waits until every request is over, and tells what became of them.
+    /// Stops sending, waits for the requests in flight, and returns all completed requests.
     #[track_caller]
     pub fn end(self, load: &ValueLoad) -> Vec<DirectRequest> {
         self.stop.send_replace(true);
         self.tasks.close();
-        let over = load.runtime().block_on(async { tokio::time::timeout(PATIENCE, self.tasks.wait()).await });
-        assert!(over.is_ok(), "a request to {} is not over after {PATIENCE:?}", self.shared.address);
-        self.shared.ended.lock().clone()
+        let over = load.runtime().block_on(async { tokio::time::timeout(WAIT_TIMEOUT, self.tasks.wait()).await });
+        assert!(over.is_ok(), "a request to {} did not complete within {WAIT_TIMEOUT:?}", self.shared.address);
+        self.shared.completed.lock().clone()
     }
 }
 
 impl Shared {
-    /// A connection that is never given up for silence.
+    /// Returns a connection without timeouts or keepalives.
     fn connection(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address));
-        endpoint.expect("the address of a master").connect_lazy()
+        endpoint.expect("invalid master address").connect_lazy()
     }
 
-    async fn one_by_one(self: Arc<Self>, kind: DirectKind, stop: watch::Receiver<bool>) {
+    async fn read_sequentially(self: Arc<Self>, kind: DirectKind, stop: watch::Receiver<bool>) {
         let connection = self.connection();
-        let mut pace = interval(PACE);
+        let mut pace = interval(REQUEST_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !*stop.borrow() {
             pace.tick().await;
@@ -197,9 +201,9 @@ impl Shared {
         }
     }
 
-    async fn steadily(self: Arc<Self>, kind: DirectKind, tasks: TaskTracker, stop: watch::Receiver<bool>) {
+    async fn read_open_loop(self: Arc<Self>, kind: DirectKind, tasks: TaskTracker, stop: watch::Receiver<bool>) {
         let connection = self.connection();
-        let mut pace = interval(STEADY_PACE);
+        let mut pace = interval(OPEN_LOOP_INTERVAL);
         while !*stop.borrow() {
             pace.tick().await;
             let (shared, connection) = (Arc::clone(&self), connection.clone());
@@ -208,43 +212,43 @@ impl Shared {
     }
 
     async fn read(&self, kind: DirectKind, connection: Channel) {
-        let key = if kind == DirectKind::Get { self.keys.pick() } else { shared_file() };
-        let ticket = self.history.invoke(self.next_client(), key.as_str(), Action::Get);
+        let key = if kind == DirectKind::Get { self.keys.pick() } else { random_shared_file() };
+        let operation_id = self.history.invoke(self.next_client(), key.as_str(), Action::Get);
         let (sent, key) = (self.send(kind), key.as_str().to_owned());
-        let answer = match kind {
+        let response = match kind {
             DirectKind::LookUp => look_up(connection, key).await,
             _ => get(connection, key).await,
         };
-        if let Ok(value) = &answer {
-            self.history.answered(ticket, value.clone());
+        if let Ok(value) = &response {
+            self.history.complete(operation_id, value.clone());
         }
-        self.note(&sent, answer);
+        self.record(&sent, response);
     }
 
-    /// Appends in a session of its own, which nobody keeps alive.
+    /// Sends appends in a separate session, without session heartbeats.
     async fn append(self: Arc<Self>, stop: watch::Receiver<bool>) {
         let connection = self.connection();
         let (mut metadata, mut values) = (MetadataClient::new(connection.clone()), KeyValueClient::new(connection));
         let request = wire::OpenSessionRequest { purpose: "test".to_owned(), ..wire::OpenSessionRequest::default() };
-        let session = metadata.open_session(request).await.expect("the elected master opens a session");
+        let session = metadata.open_session(request).await.expect("failed to open a session on the elected master");
         let client = session.into_inner().session;
-        let mut pace = interval(PACE);
+        let mut pace = interval(REQUEST_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut sequence = 0;
         while !*stop.borrow() {
             pace.tick().await;
             sequence += 1;
-            // One space, at the end: the checker tells writes apart by it, and tries every order without.
+            // The checker splits values at the single trailing space. Without that delimiter it has to try every order.
             let (key, suffix) = (self.keys.pick(), Bytes::from(format!("direct-{client}.{sequence} ")));
-            let ticket = self.history.invoke(self.next_client(), key.as_str(), Action::Append(suffix.clone()));
+            let operation_id = self.history.invoke(self.next_client(), key.as_str(), Action::Append(suffix.clone()));
             let sent = self.send(DirectKind::Append);
             let id = wire::RequestId { client, sequence, lowest_unanswered: sequence };
             let request = wire::AppendValueRequest { request: Some(id), key: key.as_str().to_owned(), suffix };
-            let answer = values.append(request).await.map(|_| Bytes::new());
-            if let Ok(nothing) = &answer {
-                self.history.answered(ticket, nothing.clone());
+            let response = values.append(request).await.map(|_| Bytes::new());
+            if let Ok(nothing) = &response {
+                self.history.complete(operation_id, nothing.clone());
             }
-            self.note(&sent, answer);
+            self.record(&sent, response);
         }
     }
 
@@ -252,40 +256,40 @@ impl Shared {
         self.next_client.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn send(&self, kind: DirectKind) -> Sent {
-        let mut under_way = self.under_way.lock();
-        under_way.sent += 1;
-        let (number, at) = (under_way.sent, Instant::now());
-        under_way.since.insert(number, (kind, at));
-        Sent { number, kind, at }
+    fn send(&self, kind: DirectKind) -> SentRequest {
+        let mut in_flight = self.in_flight.lock();
+        in_flight.sent += 1;
+        let (number, at) = (in_flight.sent, Instant::now());
+        in_flight.since.insert(number, (kind, at));
+        SentRequest { number, kind, at }
     }
 
-    fn note(&self, sent: &Sent, answer: Result<Bytes, Status>) {
-        let outcome = match answer {
+    fn record(&self, sent: &SentRequest, response: Result<Bytes, Status>) {
+        let outcome = match response {
             Ok(_) => DirectOutcome::Served,
             Err(status) => match WireRefusal::from(status) {
                 WireRefusal::Refused(refusal) => DirectOutcome::Refused(refusal),
                 WireRefusal::Transport(status) => DirectOutcome::Broken(status.to_string()),
             },
         };
-        self.under_way.lock().since.remove(&sent.number);
+        self.in_flight.lock().since.remove(&sent.number);
         let (kind, sent_at) = (sent.kind, sent.at);
-        self.ended.lock().push(DirectRequest { kind, sent_at, ended_at: Instant::now(), outcome });
+        self.completed.lock().push(DirectRequest { kind, sent_at, ended_at: Instant::now(), outcome });
     }
 }
 
 async fn get(connection: Channel, key: String) -> Result<Bytes, Status> {
-    let answer = KeyValueClient::new(connection).get(wire::GetValueRequest { key }).await?;
-    Ok(answer.into_inner().value.unwrap_or_default())
+    let response = KeyValueClient::new(connection).get(wire::GetValueRequest { key }).await?;
+    Ok(response.into_inner().value.unwrap_or_default())
 }
 
 async fn look_up(connection: Channel, key: String) -> Result<Bytes, Status> {
     let target = Some(wire::look_up_request::Target::Key(key));
     let request = wire::LookUpRequest { target, min_applied_index: 0, entry_only: true };
     match MetadataClient::new(connection).look_up(request).await {
-        Ok(answer) => Ok(seen(answer.into_inner().entry.map(|entry| entry.size_bytes))),
+        Ok(response) => Ok(size_as_value(response.into_inner().entry.map(|entry| entry.size_bytes))),
         Err(status) => match WireRefusal::from(status.clone()) {
-            WireRefusal::Refused(Refusal::KeyNotFound { .. }) => Ok(seen(None)),
+            WireRefusal::Refused(Refusal::KeyNotFound { .. }) => Ok(size_as_value(None)),
             _ => Err(status),
         },
     }

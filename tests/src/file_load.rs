@@ -1,5 +1,6 @@
-//! Clients that replace and look up files through the client library. The size of a file says which write of it is seen,
-//! so that a file is a register in the history.
+//! A load generator that replaces and looks up files through the client library.
+//!
+//! A file's size identifies the write that produced it, so the history can treat each file as a register.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,20 +16,20 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::answers::Answers;
+use crate::answers::ResponseLog;
 use crate::history::{Action, History};
 use crate::value_load::ValueLoad;
 
 const WRITERS: u64 = 2;
 const READERS: u64 = 2;
-/// Pause between two requests of a client, at least.
-const PACE: Duration = Duration::from_millis(25);
-/// Files that all of them share.
+/// Minimum interval between the requests of one client.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(25);
+/// Number of files that the clients share.
 const FILES: usize = 2;
-/// Clients are numbered from here in the history.
+/// The first client ID that this load uses in the history.
 const FIRST_CLIENT: u64 = 500;
 
-/// A load on files, beside one on values and in the same history.
+/// A load on files that runs alongside a [`ValueLoad`] and records into the same history.
 #[derive(Debug)]
 pub struct FileLoad {
     runtime: Handle,
@@ -41,25 +42,25 @@ pub struct FileLoad {
 struct Shared {
     masters: Vec<String>,
     history: History,
-    answers: Answers,
-    /// Every write has a size of its own.
+    responses: ResponseLog,
+    /// The size of the next write. Every write has a unique size.
     next_size: AtomicU64,
     failures: Mutex<Vec<String>>,
 }
 
-/// The files that the clients share.
+/// Returns the key of a random shared file.
 ///
 /// # Panics
-/// Never: the names are plain.
+/// Never panics, because the generated keys are valid.
 #[must_use]
-pub fn shared_file() -> Key {
+pub fn random_shared_file() -> Key {
     let number = rand::rng().random_range(0..FILES);
-    Key::try_from(format!("file-{number}")).expect("it is short and plain")
+    Key::try_from(format!("file-{number}")).expect("invalid key")
 }
 
-/// What a look-up of a file saw, as a value in the history.
+/// Encodes the result of a file lookup as a history value.
 #[must_use]
-pub fn seen(size_bytes: Option<u64>) -> Bytes {
+pub fn size_as_value(size_bytes: Option<u64>) -> Bytes {
     size_bytes.map_or_else(Bytes::new, |size| Bytes::from(size.to_string()))
 }
 
@@ -70,7 +71,7 @@ impl FileLoad {
         let shared = Arc::new(Shared {
             masters,
             history: load.history().clone(),
-            answers: load.answers().clone(),
+            responses: load.answers().clone(),
             next_size: AtomicU64::new(1),
             failures: Mutex::default(),
         });
@@ -83,20 +84,20 @@ impl FileLoad {
         Self { runtime, clients, shared, stop }
     }
 
-    /// Stops the clients once their last requests are answered.
+    /// Stops the clients and waits for their last requests.
     ///
     /// # Panics
-    /// When a request was not answered.
+    /// Panics if any request failed.
     #[track_caller]
     pub fn end(mut self) {
         self.stop.send_replace(true);
         self.runtime.block_on(async {
             while let Some(ended) = self.clients.join_next().await {
-                ended.expect("no client panics");
+                ended.expect("a client panicked");
             }
         });
         let failures = std::mem::take(&mut *self.shared.failures.lock());
-        assert_eq!(failures, Vec::<String>::new(), "every request is answered in the end");
+        assert_eq!(failures, Vec::<String>::new(), "some requests failed");
     }
 }
 
@@ -104,22 +105,22 @@ impl Shared {
     async fn work(self: Arc<Self>, number: u64, stop: watch::Receiver<bool>) {
         let options = ClientOptions::new(self.masters.clone(), "test");
         let client = Client::connect(options).await.unwrap_or_else(|error| panic!("{error}"));
-        let mut pace = interval(PACE);
+        let mut pace = interval(REQUEST_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !*stop.borrow() {
             pace.tick().await;
-            let (key, invoked_at) = (shared_file(), Instant::now());
+            let (key, invoked_at) = (random_shared_file(), Instant::now());
             let size = self.next_size.fetch_add(1, Ordering::Relaxed);
-            let action = if number < WRITERS { Action::Put(seen(Some(size))) } else { Action::Get };
-            let ticket = self.history.invoke(FIRST_CLIENT + number, key.as_str(), action.clone());
-            let answer = match action {
-                Action::Get => client.entry(&key).await.map(|entry| seen(entry.map(|entry| entry.size_bytes))),
+            let action = if number < WRITERS { Action::Put(size_as_value(Some(size))) } else { Action::Get };
+            let operation_id = self.history.invoke(FIRST_CLIENT + number, key.as_str(), action.clone());
+            let response = match action {
+                Action::Get => client.entry(&key).await.map(|entry| size_as_value(entry.map(|entry| entry.size_bytes))),
                 _ => replace(&client, key, size).await.map(|()| Bytes::new()),
             };
-            match answer {
+            match response {
                 Ok(value) => {
-                    self.history.answered(ticket, value);
-                    self.answers.note(invoked_at);
+                    self.history.complete(operation_id, value);
+                    self.responses.record(invoked_at);
                 }
                 Err(error) => self.failures.lock().push(error.to_string()),
             }
@@ -129,7 +130,7 @@ impl Shared {
 }
 
 async fn replace(client: &Client, key: Key, size_bytes: u64) -> Result<(), ClientError> {
-    let bytes = vec![0; usize::try_from(size_bytes).expect("small")];
+    let bytes = vec![0; usize::try_from(size_bytes).expect("size out of range")];
     let mut writer = client.writer(key, Precondition::None, None);
     writer.write(&bytes).await?;
     writer.commit(Attributes::default()).await.map(drop)

@@ -1,4 +1,4 @@
-//! Running a program to its end, with a deadline.
+//! Runs a command with a timeout and captures its output.
 
 use std::fmt;
 use std::fs::File;
@@ -11,28 +11,28 @@ use serde::de::DeserializeOwned;
 
 use crate::wait;
 
-/// Bytes of output that a failure message shows.
-const SHOWN_OUTPUT_BYTES: usize = 4096;
+/// Number of output bytes that a failure message includes.
+const MAX_OUTPUT_BYTES: usize = 4096;
 
-/// A program that has ended, with all it said.
+/// The exit status and captured output of a command.
 #[derive(Debug)]
 pub struct Finished {
     line: String,
     status: ExitStatus,
-    /// What it wrote to standard output.
+    /// The captured standard output.
     pub stdout: Vec<u8>,
-    /// What it wrote to standard error.
+    /// The captured standard error.
     pub stderr: String,
-    /// From just before its start to its end.
+    /// The time from spawning the command to its exit.
     pub took: Duration,
 }
 
 impl Finished {
-    /// Runs `command` to its end. Output goes to unnamed files, so a daemon that the program leaves
-    /// behind cannot hold the caller up.
+    /// Runs `command` and waits for it to exit. Output goes to temporary files instead of pipes, so that a daemon
+    /// started by the command cannot block the caller.
     ///
     /// # Panics
-    /// When it cannot be started, or when it takes longer than `deadline`: then it is killed.
+    /// Panics if the command cannot be spawned, or if it exceeds `deadline`, in which case it is killed.
     #[track_caller]
     pub fn of(command: &mut Command, deadline: Duration) -> Self {
         let line = format!("{command:?}");
@@ -40,35 +40,35 @@ impl Finished {
         let start = Instant::now();
         let mut child = command
             .stdin(Stdio::null())
-            .stdout(stdout.try_clone().expect("a file descriptor can be duplicated"))
-            .stderr(stderr.try_clone().expect("a file descriptor can be duplicated"))
+            .stdout(stdout.try_clone().expect("failed to duplicate a file descriptor"))
+            .stderr(stderr.try_clone().expect("failed to duplicate a file descriptor"))
             .spawn()
             .unwrap_or_else(|error| panic!("cannot start {line}: {error}"));
-        let status = end_of(&mut child, deadline);
+        let status = wait_or_kill(&mut child, deadline);
         let took = start.elapsed();
         let (stdout, stderr) = (contents(&mut stdout), String::from_utf8_lossy(&contents(&mut stderr)).into_owned());
         let Some(status) = status else {
-            panic!("{line} was killed after {deadline:?}\nstdout: {}\nstderr: {stderr}", shown(&stdout));
+            panic!("{line} was killed after {deadline:?}\nstdout: {}\nstderr: {stderr}", truncate_output(&stdout));
         };
         Self { line, status, stdout, stderr, took }
     }
 
-    /// The exit code; `None` when a signal ended it.
+    /// Returns the exit code, or `None` if a signal terminated the command.
     #[must_use]
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
 
-    /// Whether it exited with 0.
+    /// Returns true if the exit code is 0.
     #[must_use]
     pub fn succeeded(&self) -> bool {
         self.status.success()
     }
 
-    /// Itself, when it exited with `code`.
+    /// Asserts that the command exited with `code`.
     ///
     /// # Panics
-    /// When it did not, with everything it said.
+    /// Panics if the exit code differs. The message includes the output.
     #[track_caller]
     #[must_use]
     pub fn expect_code(self, code: i32) -> Self {
@@ -76,20 +76,20 @@ impl Finished {
         self
     }
 
-    /// Itself, when it exited with 0.
+    /// Asserts that the command exited with code 0.
     ///
     /// # Panics
-    /// When it did not, with everything it said.
+    /// Panics if the command failed. The message includes the output.
     #[track_caller]
-    #[allow(clippy::return_self_not_must_use, reason = "often there is no more to look at")]
+    #[allow(clippy::return_self_not_must_use, reason = "many callers only need the assertion")]
     pub fn expect_success(self) -> Self {
         self.expect_code(0)
     }
 
-    /// Itself, when it failed by itself, not by a signal.
+    /// Asserts that the command exited with a nonzero code.
     ///
     /// # Panics
-    /// When it succeeded or was killed.
+    /// Panics if the command succeeded or was terminated by a signal.
     #[track_caller]
     #[must_use]
     pub fn expect_failure(self) -> Self {
@@ -97,31 +97,31 @@ impl Finished {
         self
     }
 
-    /// Standard output as text.
+    /// Returns standard output as text.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Standard output as one JSON document.
+    /// Parses standard output as one JSON document.
     ///
     /// # Panics
-    /// When it is none, or lacks the fields of `T`.
+    /// Panics if the output does not deserialize into `T`.
     #[track_caller]
     #[must_use]
     pub fn json<T: DeserializeOwned>(&self) -> T {
-        serde_json::from_slice(&self.stdout).unwrap_or_else(|error| panic!("not the promised JSON ({error}): {self}"))
+        serde_json::from_slice(&self.stdout).unwrap_or_else(|error| panic!("unexpected JSON output ({error}): {self}"))
     }
 
-    /// Standard output as one JSON document a line.
+    /// Parses standard output as one JSON document per line.
     ///
     /// # Panics
-    /// When a line is none, or lacks the fields of `T`.
+    /// Panics if a line does not deserialize into `T`.
     #[track_caller]
     #[must_use]
     pub fn json_lines<T: DeserializeOwned>(&self) -> Vec<T> {
         let parse = |line: &str| {
-            serde_json::from_str(line).unwrap_or_else(|error| panic!("not the promised JSON ({error}): {line}"))
+            serde_json::from_str(line).unwrap_or_else(|error| panic!("unexpected JSON output ({error}): {line}"))
         };
         self.text().lines().map(parse).collect()
     }
@@ -135,36 +135,36 @@ impl fmt::Display for Finished {
         };
         write!(
             formatter,
-            "{} ended after {:?} with {end}\nstdout: {}\nstderr: {}",
+            "{} exited after {:?} with {end}\nstdout: {}\nstderr: {}",
             self.line,
             self.took,
-            shown(&self.stdout),
+            truncate_output(&self.stdout),
             self.stderr
         )
     }
 }
 
-fn end_of(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
-    let status = wait::within(deadline, || child.try_wait().expect("the child is ours to wait for"));
+fn wait_or_kill(child: &mut Child, deadline: Duration) -> Option<ExitStatus> {
+    let status = wait::within(deadline, || child.try_wait().expect("failed to wait for the child process"));
     if status.is_none() {
-        child.kill().expect("a running child can be killed");
+        child.kill().expect("failed to kill the child process");
     }
     status
 }
 
 fn unnamed_file() -> File {
-    tempfile::tempfile().expect("the temporary directory takes files")
+    tempfile::tempfile().expect("failed to write a temporary file")
 }
 
 fn contents(file: &mut File) -> Vec<u8> {
     let mut bytes = Vec::new();
-    file.rewind().expect("a regular file can be rewound");
-    file.read_to_end(&mut bytes).expect("a regular file can be read");
+    file.rewind().expect("failed to rewind the output file");
+    file.read_to_end(&mut bytes).expect("failed to read the output file");
     bytes
 }
 
-fn shown(bytes: &[u8]) -> String {
-    let part = &bytes[..bytes.len().min(SHOWN_OUTPUT_BYTES)];
+fn truncate_output(bytes: &[u8]) -> String {
+    let part = &bytes[..bytes.len().min(MAX_OUTPUT_BYTES)];
     String::from_utf8_lossy(part).into_owned()
 }
 
@@ -174,25 +174,25 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    const AMPLE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     #[test]
-    fn output_and_exit_code_are_kept() {
-        let finished = Finished::of(Command::new("sh").args(["-c", "echo out; echo err >&2; exit 3"]), AMPLE);
+    fn captures_output_and_exit_code() {
+        let finished = Finished::of(Command::new("sh").args(["-c", "echo out; echo err >&2; exit 3"]), TIMEOUT);
         assert_eq!((finished.code(), finished.text().as_str()), (Some(3), "out\n"));
         assert_eq!(finished.stderr, "err\n");
     }
 
     #[test]
-    fn a_background_child_that_keeps_the_output_open_holds_nobody_up() {
-        let finished = Finished::of(Command::new("sh").args(["-c", "sleep 5 & echo started"]), AMPLE);
+    fn background_child_does_not_block_the_caller() {
+        let finished = Finished::of(Command::new("sh").args(["-c", "sleep 5 & echo started"]), TIMEOUT);
         assert_eq!(finished.text(), "started\n");
         assert!(finished.took < Duration::from_secs(4), "took {:?}", finished.took);
     }
 
     #[test]
     #[should_panic(expected = "was killed after")]
-    fn a_program_that_hangs_is_killed_and_named() {
+    fn command_is_killed_on_timeout() {
         Finished::of(Command::new("sleep").arg("30"), Duration::from_millis(50));
     }
 }

@@ -1,4 +1,4 @@
-//! A daemon that is a child of the test itself, with its output in a file.
+//! A daemon that runs as a child process of the test and logs to a file.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crate::binary::cairn_program;
 use crate::process::Process;
 use crate::wait;
 
-/// `cairn master`, `cairn node` or `cairn mount`, in the foreground. Killed when dropped.
+/// A `cairn master`, `cairn node` or `cairn mount` child process. Dropping this value kills the process.
 #[derive(Debug)]
 pub struct ForegroundDaemon {
     child: Child,
@@ -17,19 +17,19 @@ pub struct ForegroundDaemon {
 }
 
 impl ForegroundDaemon {
-    /// Starts `cairn` with `arguments`; all it says goes to the file `log`.
+    /// Starts `cairn` with `arguments` and appends its output to the file `log`.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn start(arguments: &[&str], log: &Path) -> Self {
         Self::of(&cairn_program(), arguments, log)
     }
 
-    /// Starts a program with `arguments`; all it says goes to the file `log`.
+    /// Starts `program` with `arguments` and appends its output to the file `log`.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn of(program: &Path, arguments: &[&str], log: &Path) -> Self {
         let output = File::options().create(true).append(true).open(log);
@@ -37,40 +37,40 @@ impl ForegroundDaemon {
         let child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("a file descriptor can be duplicated"))
+            .stdout(output.try_clone().expect("failed to duplicate a file descriptor"))
             .stderr(output)
             .spawn()
-            .expect("the program under test can be started");
+            .expect("failed to spawn the daemon");
         Self { child, log: log.to_path_buf() }
     }
 
-    /// The process.
+    /// Returns the daemon's process.
     #[must_use]
     pub fn process(&self) -> Process {
         Process::new(self.child.id())
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status, or `None` if the daemon is still running.
     ///
     /// # Panics
-    /// Never: the child is ours.
+    /// Panics if the status of the child process cannot be queried.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("the child is ours to wait for")
+        self.child.try_wait().expect("failed to wait for the child process")
     }
 
-    /// Waits for its end.
+    /// Waits for the daemon to exit and returns its exit status.
     #[track_caller]
     pub fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
         let Some(status) = wait::within(deadline, || self.ended()) else {
-            panic!("the daemon still runs after {deadline:?}; it said:\n{}", self.said());
+            panic!("the daemon is still running after {deadline:?}; its log:\n{}", self.said());
         };
         status
     }
 
-    /// All it has said.
+    /// Returns the daemon's complete log.
     ///
     /// # Panics
-    /// When its log cannot be read.
+    /// Panics if the log file cannot be read.
     #[must_use]
     pub fn said(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_else(|error| panic!("cannot read {}: {error}", self.log.display()))
@@ -80,8 +80,8 @@ impl ForegroundDaemon {
 impl Drop for ForegroundDaemon {
     fn drop(&mut self) {
         if self.ended().is_none() {
-            self.child.kill().expect("a running child can be killed");
-            self.child.wait().expect("the child is ours to wait for");
+            self.child.kill().expect("failed to kill the child process");
+            self.child.wait().expect("failed to wait for the child process");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Kernel mounts: whether this machine can have them, which there are, and taking them away.
+//! Helpers to detect FUSE support, inspect FUSE mounts and unmount them.
 
 use std::fs;
 use std::io::{self, Write};
@@ -7,89 +7,92 @@ use std::process::Command;
 
 use nix::mount::{MntFlags, umount2};
 
-/// What a script in mounts of its own begins with. They are copies of all that there are, and as long as it runs the kernel
-/// keeps what other tests have unmounted: disks whose power was cut, and mounts that wait for their end.
-pub const LEAVE_MOUNTS_OF_OTHERS: &str =
+/// A shell command that unmounts other tests' FUSE and loop mounts. Scripts in a new mount namespace must run it first.
+///
+/// A new namespace copies all existing mounts, which would keep them alive after their tests have unmounted them. That
+/// would break power cuts and tests that wait for a mount to exit.
+pub const UNMOUNT_OTHER_TESTS: &str =
     r"awk '/ - (fuse(\.cairn)?|ext4 \/dev\/loop[0-9]+) / {print $5}' /proc/self/mountinfo | xargs -r umount -il";
 
-/// Whether tests may mount. Without `/dev/fuse` they fail, because a run that skips the mount in silence
-/// shows nothing; `CAIRN_NO_FUSE=1` says that this is wanted, and each skipped test says so.
+/// Returns true if tests can mount. Returns false and prints a notice if `/dev/fuse` is missing and `CAIRN_NO_FUSE=1`
+/// is set.
 ///
 /// # Panics
-/// When there is no `/dev/fuse` and nobody said that this is fine.
+/// Panics if `/dev/fuse` is missing and `CAIRN_NO_FUSE=1` is not set, so that tests are never skipped silently.
 #[must_use]
 pub fn is_usable() -> bool {
     if Path::new("/dev/fuse").exists() {
         return true;
     }
     let wanted = std::env::var_os("CAIRN_NO_FUSE").is_some_and(|value| value == "1");
-    assert!(wanted, "this test mounts, and there is no /dev/fuse; set CAIRN_NO_FUSE=1 to skip the tests that mount");
+    assert!(wanted, "this test needs /dev/fuse, which is missing; set CAIRN_NO_FUSE=1 to skip the tests that mount");
     notice("skipped: no /dev/fuse, and CAIRN_NO_FUSE=1 is set");
     false
 }
 
-/// Says something that the test runner must not swallow: what was not tested.
+/// Prints a `NOTICE` line that bypasses the test runner's output capture, for example to report a skipped test.
 ///
 /// # Panics
-/// When standard error is closed.
+/// Panics if standard error is closed.
 pub fn notice(text: &str) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("a test");
-    writeln!(io::stderr(), "NOTICE {name}: {text}").expect("standard error is open");
+    writeln!(io::stderr(), "NOTICE {name}: {text}").expect("failed to write to standard error");
 }
 
-/// Whether something is mounted at exactly this path.
+/// Returns true if `path` is a mount point.
 ///
 /// # Panics
-/// When the kernel's list of mounts cannot be read.
+/// Panics if the mount table cannot be read.
 #[must_use]
 pub fn is_mounted(path: &Path) -> bool {
     device(path).is_some()
 }
 
-/// The device, `major:minor`, of what is mounted at exactly this path.
+/// Returns the `major:minor` device number of the file system mounted at `path`.
 fn device(path: &Path) -> Option<String> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").expect("the kernel lists the mounts");
-    let path = path.to_str().expect("the harness makes UTF-8 paths");
+    let mounts = fs::read_to_string("/proc/self/mountinfo").expect("failed to read the mount table");
+    let path = path.to_str().expect("the path is not UTF-8");
     let mut entries = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     entries.find(|words| words[4] == path).map(|words| words[2].to_owned())
 }
 
-/// Requests that the kernel has sent, or is to send, to the daemon of a mount.
+/// Returns the number of FUSE requests that are queued for a mount's daemon or are being processed by it.
 ///
 /// # Panics
-/// When the kernel does not say, which takes the rights of who mounted.
+/// Panics if the count cannot be read. Reading it requires the permissions of the user who mounted.
 #[must_use]
 pub fn waiting_requests(path: &Path) -> usize {
-    let count = fs::read_to_string(connection(path).join("waiting")).expect("the kernel shows its connections");
-    count.trim().parse().expect("the kernel writes a number")
+    let count = fs::read_to_string(connection(path).join("failed to read the FUSE connection's request count"))
+        .expect("the kernel shows its connections");
+    count.trim().parse().expect("the FUSE request count is not a number")
 }
 
-/// Has the kernel end the wait of everybody for the daemon of a mount.
+/// Aborts a mount's FUSE connection, which fails all requests that are waiting for the daemon.
 ///
 /// # Panics
-/// When the kernel refuses.
+/// Panics if the kernel rejects the abort.
 pub fn abort(path: &Path) {
-    fs::write(connection(path).join("abort"), "1").expect("the kernel shows its connections");
+    fs::write(connection(path).join("abort"), "1").expect("failed to abort the FUSE connection");
 }
 
-/// Where the kernel shows the connection of a mount.
+/// Returns the sysfs directory of a mount's FUSE connection.
 fn connection(path: &Path) -> PathBuf {
     let device = device(path).unwrap_or_else(|| panic!("nothing is mounted at {}", path.display()));
     Path::new("/sys/fs/fuse/connections").join(device.trim_start_matches("0:"))
 }
 
-/// Takes a mount away even if it is busy or its daemon is dead; nothing happens if there is none.
+/// Lazily unmounts `path`, even if the mount is busy or its daemon is dead. Does nothing if `path` is not mounted.
 ///
 /// # Panics
-/// When the mount stays.
+/// Panics if `path` is still mounted afterwards.
 pub fn detach(path: &Path) {
     if !is_mounted(path) {
         return;
     }
     if umount2(path, MntFlags::MNT_DETACH).is_err() {
         let helper = Command::new("fusermount3").arg("-uz").arg(path).status();
-        helper.expect("without root, fusermount3 unmounts");
+        helper.expect("failed to run fusermount3");
     }
     assert!(!is_mounted(path), "{} is still mounted", path.display());
 }
@@ -100,9 +103,9 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn only_mount_points_are_mounted() {
-        let folder = tempfile::tempdir().unwrap();
+    fn is_mounted_detects_only_mount_points() {
+        let directory = tempfile::tempdir().unwrap();
         assert!(is_mounted(Path::new("/proc")));
-        assert!(!is_mounted(folder.path()));
+        assert!(!is_mounted(directory.path()));
     }
 }

@@ -1,4 +1,4 @@
-//! What concurrent clients asked of a key-value store, and what they were told.
+//! A history of the requests and responses of concurrent key-value clients.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,114 +6,114 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// What a client asks of one key. A key that was never written holds the empty value.
+/// A request on one key. A key that was never written has the empty value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Its value.
+    /// Reads the value.
     Get,
-    /// To be replaced.
+    /// Replaces the value.
     Put(Bytes),
-    /// To be made longer.
+    /// Appends to the value.
     Append(Bytes),
 }
 
-/// One operation as its client saw it. Moments are counted: one that is lower was earlier, for all clients alike.
+/// One operation as observed by its client. Timestamps come from a logical clock that all clients share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Who asked.
+    /// The ID of the client that sent the request.
     pub client: u64,
-    /// About which key.
+    /// The key that the request reads or writes.
     pub key: String,
-    /// For what.
+    /// The requested action.
     pub action: Action,
-    /// When it was sent off.
+    /// The logical time at which the request was sent.
     pub invoked_at: u64,
-    /// The answer; without one it may have happened at any moment since, or never.
-    pub answer: Option<Answer>,
+    /// The response. An operation without a response may take effect at any later time, or never.
+    pub response: Option<Response>,
 }
 
-/// What a client was told.
+/// The response to an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
-    /// When.
+pub struct Response {
+    /// The logical time at which the response arrived.
     pub returned_at: u64,
-    /// The value, of a get; empty for the others.
+    /// The value that a get returned. Empty for writes.
     pub value: Bytes,
 }
 
-/// Takes down operations of many clients while they run.
+/// A thread-safe recorder of client operations. Clones share the history.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    operations: Arc<Mutex<Recorded>>,
+    operations: Arc<Mutex<HistoryState>>,
 }
 
 #[derive(Debug, Default)]
-struct Recorded {
-    moment: u64,
+struct HistoryState {
+    clock: u64,
     operations: Vec<Option<Operation>>,
 }
 
-/// An operation under way.
+/// A handle to an operation in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "an operation that is not answered counts as one of unknown outcome"]
-pub struct Ticket(usize);
+#[must_use = "an operation without a recorded response has an unknown outcome"]
+pub struct OperationId(usize);
 
 impl History {
-    /// A client sends an operation off.
-    pub fn invoke(&self, client: u64, key: &str, action: Action) -> Ticket {
+    /// Records that a client is sending a request.
+    pub fn invoke(&self, client: u64, key: &str, action: Action) -> OperationId {
         let mut recorded = self.operations.lock();
-        let invoked_at = recorded.next_moment();
-        recorded.operations.push(Some(Operation { client, key: key.to_owned(), action, invoked_at, answer: None }));
-        Ticket(recorded.operations.len() - 1)
+        let invoked_at = recorded.next_timestamp();
+        recorded.operations.push(Some(Operation { client, key: key.to_owned(), action, invoked_at, response: None }));
+        OperationId(recorded.operations.len() - 1)
     }
 
-    /// It was answered.
-    pub fn answered(&self, ticket: Ticket, value: Bytes) {
+    /// Records the response to an operation.
+    pub fn complete(&self, operation_id: OperationId, value: Bytes) {
         let mut recorded = self.operations.lock();
-        let returned_at = recorded.next_moment();
-        if let Some(operation) = &mut recorded.operations[ticket.0] {
-            operation.answer = Some(Answer { returned_at, value });
+        let returned_at = recorded.next_timestamp();
+        if let Some(operation) = &mut recorded.operations[operation_id.0] {
+            operation.response = Some(Response { returned_at, value });
         }
     }
 
-    /// It certainly did not happen and never will.
-    pub fn refused(&self, ticket: Ticket) {
-        self.operations.lock().operations[ticket.0] = None;
+    /// Removes an operation that is known to have had no effect and that can never take effect.
+    pub fn discard(&self, operation_id: OperationId) {
+        self.operations.lock().operations[operation_id.0] = None;
     }
 
-    /// All that happened so far.
+    /// Returns all operations recorded so far.
     pub fn operations(&self) -> Vec<Operation> {
         self.operations.lock().operations.iter().flatten().cloned().collect()
     }
 
-    /// How many have no answer so far.
-    pub fn open_count(&self) -> usize {
-        self.operations.lock().operations.iter().flatten().filter(|operation| operation.answer.is_none()).count()
+    /// Returns the number of operations without a response.
+    pub fn pending_count(&self) -> usize {
+        self.operations.lock().operations.iter().flatten().filter(|operation| operation.response.is_none()).count()
     }
 
-    /// How many have been answered so far.
-    pub fn answered_count(&self) -> usize {
-        self.operations.lock().operations.iter().flatten().filter(|operation| operation.answer.is_some()).count()
+    /// Returns the number of operations with a response.
+    pub fn completed_count(&self) -> usize {
+        self.operations.lock().operations.iter().flatten().filter(|operation| operation.response.is_some()).count()
     }
 }
 
-impl Recorded {
-    fn next_moment(&mut self) -> u64 {
-        self.moment += 1;
-        self.moment
+impl HistoryState {
+    fn next_timestamp(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
     }
 }
 
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, key, action, invoked_at, answer } = self;
+        let Self { client, key, action, invoked_at, response } = self;
         write!(f, "client {client}, {key:?}: {action:?} sent at {invoked_at}, ")?;
-        match answer {
-            None => write!(f, "no answer"),
-            Some(Answer { returned_at, value }) if *action == Action::Get => {
-                write!(f, "answered at {returned_at}: {:?}", String::from_utf8_lossy(value))
+        match response {
+            None => write!(f, "no response"),
+            Some(Response { returned_at, value }) if *action == Action::Get => {
+                write!(f, "returned at {returned_at}: {:?}", String::from_utf8_lossy(value))
             }
-            Some(Answer { returned_at, .. }) => write!(f, "done at {returned_at}"),
+            Some(Response { returned_at, .. }) => write!(f, "completed at {returned_at}"),
         }
     }
 }

@@ -1,33 +1,36 @@
-//! What a daemon answers by HTTP.
+//! A minimal HTTP client for the daemons' metrics and health endpoints.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// No answer takes longer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+/// Read timeout for a response.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An answer.
+/// The status and body of an HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpAnswer {
-    /// Its status, such as 200.
+pub struct HttpResponse {
+    /// The status code, such as 200.
     pub status: u16,
-    /// What it says.
+    /// The response body.
     pub body: String,
 }
 
-/// Asks for a path; `None` if nobody answers there.
+/// Sends a GET request for `path`. Returns `None` if the connection fails or times out.
 ///
 /// # Panics
-/// When what answers is no HTTP.
+/// Panics if the response is not valid HTTP.
 #[must_use]
-pub fn get(address: &str, path: &str) -> Option<HttpAnswer> {
+pub fn get(address: &str, path: &str) -> Option<HttpResponse> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT)).ok()?;
+    stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {answer}"));
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("invalid HTTP response: {response}"));
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    Some(HttpAnswer { status: status.unwrap_or_else(|| panic!("no HTTP: {head}")), body: body.to_owned() })
+    Some(HttpResponse {
+        status: status.unwrap_or_else(|| panic!("invalid HTTP response: {head}")),
+        body: body.to_owned(),
+    })
 }

@@ -1,4 +1,4 @@
-//! `cairn watch`, running.
+//! A wrapper around a running `cairn watch` process.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::dev_cluster::DevCluster;
 use crate::foreground::ForegroundDaemon;
 use crate::wait;
 
-/// From the start until it says that it is ready, and from an interrupt to its end.
+/// Timeout for the watcher to become ready, to pause or to exit.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// What its messages begin with; all other lines are data.
-const MESSAGE: &str = "cairn: ";
+/// The prefix of the watcher's status messages. All other lines are events.
+const MESSAGE_PREFIX: &str = "cairn: ";
 
-/// A program that watches keys; ended when dropped.
+/// A running `cairn watch` process. Dropping this value kills the process.
 #[derive(Debug)]
 pub struct KeyWatcher {
     daemon: ForegroundDaemon,
@@ -24,23 +24,23 @@ pub struct KeyWatcher {
 /// A line of `cairn watch --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct WatchedChange {
-    /// Log index of the command.
+    /// The Raft log index of the change.
     pub index: u64,
-    /// The key.
+    /// The key that changed.
     pub key: String,
-    /// What happened to it.
+    /// The kind of change.
     pub change: String,
-    /// The blob that it points at; none when it was removed.
+    /// The UUID of the key's blob, or `None` if the key was removed.
     pub uuid: Option<String>,
-    /// Its length.
+    /// The blob's size in bytes.
     pub size: Option<u64>,
 }
 
 impl KeyWatcher {
-    /// Starts it with further arguments, and waits until it tells of every change from then on.
+    /// Starts `cairn watch` with `arguments` and waits until it is ready to report changes.
     ///
     /// # Panics
-    /// When it does not get ready.
+    /// Panics if the watcher does not become ready in time.
     #[must_use]
     #[track_caller]
     pub fn start(cluster: &DevCluster, arguments: &[&str]) -> Self {
@@ -51,56 +51,56 @@ impl KeyWatcher {
         watcher
     }
 
-    /// All it has said, data and messages.
+    /// Returns the watcher's complete output, including status messages.
     #[must_use]
     pub fn said(&self) -> String {
         self.daemon.said()
     }
 
-    /// Whole lines of data so far.
+    /// Returns the complete event lines printed so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let said = self.said();
         let whole = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
-        whole.lines().filter(|line| !line.is_empty() && !line.starts_with(MESSAGE)).map(str::to_owned).collect()
+        whole.lines().filter(|line| !line.is_empty() && !line.starts_with(MESSAGE_PREFIX)).map(str::to_owned).collect()
     }
 
-    /// The first lines of data, once there are so many; there must be no more of them.
+    /// Waits for exactly `count` event lines and returns them.
     ///
     /// # Panics
-    /// When there are not in time, or more.
+    /// Panics if fewer lines arrive within `deadline`, or if there are more.
     #[track_caller]
     pub fn wait_lines(&self, count: usize, deadline: Duration) -> Vec<String> {
         let Some(lines) = wait::within(deadline, || Some(self.lines()).filter(|lines| lines.len() >= count)) else {
-            panic!("{count} changes are not told within {deadline:?}; it said:\n{}", self.said());
+            panic!("fewer than {count} changes were reported within {deadline:?}; output:\n{}", self.said());
         };
-        assert_eq!(lines.len(), count, "told more than happened:\n{}", self.said());
+        assert_eq!(lines.len(), count, "the watcher reported too many changes:\n{}", self.said());
         lines
     }
 
-    /// The same of one started with `--json`.
+    /// Like [`Self::wait_lines`], but parses the lines of a watcher that was started with `--json`.
     ///
     /// # Panics
-    /// When a line is no change, too.
+    /// Panics if the number of lines is wrong or a line cannot be parsed.
     #[track_caller]
     pub fn wait_changes(&self, count: usize, deadline: Duration) -> Vec<WatchedChange> {
         let parsed = |line: String| serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
         self.wait_lines(count, deadline).into_iter().map(parsed).collect()
     }
 
-    /// Stops it where it is.
+    /// Pauses the watcher with SIGSTOP.
     pub fn freeze(&self) {
         let process = self.daemon.process();
         process.signal(Signal::SIGSTOP);
         process.wait_stopped(DEADLINE);
     }
 
-    /// Lets it go on.
+    /// Resumes the watcher with SIGCONT.
     pub fn thaw(&self) {
         self.daemon.process().signal(Signal::SIGCONT);
     }
 
-    /// Interrupts it, as Ctrl-C does.
+    /// Sends SIGINT, as Ctrl-C does, and returns the watcher's exit status.
     #[track_caller]
     pub fn stop(mut self) -> ExitStatus {
         self.daemon.process().signal(Signal::SIGINT);

@@ -1,4 +1,5 @@
-//! See `DESIGN.md`.
+//! Cairn's test harness: test clusters, fault injection, load generators, a linearizability checker, the soak test and
+//! benchmarks. `DESIGN.md` describes how they fit together.
 
 pub mod answers;
 pub mod bare_cluster;

@@ -1,55 +1,56 @@
-//! Whether a history of gets, puts and appends is linearizable: whether each operation can be given a moment between
-//! its sending and its answer at which all of it happened, so that every get tells the truth.
+//! A linearizability checker for histories of gets, puts and appends.
 //!
-//! Keys are independent, so each is searched alone, by the algorithm of Wing and Gong with Lowe's cache of states that
-//! were seen before. An operation without an answer may be given any moment after its sending, or none.
+//! A history is linearizable if each operation can take effect atomically at some point between its request and its
+//! response, such that every get returns the current value. An operation without a response may take effect at any time
+//! after its request, or never.
+//!
+//! Keys are independent, so each key is checked separately, using the algorithm of Wing and Gong with Lowe's cache of
+//! visited states.
 
 mod key_search;
 #[cfg(test)]
 mod model_tests;
-mod places;
 #[cfg(test)]
 mod tests;
 mod values;
+mod write_position;
 
 use std::collections::BTreeMap;
 
 use crate::history::{Action, Operation};
 use key_search::KeySearch;
 
-/// Steps of the search for one key that a test may take: some seconds.
+/// The step budget per key that tests use. Exhausting it takes a few seconds.
 pub const STEPS_LIMIT: u64 = 20_000_000;
 
-/// Why a history is not known to be linearizable.
+/// The reason why a history failed the linearizability check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotLinearizable {
-    /// No order of its operations explains the answers.
-    #[error(
-        "key {key:?} is not linearizable: after {explained} of {total} operations in order, no way to explain {stuck}"
-    )]
+    /// No order of the operations on a key is consistent with the responses.
+    #[error("key {key:?} is not linearizable: ordered {explained} of {total} operations, but cannot place {stuck}")]
     Violation {
-        /// The key.
+        /// The key with the violation.
         key: String,
-        /// Length of the longest order that explains its answers.
+        /// The length of the longest consistent order that was found.
         explained: usize,
-        /// Operations in the search.
+        /// The number of operations in the search.
         total: usize,
-        /// The operation that had to come next and cannot.
+        /// The operation that had to come next but could not be placed.
         stuck: String,
     },
-    /// The search was given up, which shows nothing.
-    #[error("key {key:?}: the search over {total} operations was given up after {steps} steps")]
+    /// The search exhausted its step budget, so the result is inconclusive.
+    #[error("key {key:?}: gave up the search over {total} operations after {steps} steps")]
     OutOfSteps {
-        /// The key.
+        /// The key that was being checked.
         key: String,
-        /// Operations in the search.
+        /// The number of operations in the search.
         total: usize,
-        /// Steps taken.
+        /// The number of steps taken.
         steps: u64,
     },
 }
 
-/// Searches every key of the history, each with at most `steps_limit` steps.
+/// Checks that a history is linearizable, using at most `steps_limit` search steps per key.
 pub fn check(operations: &[Operation], steps_limit: u64) -> Result<(), NotLinearizable> {
     let mut keys: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in operations {
@@ -58,13 +59,16 @@ pub fn check(operations: &[Operation], steps_limit: u64) -> Result<(), NotLinear
     keys.into_iter().try_for_each(|(key, operations)| KeySearch::new(key, relevant(&operations)).run(steps_limit))
 }
 
-/// Leaves out what cannot change the verdict: gets without an answer, and writes without one that no get saw. The
-/// latter tell nobody anything, so an order that has them is as good without them.
+/// Filters out operations that cannot affect the result: gets without a response, and writes without a response that no
+/// get observed. A valid order remains valid without such writes.
 fn relevant<'h>(operations: &[&'h Operation]) -> Vec<&'h Operation> {
-    let seen: Vec<&[u8]> =
-        operations.iter().filter_map(|operation| operation.answer.as_ref()).map(|answer| &*answer.value).collect();
+    let seen: Vec<&[u8]> = operations
+        .iter()
+        .filter_map(|operation| operation.response.as_ref())
+        .map(|response| &*response.value)
+        .collect();
     let was_seen = |written: &[u8]| seen.iter().any(|value| contains(value, written));
-    let matters = |operation: &&Operation| match (&operation.answer, &operation.action) {
+    let matters = |operation: &&Operation| match (&operation.response, &operation.action) {
         (Some(_), _) => true,
         (None, Action::Get) => false,
         (None, Action::Put(written)) => written.is_empty() || was_seen(written),

@@ -1,4 +1,4 @@
-//! Sharing one small machine between tests that run in parallel.
+//! A lock that lets timing-sensitive tests run without other tests in parallel.
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -6,28 +6,28 @@ use crate::scale::{FULL, Scale};
 
 static MACHINE: RwLock<()> = RwLock::new(());
 
-/// Held by a test for as long as it uses the machine.
+/// A guard that a test holds while it uses the machine.
 #[derive(Debug)]
-#[must_use = "the machine is free again as soon as this is dropped"]
+#[must_use = "the lock is released as soon as the guard is dropped"]
 pub enum Machine {
-    /// Others run beside.
+    /// Other tests may run concurrently.
     Shared(RwLockReadGuard<'static, ()>),
-    /// Nobody else runs.
-    Alone(RwLockWriteGuard<'static, ()>),
+    /// No other test runs concurrently.
+    Exclusive(RwLockWriteGuard<'static, ()>),
 }
 
 impl Machine {
-    /// For a test whose deadlines are ample. A test that panicked takes nothing from the others.
+    /// Acquires shared access, for a test with generous timeouts. Ignores poisoning by failed tests.
     pub fn shared() -> Self {
         Self::Shared(MACHINE.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// For a test that promises seconds: what runs beside would be measured with it.
+    /// Acquires exclusive access, for a test that asserts timings that other tests would distort.
     pub fn alone() -> Self {
-        Self::Alone(MACHINE.write().unwrap_or_else(PoisonError::into_inner))
+        Self::Exclusive(MACHINE.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// For a test whose deadlines are ample as long as it is small. At the promised sizes it needs most of the machine.
+    /// Acquires exclusive access at full scale, where the test needs most of the machine, and shared access otherwise.
     pub fn alone_at_full_size() -> Self {
         if Scale::from_environment() == FULL { Self::alone() } else { Self::shared() }
     }

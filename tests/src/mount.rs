@@ -1,4 +1,4 @@
-//! A further mount of a cluster, with a daemon of its own.
+//! An additional mount of a cluster, with its own daemon.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,12 @@ use crate::fuse;
 use crate::process::Process;
 use crate::wait;
 
-/// From the start of a mount daemon to a usable mount.
+/// Timeout for a mount to become usable after its daemon starts.
 const MOUNT_DEADLINE: Duration = Duration::from_secs(30);
-/// Begins the line that a mount says when it is ready, which is a little after the kernel lists it.
+/// The prefix of the line that a mount prints when it is ready, shortly after it appears in the mount table.
 const READY: &str = "mounted at ";
 
-/// A mount; taken away when dropped.
+/// A mount and its daemon. Dropping this value unmounts it.
 #[derive(Debug)]
 pub struct Mount {
     path: PathBuf,
@@ -23,45 +23,45 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Mounts the cluster of `masters` at `path`, which is made if missing.
+    /// Mounts the cluster of `masters` at `path`, creating the directory if needed.
     ///
     /// # Panics
-    /// When the mount does not come up.
+    /// Panics if the mount does not become ready in time.
     #[must_use]
     #[track_caller]
     pub fn start(path: &Path, masters: &str, options: &[&str], log: &Path) -> Self {
-        fs::create_dir_all(path).unwrap_or_else(|error| panic!("cannot make {}: {error}", path.display()));
-        let text = path.to_str().expect("the harness makes UTF-8 paths");
+        fs::create_dir_all(path).unwrap_or_else(|error| panic!("cannot create {}: {error}", path.display()));
+        let text = path.to_str().expect("the path is not UTF-8");
         let mut arguments = vec!["mount", text, "--masters", masters];
         arguments.extend(options);
-        // Mounts that follow one another may have one log.
+        // Successive mounts may share a log file, so skip its existing content.
         let said_before = fs::read(log).map_or(0, |said| said.len());
         let mut mount = Self { path: path.to_path_buf(), daemon: ForegroundDaemon::start(&arguments, log) };
         let is_ready = |mount: &Self| mount.daemon.said()[said_before..].lines().any(|line| line.starts_with(READY));
         let up = wait::within(MOUNT_DEADLINE, || (mount.daemon.ended().is_some() || is_ready(&mount)).then_some(()));
-        assert!(up.is_some() && fuse::is_mounted(path), "no mount; its daemon said:\n{}", mount.daemon.said());
+        assert!(up.is_some() && fuse::is_mounted(path), "failed to mount; the daemon's log:\n{}", mount.daemon.said());
         mount
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its daemon.
+    /// Returns the process of the mount's daemon.
     #[must_use]
     pub fn process(&self) -> Process {
         self.daemon.process()
     }
 
-    /// Waits until its daemon has ended.
+    /// Waits for the mount's daemon to exit and returns its exit status.
     #[track_caller]
     pub fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
         self.daemon.wait_end(deadline)
     }
 
-    /// All its daemon has said.
+    /// Returns the complete log of the mount's daemon.
     #[must_use]
     pub fn said(&self) -> String {
         self.daemon.said()

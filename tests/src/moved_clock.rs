@@ -1,4 +1,4 @@
-//! A wall clock that a test moves while the process runs that reads it.
+//! A wall clock that a test can shift while the process under test is running.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,32 +6,32 @@ use std::path::{Path, PathBuf};
 use cairn_master::clock::{Clock, SystemClock, WallClock};
 use tokio::time::Instant;
 
-/// The machine's clocks, its wall clock off by the milliseconds that a file holds at the moment.
+/// The system clock with a wall clock offset, in milliseconds, that is read from a file on every call.
 #[derive(Debug, Clone)]
 pub struct MovedClock {
     offset: PathBuf,
 }
 
 impl MovedClock {
-    /// Off by what the file says, which must exist.
+    /// Creates a clock that reads its offset from the file `offset`, which must exist.
     #[must_use]
     pub fn by(offset: PathBuf) -> Self {
         Self { offset }
     }
 
-    /// Moves every clock that follows the file, at once.
+    /// Atomically sets the offset of every clock that reads the file `offset`.
     ///
     /// # Panics
-    /// When the file cannot be written.
+    /// Panics if the file cannot be written.
     pub fn set(offset: &Path, milliseconds: i64) {
         let new = offset.with_extension("new");
-        fs::write(&new, milliseconds.to_string()).expect("the test's folder can be written");
-        fs::rename(&new, offset).expect("the test's folder can be written");
+        fs::write(&new, milliseconds.to_string()).expect("failed to write to the test directory");
+        fs::rename(&new, offset).expect("failed to write to the test directory");
     }
 
     fn offset_ms(&self) -> i64 {
-        let text = fs::read_to_string(&self.offset).expect("the test keeps the file of a moved clock");
-        text.parse().expect("the file of a moved clock holds milliseconds")
+        let text = fs::read_to_string(&self.offset).expect("failed to read the clock offset file");
+        text.parse().expect("the clock offset file does not contain a number")
     }
 }
 
@@ -56,9 +56,9 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     #[test]
-    fn a_moved_clock_jumps_when_its_file_changes() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("offset");
+    fn clock_follows_the_offset_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("offset");
         let clock = MovedClock::by(file.clone());
         let before = SystemClock.unix_ms();
         MovedClock::set(&file, 3_600_000);

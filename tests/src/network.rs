@@ -1,15 +1,14 @@
-//! A network inside one process, on which requests are delayed, lost and cut off at will.
+//! An in-process network that can delay and drop requests and cut links.
 //!
-//! Daemons serve on it, and reach one another over it, exactly as over TCP: the same services, the same HTTP/2, on
-//! streams in memory. What goes wrong goes wrong for whole requests, by calls of their own or by a stream: one may be lost before it is executed, its answer
-//! may be lost after that, and between two places either direction may be cut. Which of it happens to which request is
-//! drawn from a seed.
+//! Daemons use the same services and the same HTTP/2 as over TCP, but on in-memory streams. Faults apply to whole
+//! requests, whether unary or part of a stream: a request can be lost before it is executed, its response can be lost
+//! afterwards, and each direction of a link can be cut. A seed determines which requests are affected.
 
 mod connector;
 mod delivery;
-mod exchange;
 mod links;
 mod rates;
+mod streaming_call;
 #[cfg(test)]
 mod tests;
 
@@ -31,18 +30,18 @@ use tokio_util::sync::CancellationToken;
 pub use connector::NetworkConnector;
 use delivery::Delivery;
 pub use delivery::Services;
-pub use links::Place;
-use links::{Fate, Links};
-pub use rates::Rates;
+pub use links::Peer;
+use links::{Links, Outcome};
+pub use rates::FaultRates;
 
-/// Connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: usize = 128;
-/// Bytes under way in one direction of a connection.
+/// Buffer size for each direction of a connection.
 const STREAM_BYTES: usize = 1 << 20;
-/// Requests that one connection may have under way.
-const STREAMS_LIMIT: u32 = 1024;
+/// Maximum number of concurrent requests per connection.
+const MAX_CONCURRENT_STREAMS: u32 = 1024;
 
-/// The network. Clones are the same one.
+/// A simulated network. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Network {
     shared: Arc<Mutex<Shared>>,
@@ -51,107 +50,113 @@ pub struct Network {
 struct Shared {
     random: StdRng,
     links: Links,
-    /// Each takes connections, with whose they are.
-    servers: HashMap<String, mpsc::Sender<(Place, DuplexStream)>>,
-    troubles: Troubles,
+    /// The accept queue of each address. Each connection comes with the peer that opened it.
+    servers: HashMap<String, mpsc::Sender<(Peer, DuplexStream)>>,
+    stats: DeliveryStats,
 }
 
-/// What has happened to requests so far.
+/// Counters of delivered and lost requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Troubles {
-    /// Requests that were executed and answered.
-    pub passed: u64,
+pub struct DeliveryStats {
+    /// Requests that were executed and whose response was delivered.
+    pub delivered: u64,
     /// Requests lost before they were executed.
     pub requests_lost: u64,
-    /// Answers lost after the request was executed.
-    pub answers_lost: u64,
-    /// Requests and answers that met a cut link.
+    /// Responses lost after the request was executed.
+    pub responses_lost: u64,
+    /// Requests and responses dropped by a cut link.
     pub cut_off: u64,
-    /// Connections refused because nobody served there.
+    /// Connections refused because no server was listening.
     pub refused: u64,
 }
 
 impl Network {
-    /// A network without any trouble; what happens on it is drawn from `seed`.
+    /// Creates a reliable network. `seed` determines the delays and losses once they are enabled.
     pub fn new(seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed);
-        let shared = Shared { random, links: Links::default(), servers: HashMap::new(), troubles: Troubles::default() };
+        let shared =
+            Shared { random, links: Links::default(), servers: HashMap::new(), stats: DeliveryStats::default() };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
 
-    /// How requests are delayed and lost from now on.
-    pub fn set_rates(&self, rates: Rates) {
+    /// Sets the delay and loss rates for subsequent requests.
+    pub fn set_rates(&self, rates: FaultRates) {
         self.shared.lock().links.rates = rates;
     }
 
-    /// What has happened so far.
-    pub fn troubles(&self) -> Troubles {
-        self.shared.lock().troubles
+    /// Returns the counters of delivered and lost requests.
+    pub fn stats(&self) -> DeliveryStats {
+        self.shared.lock().stats
     }
 
-    /// Cuts every link between masters of different groups, and mends the others between masters: one that is in no
-    /// group reaches all. Links of clients stay as they are.
+    /// Cuts the links between masters in different groups and restores all other links between masters. A master in no
+    /// group can reach all others. Client links are unchanged.
     pub fn partition(&self, groups: &[&[u64]]) {
         self.shared.lock().links.partition(groups);
     }
 
-    /// Mends every link.
+    /// Restores every link.
     pub fn heal(&self) {
         self.shared.lock().links.heal();
     }
 
-    /// Cuts what `from` sends to `to`, requests as well as answers. The other direction stays.
-    pub fn cut(&self, from: Place, to: Place) {
+    /// Drops all requests and responses that `from` sends to `to`. The opposite direction is unaffected.
+    pub fn cut(&self, from: Peer, to: Peer) {
         self.shared.lock().links.cut(from, to);
     }
 
-    /// Makes connections in the name of `place`.
-    pub fn connector(&self, place: Place) -> Arc<NetworkConnector> {
-        Arc::new(NetworkConnector::new(self.clone(), place))
+    /// Returns a connector whose connections originate from `peer`.
+    pub fn connector(&self, peer: Peer) -> Arc<NetworkConnector> {
+        Arc::new(NetworkConnector::new(self.clone(), peer))
     }
 
-    /// Serves at `address` until told to stop. Whoever served there before is found there no more.
-    pub async fn serve(&self, place: Place, address: &str, services: impl Services, stop: CancellationToken) {
+    /// Serves `services` at `address` until `stop` is cancelled. Replaces any previous server at that address.
+    pub async fn serve(&self, peer: Peer, address: &str, services: impl Services, stop: CancellationToken) {
         let (sender, mut connections) = mpsc::channel(BACKLOG);
         self.shared.lock().servers.insert(address.to_owned(), sender);
         let mut served = JoinSet::new();
         let serving = async {
             while let Some((caller, stream)) = connections.recv().await {
-                let delivery = Delivery::new(self.clone(), caller, place, services.clone());
-                served.spawn(transport::serve_connection(delivery, stream, STREAMS_LIMIT, CancellationToken::new()));
+                let delivery = Delivery::new(self.clone(), caller, peer, services.clone());
+                served.spawn(transport::serve_connection(
+                    delivery,
+                    stream,
+                    MAX_CONCURRENT_STREAMS,
+                    CancellationToken::new(),
+                ));
                 while served.try_join_next().is_some() {}
             }
             while served.join_next().await.is_some() {}
         };
-        // Whatever is under way then is cut off.
+        // Stopping aborts all requests in flight.
         tokio::select! {
             () = serving => {}
             () = stop.cancelled() => {}
         }
     }
 
-    /// Executes a request of `from` at `to`, unless it gets lost. Whoever is told that it did cannot know whether it
-    /// was executed.
-    pub async fn carry<T>(&self, from: Place, to: Place, request: impl Future<Output = T>) -> Result<T, Lost> {
-        match self.departure(from, to) {
-            Fate::Arrives { after } => sleep(after).await,
-            Fate::Lost { after } | Fate::CutOff { after } => {
+    /// Executes a request from `from` at `to`, subject to delay and loss. After `Lost`, the caller cannot know whether
+    /// the request was executed.
+    pub async fn transmit<T>(&self, from: Peer, to: Peer, request: impl Future<Output = T>) -> Result<T, Lost> {
+        match self.request_outcome(from, to) {
+            Outcome::Arrives { after } => sleep(after).await,
+            Outcome::Lost { after } | Outcome::CutOff { after } => {
                 sleep(after).await;
                 return Err(Lost);
             }
         }
-        let answer = request.await;
-        match self.answer(from, to) {
-            Fate::Arrives { .. } => Ok(answer),
-            Fate::Lost { after } | Fate::CutOff { after } => {
+        let response = request.await;
+        match self.response_outcome(from, to) {
+            Outcome::Arrives { .. } => Ok(response),
+            Outcome::Lost { after } | Outcome::CutOff { after } => {
                 sleep(after).await;
                 Err(Lost)
             }
         }
     }
 
-    /// A connection to whoever serves at `address` now.
-    fn dial(&self, from: Place, address: &str) -> Result<tokio::io::DuplexStream, Refused> {
+    /// Opens a connection to the current server at `address`.
+    fn dial(&self, from: Peer, address: &str) -> Result<tokio::io::DuplexStream, Refused> {
         let mut shared = self.shared.lock();
         let (near, far) = tokio::io::duplex(STREAM_BYTES);
         let server = shared.servers.get(address);
@@ -159,50 +164,50 @@ impl Network {
         if accepted {
             return Ok(near);
         }
-        shared.troubles.refused += 1;
+        shared.stats.refused += 1;
         let Shared { random, links, .. } = &mut *shared;
         Err(Refused { after: links.rates.unreachable(random) })
     }
 
-    /// What becomes of a request, before it is executed.
-    fn departure(&self, from: Place, to: Place) -> Fate {
+    /// Decides whether a request is delivered, and updates the counters.
+    fn request_outcome(&self, from: Peer, to: Peer) -> Outcome {
         let mut shared = self.shared.lock();
-        let Shared { random, links, troubles, .. } = &mut *shared;
-        let fate = links.departure(from, to, random);
-        match fate {
-            Fate::Arrives { .. } => {}
-            Fate::Lost { .. } => troubles.requests_lost += 1,
-            Fate::CutOff { .. } => troubles.cut_off += 1,
+        let Shared { random, links, stats, .. } = &mut *shared;
+        let outcome = links.request_outcome(from, to, random);
+        match outcome {
+            Outcome::Arrives { .. } => {}
+            Outcome::Lost { .. } => stats.requests_lost += 1,
+            Outcome::CutOff { .. } => stats.cut_off += 1,
         }
-        fate
+        outcome
     }
 
-    /// What becomes of the answer to a request of `from`, after it was executed.
-    fn answer(&self, from: Place, to: Place) -> Fate {
+    /// Decides whether the response to an executed request from `from` is delivered, and updates the counters.
+    fn response_outcome(&self, from: Peer, to: Peer) -> Outcome {
         let mut shared = self.shared.lock();
-        let Shared { random, links, troubles, .. } = &mut *shared;
-        let fate = links.answer(from, to, random);
-        match fate {
-            Fate::Arrives { .. } => troubles.passed += 1,
-            Fate::Lost { .. } => troubles.answers_lost += 1,
-            Fate::CutOff { .. } => troubles.cut_off += 1,
+        let Shared { random, links, stats, .. } = &mut *shared;
+        let outcome = links.response_outcome(from, to, random);
+        match outcome {
+            Outcome::Arrives { .. } => stats.delivered += 1,
+            Outcome::Lost { .. } => stats.responses_lost += 1,
+            Outcome::CutOff { .. } => stats.cut_off += 1,
         }
-        fate
+        outcome
     }
 }
 
-/// A request or its answer was lost.
+/// The error for a lost request or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("lost on the way")]
+#[error("the request or its response was lost")]
 pub struct Lost;
 
-/// Nobody serves at an address; the caller finds out after a while.
+/// A refused connection, which the caller notices after a delay.
 struct Refused {
     after: Duration,
 }
 
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Network").field("links", &self.links).field("troubles", &self.troubles).finish_non_exhaustive()
+        f.debug_struct("Network").field("links", &self.links).field("troubles", &self.stats).finish_non_exhaustive()
     }
 }

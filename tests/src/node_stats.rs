@@ -1,4 +1,4 @@
-//! What nodes say they keep, to whoever asks as their master does.
+//! Queries storage statistics from nodes on behalf of the elected master.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use cairn_proto::wire;
 use cairn_proto::wire::node_control_client::NodeControlClient;
 use tonic::transport::Channel;
 
-/// What each node says of itself, by name; `None` while one does not answer.
+/// Returns each node's statistics by node name, or `None` if any node or the masters do not respond.
 pub async fn node_stats(client: &Client) -> Option<BTreeMap<String, wire::GetStatsResponse>> {
     let (cluster, leader) = (client.status().await.ok()?, client.leader().await.ok()?.lease?);
     let mut stats = BTreeMap::new();

@@ -1,11 +1,10 @@
-//! What a cluster under test is made of.
+//! Options for test clusters.
 
 use std::time::Duration;
 
-use crate::watchdog::LIFE_LIMIT;
+use crate::watchdog::MAX_LIFETIME;
 
-/// Masters, nodes, layout and mount of a [`DevCluster`](crate::DevCluster); the default is the one of
-/// `cairn dev`, without a mount.
+/// The configuration of a [`DevCluster`](crate::DevCluster). The default matches `cairn dev`, without a mount.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct ClusterOptions {
@@ -16,7 +15,7 @@ pub struct ClusterOptions {
     pub(crate) mounted: bool,
     pub(crate) write_once: bool,
     pub(crate) secure: bool,
-    pub(crate) life_limit: Duration,
+    pub(crate) max_lifetime: Duration,
 }
 
 impl Default for ClusterOptions {
@@ -30,65 +29,65 @@ impl Default for ClusterOptions {
             mounted: false,
             write_once: false,
             secure: false,
-            life_limit: LIFE_LIMIT,
+            max_lifetime: MAX_LIFETIME,
         }
     }
 }
 
 impl ClusterOptions {
-    /// The nodes and layout of `cairn dev`, and one master: for tests that are about nodes.
+    /// Returns the default options with a single master, for tests that focus on nodes.
     pub fn one_master() -> Self {
         Self { masters: 1, ..Self::default() }
     }
 
-    /// One master and three nodes with layout 2+1: for tests that need a cluster, but not a large one.
+    /// Returns options for a small cluster: one master and three nodes with layout 2+1.
     pub fn small() -> Self {
         Self { masters: 1, nodes: 3, layout: "2+1".to_owned(), ..Self::default() }
     }
 
-    /// With this number of masters.
+    /// Sets the number of masters.
     pub fn masters(mut self, masters: usize) -> Self {
         self.masters = masters;
         self
     }
 
-    /// With this number of nodes.
+    /// Sets the number of nodes.
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = nodes;
         self
     }
 
-    /// With this number of devices on each node.
+    /// Sets the number of devices per node.
     pub fn devices(mut self, devices: usize) -> Self {
         self.devices = devices;
         self
     }
 
-    /// With this layout, such as `4+2`.
+    /// Sets the layout, such as `4+2`.
     pub fn layout(mut self, layout: &str) -> Self {
         layout.clone_into(&mut self.layout);
         self
     }
 
-    /// With keys that are never overwritten.
+    /// Forbids overwriting keys.
     pub fn write_once(mut self) -> Self {
         self.write_once = true;
         self
     }
 
-    /// With encrypted connections, and access keys.
+    /// Enables encrypted connections and access keys.
     pub fn secure(mut self) -> Self {
         self.secure = true;
         self
     }
 
-    /// With this much more time before the watchdog ends the cluster.
+    /// Extends the watchdog timeout by `extra`.
     pub fn longer_life(mut self, extra: Duration) -> Self {
-        self.life_limit += extra;
+        self.max_lifetime += extra;
         self
     }
 
-    /// With a mount that `cairn dev` starts.
+    /// Makes `cairn dev` mount the cluster.
     pub fn mounted(mut self) -> Self {
         self.mounted = true;
         self

@@ -1,4 +1,4 @@
-//! Names of machines that a test changes while programs use them.
+//! A private hosts file, which lets a test change host name resolution while daemons are running.
 
 use std::fmt::Write;
 use std::fs;
@@ -15,67 +15,68 @@ use crate::fuse::notice;
 
 const HOSTS: &str = "/etc/hosts";
 
-/// The file that names are looked up in, as one thread and all it starts see it.
+/// An `/etc/hosts` file that is visible only to one thread and to the threads and processes that it starts.
 #[derive(Debug)]
 pub struct OwnHosts {
     file: PathBuf,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl OwnHosts {
-    /// Runs `test` where the file of names is its own. Threads and processes that it starts see the same; nobody else
-    /// does. If this process may not do that, it says so and runs nothing.
+    /// Runs `test` in a new mount namespace with a private hosts file. Without root, prints a notice and skips `test`.
     ///
     /// # Panics
-    /// When the test does.
+    /// Panics if `test` panics.
     pub fn with(test: impl FnOnce(&Self) + Send) {
         if !Uid::effective().is_root() {
-            notice("skipped: names of its own take root, to mount a file of names");
+            notice("skipped: mounting a private hosts file requires root");
             return;
         }
-        let ran = thread::scope(|scope| scope.spawn(|| test(&Self::in_this_thread())).join());
+        let ran = thread::scope(|scope| scope.spawn(|| test(&Self::install())).join());
         if let Err(panic) = ran {
             std::panic::resume_unwind(panic);
         }
     }
 
-    fn in_this_thread() -> Self {
+    fn install() -> Self {
         #[allow(unsafe_code)]
-        // SAFETY: takes an integer and touches no memory of ours; from here on this thread has mounts of its own.
+        // SAFETY: `unshare` takes only an integer and accesses no memory. It moves this thread to a new mount
+        // namespace.
         let result = unsafe { libc::unshare(libc::CLONE_NEWNS) };
-        Errno::result(result).expect("root may have mounts of its own");
+        Errno::result(result).expect("failed to create a mount namespace");
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-        mount(None::<&str>, "/", None::<&str>, private, None::<&str>).expect("mounts can be made private");
-        leave_mounts_of_other_tests();
-        let folder = tempfile::tempdir().expect("the temporary directory takes files");
-        let hosts = Self { file: folder.path().join("hosts"), _folder: folder };
+        mount(None::<&str>, "/", None::<&str>, private, None::<&str>).expect("failed to make the mounts private");
+        unmount_other_tests();
+        let directory = tempfile::tempdir().expect("failed to write a temporary file");
+        let hosts = Self { file: directory.path().join("hosts"), _directory: directory };
         hosts.set(&[]);
         let bound = mount(Some(&hosts.file), HOSTS, None::<&str>, MsFlags::MS_BIND, None::<&str>);
-        bound.expect("a file can be mounted over another");
+        bound.expect("failed to bind-mount the file");
         hosts
     }
 
-    /// From now on these names have these addresses, and no others have any.
+    /// Replaces the hosts file with these (name, address) pairs and `localhost`.
     ///
     /// # Panics
-    /// When the file cannot be written.
+    /// Panics if the file cannot be written.
     pub fn set(&self, names: &[(String, String)]) {
         let mut text = "127.0.0.1 localhost\n".to_owned();
         for (name, address) in names {
-            writeln!(text, "{address} {name}").expect("a string takes any text");
+            writeln!(text, "{address} {name}").expect("writing to a string cannot fail");
         }
-        // In place: what is mounted is this file, not its name.
-        fs::write(&self.file, text).expect("the temporary directory takes files");
+        // Write in place, because the bind mount refers to the inode and not to the path.
+        fs::write(&self.file, text).expect("failed to write a temporary file");
     }
 }
 
-/// They would stay mounted here when their tests have unmounted them, and a disk that is in use is not mounted anew.
-fn leave_mounts_of_other_tests() {
-    let mounts = fs::read_to_string("/proc/thread-self/mounts").expect("the kernel lists the mounts");
-    let folders = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
-    // Mounts in a mount are listed after it.
-    for folder in folders.rev().filter(|folder| folder.starts_with(profile_directory())) {
-        umount2(folder, MntFlags::MNT_DETACH).expect("what is mounted can be left");
+/// Unmounts this namespace's copies of other tests' mounts. The copies would keep those disks in use, so that their
+/// tests could not remount them.
+fn unmount_other_tests() {
+    let mounts = fs::read_to_string("/proc/thread-self/mounts").expect("failed to read the mount table");
+    let directories = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+    // Nested mounts are listed after their parents, so unmount in reverse order.
+    for directory in directories.rev().filter(|directory| directory.starts_with(profile_directory())) {
+        umount2(directory, MntFlags::MNT_DETACH).expect("failed to unmount another test's mount");
     }
 }
 
@@ -87,7 +88,7 @@ mod tests {
     use crate::Machine;
 
     #[test]
-    fn names_move_for_the_test_alone() {
+    fn hosts_changes_are_private_to_the_test() {
         let _machine = Machine::shared();
         let resolve = || {
             let mut found: Vec<_> = ("one.cairn.test", 7).to_socket_addrs().into_iter().flatten().collect();

@@ -1,4 +1,4 @@
-//! Machines of a test's own: each has a name, an address, processes and the folders of its packages, on one network.
+//! Simulated machines on a private network, each with its own host name, address, processes and system directories.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,26 +8,26 @@ use std::time::Duration;
 
 use crate::binary::cairn_program;
 use crate::finished::Finished;
-use crate::fuse::LEAVE_MOUNTS_OF_OTHERS;
+use crate::fuse::UNMOUNT_OTHER_TESTS;
 use crate::own_network::in_own_network;
 use crate::wait;
 
-/// Stands in for systemd: starts and stops the units of the package, and waits until they say that they serve.
+/// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
 const SYSTEMCTL: &str = include_str!("own_machines/systemctl.py");
-/// The units of the package, which the stand-in reads.
+/// The package's unit files, which the `systemctl` stand-in reads.
 const UNITS: [(&str, &str); 2] = [
     ("cairn-master@.service", include_str!("../../fs/package/cairn-master@.service")),
     ("cairn-node@.service", include_str!("../../fs/package/cairn-node@.service")),
 ];
-/// Installing is what the test has done already.
+/// A stub for `apt`. The harness has already installed the package's files.
 const APT: &str = "#!/bin/sh\nexit 0\n";
-/// From the start of a machine until its folders are there.
+/// Timeout for a machine to set up its directories.
 const START_DEADLINE: Duration = Duration::from_secs(20);
-/// For what only prepares a machine.
+/// Timeout for one setup command.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
 
-/// What each machine does first. Its folders hide those of the machine that runs the test, for its own processes alone.
-const PREPARE: &str = "hostname \"$NAME\"
+/// The boot script of each machine. Its bind mounts hide the host's directories only from the machine's own processes.
+const BOOT_SCRIPT: &str = "hostname \"$NAME\"
     cp -a /etc/passwd /etc/group /etc/nsswitch.conf /etc/ld.so.cache \"$FOLDER/etc\"
     grep -q ^cairn: /etc/passwd || echo cairn:x:990:990::/var/lib/cairn:/bin/false >>\"$FOLDER/etc/passwd\"
     chmod 755 \"$FOLDER\"/{etc,etc/cairn,lib} \"$SHARED\"/{bin,srv,srv/backup}; chmod 1777 \"$FOLDER/tmp\"
@@ -36,7 +36,7 @@ const PREPARE: &str = "hostname \"$NAME\"
     mount --bind \"$SHARED/srv\" /srv; mount --bind \"$FOLDER/tmp\" /tmp
     ip link set lo up; touch \"$FOLDER/up\"; exec sleep infinity";
 
-/// Machines that see one another and nobody else. All their processes end with them.
+/// A set of simulated machines that can reach only each other. Dropping the set kills all their processes.
 #[derive(Debug)]
 pub struct OwnMachines {
     root: PathBuf,
@@ -45,99 +45,105 @@ pub struct OwnMachines {
 
 #[derive(Debug)]
 struct Machine {
-    /// Its first process runs below this one.
-    starter: Child,
-    first: u32,
+    /// The `unshare` process, which is the parent of the machine's init process.
+    unshare: Child,
+    init_pid: u32,
 }
 
 impl OwnMachines {
-    /// Runs `test` with a network for such machines, if this process may make one.
+    /// Runs `test` with an empty set of machines on a private network. Without root, prints a notice and skips `test`.
     pub fn with(root: &Path, test: impl FnOnce(Self) + Send) {
         in_own_network(|| {
             let bin = root.join("bin");
-            for folder in [&bin, &root.join("srv/backup")] {
-                fs::create_dir_all(folder).expect("the test's folder can be written");
+            for directory in [&bin, &root.join("srv/backup")] {
+                fs::create_dir_all(directory).expect("failed to write to the test directory");
             }
-            // The program is mounted over `cairn`: the units' user may be unable to follow a link into the build directory.
+            // The binary is bind-mounted over `cairn`, because the units' user may be unable to follow a symlink into
+            // the build directory.
             for (name, text) in [("systemctl", SYSTEMCTL), ("apt", APT), ("cairn", "")] {
-                fs::write(bin.join(name), text).expect("the test's folder can be written");
+                fs::write(bin.join(name), text).expect("failed to write to the test directory");
             }
-            here("chmod +x \"$0\"/systemctl \"$0\"/apt; ip link add switch type bridge; ip link set switch up", &bin);
+            run_on_host(
+                "chmod +x \"$0\"/systemctl \"$0\"/apt; ip link add switch type bridge; ip link set switch up",
+                &bin,
+            );
             test(Self { root: root.to_owned(), machines: BTreeMap::new() });
         });
     }
 
-    /// Starts a machine, unless it runs.
+    /// Starts a machine unless it is already running.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the machine fails to start.
     pub fn add(&mut self, name: &str, address: &str) {
         if self.machines.contains_key(name) {
             return;
         }
-        let folder = self.root.join(name);
+        let directory = self.root.join(name);
         for part in ["etc/cairn", "etc/systemd/system", "lib", "tmp"] {
-            fs::create_dir_all(folder.join(part)).expect("the test's folder can be written");
+            fs::create_dir_all(directory.join(part)).expect("failed to write to the test directory");
         }
         for (unit, text) in UNITS {
-            fs::write(folder.join("etc/systemd/system").join(unit), text).expect("the test's folder can be written");
+            fs::write(directory.join("etc/systemd/system").join(unit), text)
+                .expect("failed to write to the test directory");
         }
         let mut command = Command::new("unshare");
         command.args(["--mount", "--uts", "--ipc", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         command
-            .args(["bash", "-c", &format!("set -e; {LEAVE_MOUNTS_OF_OTHERS}; {PREPARE}")])
+            .args(["bash", "-c", &format!("set -e; {UNMOUNT_OTHER_TESTS}; {BOOT_SCRIPT}")])
             .env("NAME", name)
             .env("PROGRAM", cairn_program())
-            .env("FOLDER", &folder)
+            .env("FOLDER", &directory)
             .env("SHARED", &self.root);
-        let starter = command.stdin(Stdio::null()).spawn().expect("unshare is part of every system");
-        wait::until_true(&format!("{name} is up"), START_DEADLINE, || folder.join("up").exists());
-        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", starter.id()));
-        let first = children.ok().and_then(|children| children.split_whitespace().next()?.parse().ok());
-        let first = first.expect("it has started its first process");
-        self.machines.insert(name.to_owned(), Machine { starter, first });
+        let unshare = command.stdin(Stdio::null()).spawn().expect("failed to run unshare");
+        wait::until_true(&format!("{name} is up"), START_DEADLINE, || directory.join("up").exists());
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", unshare.id()));
+        let init_pid = children.ok().and_then(|children| children.split_whitespace().next()?.parse().ok());
+        let init_pid = init_pid.expect("failed to find the machine's init process");
+        self.machines.insert(name.to_owned(), Machine { unshare, init_pid });
         let link = format!(
-            "ip link add v-{name} type veth peer name eth0 netns {first}; ip link set v-{name} master switch up"
+            "ip link add v-{name} type veth peer name eth0 netns {init_pid}; ip link set v-{name} master switch up"
         );
-        here(&link, &folder);
+        run_on_host(&link, &directory);
         let up = format!("ip address add {address}/24 dev eth0; ip link set eth0 up");
         self.run(name, &up, STEP_DEADLINE).expect_success();
     }
 
-    /// Runs a shell script on a machine, as root, whatever comes of it.
+    /// Runs a shell script as root on a machine. Does not check the exit status.
     ///
     /// # Panics
-    /// When there is no such machine.
+    /// Panics if no machine has that name.
     #[must_use]
     pub fn run(&self, name: &str, script: &str, deadline: Duration) -> Finished {
-        let machine = self.machines.get(name).unwrap_or_else(|| panic!("there is no machine {name}"));
+        let machine = self.machines.get(name).unwrap_or_else(|| panic!("no machine is named {name}"));
         let mut command = Command::new("nsenter");
-        command.args(["--target", &machine.first.to_string(), "--all", "bash", "-c", script]);
+        command.args(["--target", &machine.init_pid.to_string(), "--all", "bash", "-c", script]);
         command.env_remove("CAIRN_MASTERS").env("HOSTNAME", name).env("LC_ALL", "C");
         Finished::of(&mut command, deadline)
     }
 
-    /// What the daemons of all machines have said.
+    /// Returns the daemon logs of all machines.
     #[must_use]
     pub fn logs(&self) -> String {
         let logs = self.machines.keys().flat_map(|name| fs::read_dir(self.root.join(name).join("lib")));
         let logs = logs.flatten().flatten().map(|entry| entry.path());
         let logs = logs.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
-        let tell =
+        let format_log =
             |path: PathBuf| format!("---- {} ----\n{}", path.display(), fs::read_to_string(&path).unwrap_or_default());
-        logs.map(tell).collect::<Vec<_>>().join("\n")
+        logs.map(format_log).collect::<Vec<_>>().join("\n")
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // Its first process ends with it, and by that all others. One that has ended already needs neither.
-        drop(self.starter.kill());
-        drop(self.starter.wait());
+        // Killing `unshare` kills the init process and thus the whole PID namespace. Errors mean that it has already
+        // exited.
+        drop(self.unshare.kill());
+        drop(self.unshare.wait());
     }
 }
 
-/// Runs a script where the switch is.
-fn here(script: &str, folder: &Path) {
-    Finished::of(Command::new("bash").args(["-ec", script]).arg(folder), STEP_DEADLINE).expect_success();
+/// Runs a script in the network namespace that contains the bridge.
+fn run_on_host(script: &str, directory: &Path) {
+    Finished::of(Command::new("bash").args(["-ec", script]).arg(directory), STEP_DEADLINE).expect_success();
 }

@@ -1,4 +1,4 @@
-//! Ports of a test's own, for clusters whose ports are fixed.
+//! A private network namespace, for clusters that use fixed ports.
 
 use std::process::Command;
 use std::thread;
@@ -10,24 +10,25 @@ use nix::unistd::Uid;
 use crate::finished::Finished;
 use crate::fuse::notice;
 
-/// To bring the loopback device up.
+/// Timeout for bringing up the loopback device.
 const LINK_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Runs `test` in a network of its own, which has a loopback device and nothing else. Threads and processes that it
-/// starts see the same; nobody else does. If this process may not do that, it says so and runs nothing.
+/// Runs `test` in a new network namespace that has only a loopback device. Threads and processes that `test` starts
+/// inherit the namespace. Without root, prints a notice and skips `test`.
 ///
 /// # Panics
-/// When the test does.
+/// Panics if `test` panics.
 pub fn in_own_network(test: impl FnOnce() + Send) {
     if !Uid::effective().is_root() {
-        notice("skipped: networks of their own take root");
+        notice("skipped: creating a network namespace requires root");
         return;
     }
     let in_this_thread = || {
         #[allow(unsafe_code)]
-        // SAFETY: takes an integer and touches no memory of ours; from here on this thread has a network of its own.
+        // SAFETY: `unshare` takes only an integer and accesses no memory. It moves this thread to a new network
+        // namespace.
         let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
-        Errno::result(result).expect("root may have networks of its own");
+        Errno::result(result).expect("failed to create a network namespace");
         Finished::of(Command::new("ip").args(["link", "set", "lo", "up"]), LINK_DEADLINE).expect_success();
         test();
     };
@@ -43,7 +44,7 @@ mod tests {
     use super::in_own_network;
 
     #[test]
-    fn a_port_that_is_taken_is_free_in_a_network_of_its_own() {
+    fn private_network_has_separate_ports() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         assert!(TcpListener::bind(address).is_err());

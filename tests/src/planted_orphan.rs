@@ -1,4 +1,4 @@
-//! A chunk that a node keeps and nothing names, put there by whoever speaks as the elected master.
+//! Creates an orphaned chunk on a node of a test cluster by acting as the elected master.
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame};
@@ -9,10 +9,11 @@ use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::wire::node_control_client::NodeControlClient;
 use tonic::transport::Channel;
 
-/// A session that no master ever opened.
+/// A session ID that no master has issued.
 const UNKNOWN_SESSION: u64 = 1 << 60;
 
-/// Seals a chunk of one cell on the node of this name; `None` if it, or the masters, do not answer.
+/// Seals a one-cell chunk on the node named `node` and returns its segment ID. Returns `None` if a request to the node
+/// or the masters fails.
 pub async fn plant_orphan(client: &Client, node: &str, payload: &[u8]) -> Option<SegmentId> {
     let (cluster, leader) = (client.status().await.ok()?, client.leader().await.ok()?.lease?);
     let node = cluster.nodes.into_iter().find(|found| found.name == node)?;

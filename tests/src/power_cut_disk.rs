@@ -1,8 +1,8 @@
-//! A disk whose power can be cut: what was not synced is gone.
+//! A disk that simulates power cuts by discarding unsynced writes.
 //!
-//! It is a file with an ext4 file system, mounted through a loop device. A cut shuts the file system down without writing
-//! its journal out, kills the processes that work on it, and mounts it again: what the kernel held in memory is lost, what
-//! it had handed to the device is there.
+//! The disk is an ext4 image on a loop device. A power cut shuts down the file system without flushing its journal,
+//! kills the processes that use it, and remounts it. Data that was only in the page cache is lost; data that reached
+//! the device survives.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -19,25 +19,26 @@ use crate::fuse::{detach, notice};
 use crate::process::Process;
 use crate::wait;
 
-/// Making and mounting a small file system.
+/// Timeout for creating, mounting or unmounting the file system.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// The largest it gets; the file has holes for what was never written.
+/// The size of the sparse image file.
 const SIZE_BYTES: u64 = 4 << 30;
-/// `FS_IOC_SHUTDOWN` of the kernel: `_IOR('X', 125, __u32)`.
+/// The kernel's `FS_IOC_SHUTDOWN` ioctl: `_IOR('X', 125, __u32)`.
 const SHUT_DOWN: libc::c_ulong = 0x8004_587d;
-/// Without writing the journal out first.
+/// The shutdown flag that skips flushing the journal.
 const NO_LOG_FLUSH: u32 = 2;
 
-/// What the processes do while the power goes.
+/// The state of the processes at the time of a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AtWork {
-    /// They were stopped before: whatever they have reported as done must be there.
+    /// The processes are paused first, so everything that they acknowledged must survive.
     Stopped,
-    /// They go on, and the disk is left in the middle of their writes. What they report as done from then on says nothing.
+    /// The processes keep running, so the cut interrupts their writes. Acknowledgements after the cut begins are
+    /// meaningless.
     Running,
 }
 
-/// A mounted file system of its own; taken away when dropped.
+/// A loop-mounted ext4 file system that can lose power. Dropping this value unmounts it.
 #[derive(Debug)]
 pub struct PowerCutDisk {
     image: PathBuf,
@@ -45,46 +46,47 @@ pub struct PowerCutDisk {
 }
 
 impl PowerCutDisk {
-    /// Whether this process may mount. If not, the test that asks says so and shows nothing.
+    /// Returns true if this process may mount a disk. Otherwise prints a notice that the test is skipped.
     #[must_use]
     pub fn is_usable() -> bool {
         let usable = Uid::effective().is_root();
         if !usable {
-            notice("skipped: cutting the power of a disk takes root, to mount one");
+            notice("skipped: mounting a disk for power cuts requires root");
         }
         usable
     }
 
-    /// A new, empty one, mounted at a folder that does not exist yet; its image lies beside that.
+    /// Creates an empty disk and mounts it at `mount`, which must not exist yet. The image file is stored next to
+    /// `mount`.
     ///
     /// # Panics
-    /// When it cannot be made.
+    /// Panics if the disk cannot be created or mounted.
     #[must_use]
     pub fn new(mount: &Path) -> Self {
         let disk = Self { image: mount.with_extension("img"), mount: mount.to_owned() };
-        let image = File::create_new(&disk.image).expect("the test's folder can be written");
-        image.set_len(SIZE_BYTES).expect("a file may have holes");
-        fs::create_dir(&disk.mount).expect("the test's folder can be written");
+        let image = File::create_new(&disk.image).expect("failed to write to the test directory");
+        image.set_len(SIZE_BYTES).expect("failed to resize the disk image");
+        fs::create_dir(&disk.mount).expect("failed to write to the test directory");
         Finished::of(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&disk.image), DEADLINE).expect_success();
         disk.mount();
         disk
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.mount
     }
 
-    /// Cuts the power under these processes, which are all that have files open on it: they end, and the disk is as it
-    /// is found when the power comes back.
+    /// Simulates a power cut: discards unsynced writes, kills `processes` and remounts the disk. `processes` must
+    /// include every process with open files on the disk.
     ///
     /// # Panics
-    /// When the power was not cut.
+    /// Panics if unsynced data survived the cut.
     #[track_caller]
     pub fn cut(&self, processes: &[Process], at_work: AtWork) {
         if at_work == AtWork::Stopped {
-            // A sync that runs while the power goes could be reported as done. Nobody reports anything any more.
+            // A sync that races with the cut could be acknowledged as successful, so pause the processes first.
             for process in processes {
                 process.signal(Signal::SIGSTOP);
             }
@@ -103,27 +105,27 @@ impl PowerCutDisk {
         self.unmount();
         self.mount();
         let left = fs::read_to_string(canary).unwrap_or_default();
-        assert!(left.is_empty(), "void: what was not synced is still there after the cut: {left:?}");
+        assert!(left.is_empty(), "inconclusive: unsynced data survived the power cut: {left:?}");
     }
 
-    /// As any program on the same disk does. The file system's journal is written for it, with the new sizes of files whose
-    /// bytes are still on their way.
+    /// Syncs an unrelated file, as any other program on the disk might. This commits the journal, including the new
+    /// sizes of files whose data has not been written yet.
     fn sync_another_file(&self) {
         let file = File::options().create(true).append(true).open(self.mount.join("another"));
         let synced = file.and_then(|mut file| file.write_all(b"synced").and_then(|()| file.sync_all()));
-        synced.expect("the disk can be written");
+        synced.expect("failed to write to the disk");
     }
 
-    /// A file that is not synced: what is left of it shows whether the power was really cut. It has a new name each time,
-    /// because ext4 soon writes out what replaces the content of an older file.
+    /// Writes an unsynced file whose loss proves that the cut worked. The name is new each time, because ext4 eagerly
+    /// flushes data that replaces the content of an existing file.
     fn write_canary(&self) -> PathBuf {
         let canary = self.mount.join(format!("canary-{:016x}", rand::random::<u64>()));
-        fs::write(&canary, "not synced").expect("the disk can be written");
+        fs::write(&canary, "not synced").expect("failed to write to the disk");
         canary
     }
 
     fn shut_down(&self) {
-        let root = File::open(&self.mount).expect("the disk is mounted");
+        let root = File::open(&self.mount).expect("failed to open the mount point");
         let how = NO_LOG_FLUSH;
         #[allow(unsafe_code)]
         // SAFETY: the descriptor is open, and the kernel reads one u32 at the address, which outlives the call.
@@ -137,17 +139,17 @@ impl PowerCutDisk {
         Finished::of(mount.args(["-o", "loop"]).arg(&self.image).arg(&self.mount), DEADLINE).expect_success();
     }
 
-    /// The file system itself goes when nobody has it mounted any more. A process in a namespace that was made meanwhile has,
-    /// and until its end the next mount would be of what was shut down.
+    /// Unmounts the disk and waits until the loop device is released. A mount namespace created in the meantime can
+    /// keep the file system alive, and remounting would then reuse the instance that was shut down.
     fn unmount(&self) {
         Finished::of(Command::new("umount").arg(&self.mount), DEADLINE).expect_success();
-        wait::until_true("the kernel lets go of the disk", DEADLINE, || !self.is_in_use());
+        wait::until_true("the loop device is released", DEADLINE, || !self.is_in_use());
     }
 
-    /// Whether a loop device has the image.
+    /// Returns true if a loop device is attached to the image.
     fn is_in_use(&self) -> bool {
-        let devices = fs::read_dir("/sys/block").expect("the kernel shows its devices").flatten();
-        let image = self.image.to_str().expect("the harness makes UTF-8 paths");
+        let devices = fs::read_dir("/sys/block").expect("failed to list the block devices").flatten();
+        let image = self.image.to_str().expect("the path is not UTF-8");
         devices
             .filter_map(|device| fs::read_to_string(device.path().join("loop/backing_file")).ok())
             .any(|backing_file| backing_file.trim_end() == image)
@@ -170,17 +172,17 @@ mod tests {
     use super::{AtWork, PowerCutDisk};
     use crate::Machine;
     use crate::binary::profile_directory;
-    use crate::fuse::LEAVE_MOUNTS_OF_OTHERS;
+    use crate::fuse::UNMOUNT_OTHER_TESTS;
     use crate::wait;
 
     #[test]
-    fn a_cut_takes_what_was_not_synced_and_nothing_else() {
+    fn power_cut_loses_only_unsynced_data() {
         if !PowerCutDisk::is_usable() {
             return;
         }
         let _machine = Machine::shared();
-        let folder = tempfile::tempdir_in(profile_directory()).unwrap();
-        let disk = PowerCutDisk::new(&folder.path().join("disk"));
+        let directory = tempfile::tempdir_in(profile_directory()).unwrap();
+        let disk = PowerCutDisk::new(&directory.path().join("disk"));
         for round in 0..3 {
             let (kept, lost) = (disk.path().join(format!("kept-{round}")), disk.path().join(format!("lost-{round}")));
             let mut synced = File::create_new(&kept).unwrap();
@@ -193,7 +195,7 @@ mod tests {
             let at_work = if round == 0 { AtWork::Running } else { AtWork::Stopped };
             disk.cut(&[], at_work);
             let left = fs::read_to_string(&kept).unwrap();
-            // The journal that another program's sync wrote has the new size, and the bytes never came.
+            // The unrelated sync journaled the new file size, but the data never reached the disk.
             let synced = if at_work == AtWork::Running { left.trim_end_matches('\0') } else { &left };
             assert_eq!(synced, "synced");
             assert_eq!(fs::read(&lost).unwrap_or_default(), b"");
@@ -201,21 +203,21 @@ mod tests {
     }
 
     #[test]
-    fn a_script_with_mounts_of_its_own_keeps_no_disk_in_use() {
+    fn mount_namespace_does_not_keep_disk_in_use() {
         if !PowerCutDisk::is_usable() {
             return;
         }
         let _machine = Machine::shared();
-        let folder = tempfile::tempdir_in(profile_directory()).unwrap();
-        let disk = PowerCutDisk::new(&folder.path().join("disk"));
-        let up = folder.path().join("up");
-        let script = format!("set -e; {LEAVE_MOUNTS_OF_OTHERS}; touch \"$0\"; read -r");
+        let directory = tempfile::tempdir_in(profile_directory()).unwrap();
+        let disk = PowerCutDisk::new(&directory.path().join("disk"));
+        let up = directory.path().join("up");
+        let script = format!("set -e; {UNMOUNT_OTHER_TESTS}; touch \"$0\"; read -r");
         let mut apart = Command::new("unshare");
         apart.args(["--mount", "bash", "-c", &script]).arg(&up).stdin(Stdio::piped());
         let mut apart = apart.spawn().unwrap();
-        wait::until_true("it has its mounts", Duration::from_secs(10), || up.exists());
+        wait::until_true("the mount namespace is ready", Duration::from_secs(10), || up.exists());
         disk.cut(&[], AtWork::Stopped);
-        // Its input ends, and so does it.
+        // Closing standard input makes the script exit.
         drop(apart.stdin.take());
         apart.wait().unwrap();
     }

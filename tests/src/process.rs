@@ -1,4 +1,4 @@
-//! Processes known by their id.
+//! Signals and inspects processes by their ID.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,10 +12,10 @@ use nix::unistd::Pid;
 
 use crate::wait;
 
-/// From SIGKILL to the end of a process, its writes to disk included.
+/// Timeout for a process to exit after SIGKILL, including its pending disk writes.
 const KILL_DEADLINE: Duration = Duration::from_secs(20);
 
-/// What the kernel's table of connections has for one that is up.
+/// The state code of an established connection in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
 
 /// A process of the cluster under test.
@@ -23,30 +23,33 @@ const ESTABLISHED: &str = "01";
 pub struct Process(Pid);
 
 impl Process {
-    /// The process of a number.
+    /// Wraps a process ID.
     ///
     /// # Panics
-    /// When the number cannot be one of a process.
+    /// Panics if `pid` is 0, 1 or out of range.
     #[must_use]
     pub fn new(pid: u32) -> Self {
-        let pid = i32::try_from(pid).expect("process ids are positive i32");
-        assert!(pid > 1, "{pid} is not the id of a daemon");
+        let pid = i32::try_from(pid).expect("process ID out of range");
+        assert!(pid > 1, "{pid} cannot be the process ID of a daemon");
         Self(Pid::from_raw(pid))
     }
 
-    /// The process a pid file names; `None` when there is no such file.
+    /// Reads a PID file. Returns `None` if the file cannot be read.
     ///
     /// # Panics
-    /// When the file holds no number.
+    /// Panics if the file does not contain a number.
     #[must_use]
     pub fn from_pid_file(path: &Path) -> Option<Self> {
         let text = fs::read_to_string(path).ok()?;
-        let pid = text.trim().parse().unwrap_or_else(|_| panic!("{} holds no process id: {text:?}", path.display()));
+        let pid = text
+            .trim()
+            .parse()
+            .unwrap_or_else(|_| panic!("{} does not contain a process ID: {text:?}", path.display()));
         Some(Self::new(pid))
     }
 
-    /// Whether it is a daemon of the cluster below `root`, and not a stranger that was given the number of
-    /// one that has ended.
+    /// Returns true if the process's command line mentions `root`. This guards against an unrelated process that has
+    /// reused the ID of an exited daemon.
     #[must_use]
     pub fn belongs_to(self, root: &Path) -> bool {
         let command_line = fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
@@ -54,7 +57,7 @@ impl Process {
         command_line.windows(root.len()).any(|window| window == root)
     }
 
-    /// Its number.
+    /// Returns the process ID.
     #[must_use]
     pub fn id(self) -> i32 {
         self.0.as_raw()
@@ -63,20 +66,20 @@ impl Process {
     /// Sends a signal.
     ///
     /// # Panics
-    /// When the process is gone, because a test that signals nobody tests nothing.
+    /// Panics if the process no longer exists, because the test would then inject no fault.
     #[track_caller]
     pub fn signal(self, signal: Signal) {
         signal::kill(self.0, signal).unwrap_or_else(|error| panic!("cannot send {signal} to {}: {error}", self.0));
     }
 
-    /// SIGKILL, and waits for its end.
+    /// Sends SIGKILL and waits for the process to exit.
     #[track_caller]
     pub fn kill(self) {
         self.signal(Signal::SIGKILL);
         self.wait_gone(KILL_DEADLINE);
     }
 
-    /// SIGKILL to a process that may be gone already, and waits for its end.
+    /// Like [`Self::kill`], but does nothing if the process no longer exists.
     pub fn kill_if_alive(self) {
         match signal::kill(self.0, Signal::SIGKILL) {
             Ok(()) => self.wait_gone(KILL_DEADLINE),
@@ -85,69 +88,70 @@ impl Process {
         }
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     #[track_caller]
     pub fn wait_gone(self, deadline: Duration) {
-        wait::until_true(&format!("process {} ends", self.0), deadline, || !self.is_alive());
+        wait::until_true(&format!("process {} has exited", self.0), deadline, || !self.is_alive());
     }
 
-    /// Waits until no thread of it runs any more, after SIGSTOP.
+    /// Waits until SIGSTOP has paused every thread of the process.
     #[track_caller]
     pub fn wait_stopped(self, deadline: Duration) {
         wait::until_true(&format!("process {} is stopped", self.0), deadline, || self.is_stopped());
     }
 
-    /// Whether SIGSTOP holds every thread of it.
+    /// Returns true if every thread of the process is paused by SIGSTOP.
     #[must_use]
     pub fn is_stopped(self) -> bool {
         self.is_alive() && self.thread_states().all(|state| state.is_some_and(|state| state.starts_with('T')))
     }
 
-    /// Whether a thread of it waits for something that no signal interrupts.
+    /// Returns true if a thread of the process is in uninterruptible sleep.
     #[must_use]
     pub fn is_stuck_in_kernel(self) -> bool {
         self.thread_states().flatten().any(|state| state.starts_with('D'))
     }
 
-    /// Whether it runs (or is stopped). One that does not has closed its files, and its parent is told of its end.
+    /// Returns true if the process is running or paused. Once this is false, its files are closed and its parent can
+    /// reap it.
     #[must_use]
     pub fn is_alive(self) -> bool {
-        !has_ended(&self.thread_states().collect::<Vec<_>>())
+        !has_exited(&self.thread_states().collect::<Vec<_>>())
     }
 
-    /// The state of each thread; `None` for one that has ended meanwhile.
+    /// Returns the state of each thread, or `None` for a thread that exited during the scan.
     fn thread_states(self) -> impl Iterator<Item = Option<String>> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.0)).into_iter().flatten().flatten();
         threads.map(|thread| field(&thread.path().join("status"), "State:"))
     }
 
-    /// Its TCP connections to a port of this machine, by the numbers of their sockets.
+    /// Returns the socket inodes of the process's established TCP connections to the port of `address`.
     ///
     /// # Panics
-    /// When the address has no port, or the process is gone.
+    /// Panics if `address` has no port or the process no longer exists.
     #[must_use]
     pub fn connections_to(self, address: &str) -> BTreeSet<u64> {
-        let port: u16 = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("an address has a port");
+        let port: u16 = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("the address has no port");
         let there = format!(":{port:04X}");
-        let table = fs::read_to_string(format!("/proc/{}/net/tcp", self.0)).expect("the process runs");
+        let table = fs::read_to_string(format!("/proc/{}/net/tcp", self.0)).expect("the process no longer exists");
         let sockets = table.lines().filter_map(|line| {
             let words: Vec<_> = line.split_whitespace().collect();
             (words[2].ends_with(&there) && words[3] == ESTABLISHED).then(|| words[9].parse().ok())?
         });
-        let files = fs::read_dir(format!("/proc/{}/fd", self.0)).expect("the process runs");
+        let files = fs::read_dir(format!("/proc/{}/fd", self.0)).expect("the process no longer exists");
         let open: BTreeSet<_> = files.flatten().filter_map(|file| fs::read_link(file.path()).ok()).collect();
         sockets.filter(|socket| open.contains(Path::new(&format!("socket:[{socket}]")))).collect()
     }
 
-    /// A line of `/proc/<pid>/status`, without its name.
+    /// Returns the value of a field in `/proc/<pid>/status`.
     pub(crate) fn status_field(self, name: &str) -> Option<String> {
         field(Path::new(&format!("/proc/{}/status", self.0)), name)
     }
 }
 
-/// Of the states of a process's threads. The first one is a zombie until the parent has asked for it, and cannot be asked
-/// for while another is listed, even one that is dead.
-fn has_ended(threads: &[Option<String>]) -> bool {
+/// Returns true if these thread states belong to an exited process. The main thread stays a zombie until it is reaped,
+/// and it cannot be reaped while any other thread is listed, even a dead one.
+fn has_exited(threads: &[Option<String>]) -> bool {
     match threads {
         [] | [None] => true,
         [Some(state)] => state.starts_with(['Z', 'X']),
@@ -162,26 +166,28 @@ fn field(status: &Path, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, has_ended, wait};
+    use super::{Process, has_exited, wait};
     use std::path::Path;
     use std::process::Command;
     use std::time::Duration;
 
     #[test]
-    fn a_process_belongs_to_the_folder_its_command_line_names() {
-        let folder = Path::new("/some/cluster");
+    fn belongs_to_matches_the_command_line() {
+        let directory = Path::new("/some/cluster");
         let mut child = Command::new("sleep").arg("20").spawn().unwrap();
         let process = Process::new(child.id());
-        // The kernel sets the command line a moment after the program has replaced its parent's.
-        wait::until_true("it has a command line", Duration::from_secs(10), || process.belongs_to(Path::new("sleep")));
-        assert!(!process.belongs_to(folder));
+        // The kernel sets the command line shortly after `exec`.
+        wait::until_true("the process has a command line", Duration::from_secs(10), || {
+            process.belongs_to(Path::new("sleep"))
+        });
+        assert!(!process.belongs_to(directory));
         process.kill();
-        assert!(!process.belongs_to(Path::new("sleep")), "a zombie belongs to nobody");
+        assert!(!process.belongs_to(Path::new("sleep")), "a zombie must not match any path");
         child.wait().unwrap();
     }
 
     #[test]
-    fn a_stopped_process_is_alive_and_does_nothing() {
+    fn stopped_process_is_alive() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let process = Process::new(child.id());
         assert!(!process.is_stopped());
@@ -192,18 +198,18 @@ mod tests {
         child.wait().unwrap();
     }
 
-    /// The parent would take it for running, and not start it again.
+    /// Until then, the parent would consider the process running and would not restart it.
     #[test]
-    fn a_killed_process_has_not_ended_before_its_last_thread_is_gone() {
+    fn process_is_alive_until_its_last_thread_exits() {
         let states = |states: &[&str]| states.iter().map(|state| Some((*state).to_owned())).collect::<Vec<_>>();
-        assert!(!has_ended(&states(&["Z (zombie)", "X (dead)"])));
-        assert!(!has_ended(&states(&["Z (zombie)", "S (sleeping)"])));
-        assert!(has_ended(&states(&["Z (zombie)"])));
-        assert!(has_ended(&[]));
+        assert!(!has_exited(&states(&["Z (zombie)", "X (dead)"])));
+        assert!(!has_exited(&states(&["Z (zombie)", "S (sleeping)"])));
+        assert!(has_exited(&states(&["Z (zombie)"])));
+        assert!(has_exited(&[]));
     }
 
     #[test]
-    fn a_killed_process_is_not_alive_even_before_its_parent_waits() {
+    fn zombie_process_is_not_alive() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let process = Process::new(child.id());
         assert!(process.is_alive());

@@ -1,4 +1,4 @@
-//! A client of the key-value service that takes down all it asks and is told.
+//! A key-value client that records its requests and responses in a history.
 
 use bytes::Bytes;
 use cairn_fs::client::{Client, ClientError};
@@ -6,7 +6,7 @@ use cairn_proto::records::Key;
 
 use crate::history::{Action, History};
 
-/// The client library with a history.
+/// A wrapper around [`Client`] that records every operation in a [`History`].
 #[derive(Debug)]
 pub struct RecordingClient {
     id: u64,
@@ -15,52 +15,52 @@ pub struct RecordingClient {
 }
 
 impl RecordingClient {
-    /// A client that nobody else shares the id with.
+    /// Wraps `client`. The `id` must be unique within the history.
     pub fn new(id: u64, client: Client, history: &History) -> Self {
         Self { id, client, history: history.clone() }
     }
 
-    /// Its id.
+    /// Returns the client's ID in the history.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The value of a key; empty if it was never written. Fails the test without an answer.
+    /// Returns the value of a key, or an empty string if the key was never written. Panics if the request fails.
     pub async fn get(&self, key: &str) -> String {
-        let value = self.answered(key, Action::Get).await;
-        String::from_utf8(value.to_vec()).expect("clients write text")
+        let value = self.run_or_panic(key, Action::Get).await;
+        String::from_utf8(value.to_vec()).expect("the value is not UTF-8")
     }
 
-    /// Replaces the value of a key. Fails the test without an answer.
+    /// Replaces the value of a key. Panics if the request fails.
     pub async fn put(&self, key: &str, value: impl Into<String>) {
-        self.answered(key, Action::Put(value.into().into())).await;
+        self.run_or_panic(key, Action::Put(value.into().into())).await;
     }
 
-    /// Adds to the value of a key. Fails the test without an answer.
+    /// Appends to the value of a key. Panics if the request fails.
     pub async fn append(&self, key: &str, suffix: impl Into<String>) {
-        self.answered(key, Action::Append(suffix.into().into())).await;
+        self.run_or_panic(key, Action::Append(suffix.into().into())).await;
     }
 
-    async fn answered(&self, key: &str, action: Action) -> Bytes {
-        let answer = self.run(key, action.clone()).await;
-        answer.unwrap_or_else(|error| panic!("client {}, {key:?}: {action:?}: {error}", self.id))
+    async fn run_or_panic(&self, key: &str, action: Action) -> Bytes {
+        let response = self.run(key, action.clone()).await;
+        response.unwrap_or_else(|error| panic!("client {}, {key:?}: {action:?}: {error}", self.id))
     }
 
-    /// One operation. What the client library gives up on is taken down as what the library says of it: not done, or
-    /// of unknown outcome.
+    /// Runs and records one operation. A failed operation stays in the history only if the client library reports its
+    /// outcome as unknown.
     pub async fn run(&self, key: &str, action: Action) -> Result<Bytes, ClientError> {
-        let name = Key::try_from(key.to_owned()).expect("a valid key");
-        let ticket = self.history.invoke(self.id, key, action.clone());
-        let answer = match action {
+        let name = Key::try_from(key.to_owned()).expect("invalid key");
+        let operation_id = self.history.invoke(self.id, key, action.clone());
+        let response = match action {
             Action::Get => self.client.get_value(&name).await.map(Option::unwrap_or_default),
             Action::Put(value) => self.client.put_value(&name, value).await.map(|()| Bytes::new()),
             Action::Append(suffix) => self.client.append_value(&name, suffix).await.map(|()| Bytes::new()),
         };
-        match &answer {
-            Ok(value) => self.history.answered(ticket, value.clone()),
+        match &response {
+            Ok(value) => self.history.complete(operation_id, value.clone()),
             Err(ClientError::OutcomeUnknown { .. }) => {}
-            Err(_) => self.history.refused(ticket),
+            Err(_) => self.history.discard(operation_id),
         }
-        answer
+        response
     }
 }

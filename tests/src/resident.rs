@@ -1,20 +1,20 @@
-//! Resident memory of a process, as the kernel counts it.
+//! Resident memory of a process, read from `/proc`.
 
 use crate::process::Process;
 
-/// Most memory that was resident since the start of the process (`VmHWM`), in bytes.
+/// Returns the peak resident memory of a process (`VmHWM`), in bytes.
 ///
 /// # Panics
-/// When the process is gone.
+/// Panics if the process no longer exists.
 #[must_use]
 pub fn peak_bytes(process: Process) -> u64 {
     field_bytes(process, "VmHWM:")
 }
 
-/// Memory that is resident now (`VmRSS`), in bytes.
+/// Returns the current resident memory of a process (`VmRSS`), in bytes.
 ///
 /// # Panics
-/// When the process is gone.
+/// Panics if the process no longer exists.
 #[must_use]
 pub fn current_bytes(process: Process) -> u64 {
     field_bytes(process, "VmRSS:")
@@ -35,13 +35,13 @@ mod tests {
     use crate::process::Process;
 
     #[test]
-    fn the_kernel_counts_in_units_of_1024() {
+    fn parses_kb_as_1024_bytes() {
         assert_eq!(parse_kib("12 kB"), Some(12 * 1024));
         assert_eq!(parse_kib("12 MB"), None);
     }
 
     #[test]
-    fn the_peak_is_never_below_the_present() {
+    fn peak_is_at_least_current_usage() {
         let me = Process::new(std::process::id());
         let now = current_bytes(me);
         assert!(now > 0 && peak_bytes(me) >= now);

@@ -1,4 +1,4 @@
-//! A few of many equal cases, for tests that every change runs.
+//! Random sampling of equivalent test cases, which keeps the default test run short.
 
 use std::ops::Range;
 
@@ -8,29 +8,30 @@ use rand::{RngExt, SeedableRng};
 
 use crate::scale::{FULL, Scale};
 
-/// Repeats a draw that a run has printed.
+/// The environment variable that sets the seed, to reproduce a sample.
 const SEED: &str = "CAIRN_SEED";
 
-/// All cases with `CAIRN_FULL=1`; otherwise `count` of them, in their order, drawn from a seed that is printed.
+/// Returns `count` random cases in their original order and prints the seed. Returns all cases if `CAIRN_FULL=1` is
+/// set.
 ///
 /// # Panics
-/// When `CAIRN_SEED` is set and is no number.
+/// Panics if `CAIRN_SEED` is set and is not a number.
 #[must_use]
-#[expect(clippy::print_stdout, reason = "shown with a test that fails")]
+#[expect(clippy::print_stdout, reason = "the seed is needed to reproduce a failure")]
 pub fn some_of<T: Clone>(count: usize, cases: &[T]) -> Vec<T> {
     if Scale::from_environment() == FULL {
         return cases.to_vec();
     }
     let asked = std::env::var(SEED).ok();
-    let seed = asked.map_or_else(|| rand::rng().random(), |text| text.parse().expect("CAIRN_SEED is a number"));
-    println!("{count} of {} cases; {SEED}={seed} draws them again", cases.len());
-    drawn(seed, count, cases)
+    let seed = asked.map_or_else(|| rand::rng().random(), |text| text.parse().expect("CAIRN_SEED must be a number"));
+    println!("running {count} of {} cases; set {SEED}={seed} to repeat this sample", cases.len());
+    sample_with_seed(seed, count, cases)
 }
 
 /// Returns the seeds that the environment `variable` selects: a count, or `first..end`.
 ///
 /// # Panics
-/// When the variable has another form.
+/// Panics if the variable has any other form.
 #[must_use]
 pub fn seeds(variable: &str) -> Option<Range<u64>> {
     let asked = std::env::var(variable).ok()?;
@@ -41,7 +42,7 @@ pub fn seeds(variable: &str) -> Option<Range<u64>> {
     })
 }
 
-fn drawn<T: Clone>(seed: u64, count: usize, cases: &[T]) -> Vec<T> {
+fn sample_with_seed<T: Clone>(seed: u64, count: usize, cases: &[T]) -> Vec<T> {
     let mut places = sample(&mut StdRng::seed_from_u64(seed), cases.len(), count.min(cases.len())).into_vec();
     places.sort_unstable();
     places.into_iter().map(|place| cases[place].clone()).collect()
@@ -49,15 +50,15 @@ fn drawn<T: Clone>(seed: u64, count: usize, cases: &[T]) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::drawn;
+    use super::sample_with_seed;
 
     #[test]
-    fn a_seed_draws_the_same_cases_in_their_order_and_all_are_drawn_by_some_seed() {
+    fn sampling_is_reproducible_ordered_and_covers_all_cases() {
         let cases = ["a", "b", "c", "d", "e"];
-        let draws: Vec<_> = (0..50).map(|seed| drawn(seed, 2, &cases)).collect();
-        assert_eq!(draws[7], drawn(7, 2, &cases));
+        let draws: Vec<_> = (0..50).map(|seed| sample_with_seed(seed, 2, &cases)).collect();
+        assert_eq!(draws[7], sample_with_seed(7, 2, &cases));
         assert!(draws.iter().all(|draw| draw.len() == 2 && draw[0] < draw[1]));
         assert!(cases.iter().all(|case| draws.iter().any(|draw| draw.contains(case))));
-        assert_eq!(drawn(1, 9, &cases), cases);
+        assert_eq!(sample_with_seed(1, 9, &cases), cases);
     }
 }

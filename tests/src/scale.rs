@@ -1,48 +1,48 @@
-//! How large the tests are: small enough for every change, or the figures the project promises.
+//! Test sizes: a quick scale for every change, and a full scale that checks the documented figures.
 
 use std::time::Duration;
 
 /// Sizes of the end-to-end tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scale {
-    /// Size of the big file.
+    /// Size of the large test file.
     pub big_file_bytes: u64,
-    /// All bytes of the files that lose their nodes.
+    /// Total size of the files in the repair tests.
     pub repaired_bytes: u64,
-    /// Files in a tree.
+    /// Number of files in a generated tree.
     pub tree_files: usize,
-    /// Size of each of the four files that are written at once.
+    /// Size of each of the four files that are written concurrently.
     pub parallel_file_bytes: u64,
-    /// Files that one mount has open at once.
+    /// Number of files that one mount has open at the same time.
     pub open_files: u64,
-    /// How often a test of the key-value service loads and faults its group.
+    /// Number of load and fault iterations in a key-value test.
     pub iterations: u32,
-    /// How long it does so each time.
+    /// Duration of each iteration.
     pub iteration: Duration,
-    /// Puts after which the log and the snapshot must still be small.
+    /// Number of puts after which the Raft log and the snapshot must still be small.
     pub puts: u64,
-    /// Appends of one client, one after the other, that are timed.
+    /// Number of sequential appends in the latency test.
     pub appends: u32,
-    /// Keys that a listing shows.
+    /// Number of keys in a listing.
     pub listed_keys: u32,
-    /// How often the power of a disk is cut.
+    /// Number of simulated power cuts.
     pub power_cuts: u32,
-    /// Bits that flip in tables.
+    /// Number of bits to flip in table files.
     pub bit_flips: u32,
-    /// How long masters are killed and started again.
+    /// Duration of the test that keeps killing and restarting masters.
     pub kill_masters: Duration,
-    /// How often the elected master is killed while there is work in the background.
+    /// Number of times that the elected master is killed while background jobs are running.
     pub master_kills: u32,
-    /// Small files that nodes share.
+    /// Number of small files to spread over the nodes.
     pub small_files: u64,
-    /// How long the elected master is stopped: longer than its lease and the buffer.
+    /// Duration for which the elected master is paused. Must exceed its lease plus the lease buffer.
     pub stop_master: Duration,
 }
 
 const MIB: u64 = 1 << 20;
 
-/// For every change: minutes on two cores.
-pub const EVERY_CHANGE: Scale = Scale {
+/// The default scale, which takes minutes on two cores.
+pub const QUICK: Scale = Scale {
     big_file_bytes: 128 * MIB,
     repaired_bytes: 64 * MIB,
     tree_files: 100,
@@ -60,7 +60,7 @@ pub const EVERY_CHANGE: Scale = Scale {
     small_files: 1_000,
     stop_master: Duration::from_secs(7),
 };
-/// The promised figures.
+/// The full scale, which checks the documented figures.
 pub const FULL: Scale = Scale {
     big_file_bytes: 1024 * MIB,
     repaired_bytes: 5 * 1024 * MIB,
@@ -81,9 +81,9 @@ pub const FULL: Scale = Scale {
 };
 
 impl Scale {
-    /// [`FULL`] where `CAIRN_FULL=1` is set, [`EVERY_CHANGE`] otherwise.
+    /// Returns [`FULL`] if `CAIRN_FULL=1` is set, and [`QUICK`] otherwise.
     #[must_use]
     pub fn from_environment() -> Self {
-        if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { FULL } else { EVERY_CHANGE }
+        if std::env::var_os("CAIRN_FULL").is_some_and(|value| value == "1") { FULL } else { QUICK }
     }
 }

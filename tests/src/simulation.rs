@@ -1,8 +1,7 @@
-//! A whole group of masters in simulated time, with faults drawn from a seed.
+//! Runs a group of masters in simulated time, with faults generated from a seed.
 //!
-//! Time stands still while anything can still happen, and then moves to the next moment at which something can: seconds
-//! of elections and partitions pass in the time that their work takes. See `DESIGN.md` for what a seed fixes and what it
-//! does not.
+//! The clock advances only when all tasks are idle, so elections and partitions cost only their processing time.
+//! `DESIGN.md` explains which parts of a run the seed determines.
 
 mod plan;
 mod run;
@@ -12,4 +11,4 @@ mod worker;
 mod world;
 
 pub use plan::{Fault, Plan};
-pub use run::{Failure, Passed, run};
+pub use run::{Failure, RunStats, run};

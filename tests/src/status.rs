@@ -1,10 +1,10 @@
-//! What the commands promise to print with `--json`. A field that is missing is a failed test.
+//! The documented `--json` output of the commands. A missing field fails the test that parses it.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-/// `cairn dev status --json`.
+/// The output of `cairn dev status --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct DevStatus {
     /// Every daemon of the cluster, running or not.
@@ -14,89 +14,90 @@ pub struct DevStatus {
 /// A daemon of a dev cluster.
 #[derive(Debug, Clone, Deserialize)]
 pub struct DaemonStatus {
-    /// `master-1`, `node-1`, `mount`.
+    /// The daemon's name, such as `master-1`, `node-1` or `mount`.
     pub name: String,
-    /// Absent while it does not run.
+    /// The process ID, or `None` if the daemon is not running.
     pub pid: Option<u32>,
-    /// `host:port`; a mount has its path here, or nothing.
+    /// The daemon's `host:port`. For a mount, this is the mount point or `None`.
     pub address: Option<String>,
-    /// For people.
+    /// The human-readable state.
     pub state: String,
-    /// `host:port` at which it serves metrics and health; earlier versions, which benchmarks compare with, do not.
+    /// The `host:port` of the metrics and health endpoints. Empty for older builds without them, which benchmarks
+    /// compare with.
     #[serde(default)]
     pub http: String,
 }
 
-/// `cairn status --json`.
+/// The output of `cairn status --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ClusterStatus {
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster: String,
-    /// All masters.
+    /// The status of every master.
     pub masters: Vec<MasterStatus>,
-    /// All nodes that ever joined and were not removed.
+    /// The status of every node that has joined and has not been removed.
     pub nodes: Vec<NodeStatus>,
-    /// Number of blobs by how many further losses they survive: `"2"`, `"1"`, `"0"`, `"lost"`.
+    /// Blob counts by the number of further chunk losses that the blobs survive: `"2"`, `"1"`, `"0"` or `"lost"`.
     pub redundancy: BTreeMap<String, u64>,
     /// Keys of blobs that cannot be read.
     pub lost_keys: Vec<String>,
-    /// What the loss of a whole failure domain would cost.
+    /// The effect of losing a whole failure domain, for each level.
     pub failure_domains: Vec<DomainStatus>,
-    /// Segments that wait for repair.
+    /// The number of segments that await repair.
     pub pending_repairs: u64,
 }
 
 /// A level of failure domains.
 #[derive(Debug, Clone, Deserialize)]
 pub struct DomainStatus {
-    /// Key of the label.
+    /// The label key that defines the level.
     pub level: String,
-    /// How many there are.
+    /// The number of failure domains at this level.
     pub domains: u64,
-    /// Blobs that could not be read without one of them.
+    /// The number of blobs that the loss of a single domain would make unreadable.
     pub endangered_blobs: u64,
 }
 
-/// `cairn fsck --json`.
+/// The output of `cairn fsck --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct FsckReport {
-    /// Whether there is no problem.
+    /// True if no problem was found.
     pub ok: bool,
-    /// What does not agree.
+    /// The inconsistencies that were found.
     pub problems: Vec<FsckProblem>,
-    /// Chunks compared.
+    /// The number of chunks that were checked.
     pub chunks: u64,
-    /// Blobs waiting to be dropped.
+    /// The number of deleted blobs that await garbage collection.
     pub deleted_blobs: u64,
-    /// Chunks waiting to be deleted.
+    /// The number of chunks that await deletion.
     pub garbage_chunks: u64,
-    /// As in `heal status`.
+    /// The number of pending repairs, as `cairn heal status` reports it.
     pub pending_repairs: u64,
-    /// Read by `--deep`.
+    /// The number of blobs that `--deep` read.
     pub read_blobs: u64,
 }
 
-/// One problem of it.
+/// A problem that `cairn fsck` found.
 #[derive(Debug, Clone, Deserialize)]
 pub struct FsckProblem {
-    /// `missing`, `orphan`, ...
+    /// The kind of problem, such as `missing` or `orphan`.
     pub kind: String,
-    /// The key it is about, if one is known.
+    /// The affected key, if known.
     pub key: Option<String>,
-    /// The segment.
+    /// The affected segment.
     pub segment: Option<String>,
-    /// The chunk of it.
+    /// The index of the affected chunk in its segment.
     pub chunk: Option<u32>,
-    /// Name of the node.
+    /// The name of the affected node.
     pub node: Option<String>,
-    /// For people.
+    /// A human-readable description of the problem.
     pub detail: String,
-    /// For people.
+    /// The suggested remedy.
     pub next_step: String,
 }
 
 impl FsckReport {
-    /// How many problems there are of each kind.
+    /// Returns the number of problems of each kind.
     #[must_use]
     pub fn kinds(&self) -> BTreeMap<&str, usize> {
         let mut kinds = BTreeMap::new();
@@ -107,121 +108,121 @@ impl FsckReport {
     }
 }
 
-/// A master, seen from the elected one.
+/// The status of a master, as reported by the elected master.
 #[derive(Debug, Clone, Deserialize)]
 pub struct MasterStatus {
-    /// `master-1`.
+    /// The master's name, such as `master-1`.
     pub name: String,
-    /// `host:port`.
+    /// The master's `host:port`.
     pub address: String,
-    /// For people.
+    /// The human-readable state.
     pub state: String,
-    /// Whether it holds the lease.
+    /// True if this master holds the lease.
     pub elected: bool,
-    /// Whether it leads Raft.
+    /// True if this master is the Raft leader.
     pub raft_leader: bool,
 }
 
-/// A storage node, seen from the elected master.
+/// The status of a storage node, as reported by the elected master.
 #[derive(Debug, Clone, Deserialize)]
 pub struct NodeStatus {
-    /// `node-1`.
+    /// The node's name, such as `node-1`.
     pub name: String,
-    /// UUID.
+    /// The node's UUID.
     pub id: String,
-    /// `host:port`.
+    /// The node's `host:port`.
     pub address: String,
-    /// `active`, `suspect`, `dead`, ...
+    /// The node's state, such as `active`, `suspect` or `dead`.
     pub state: String,
-    /// What an administrator wants of it.
+    /// The state that an administrator requested for the node.
     pub intended: String,
-    /// Bytes stored.
+    /// The number of bytes that the node stores.
     pub used_bytes: u64,
-    /// Bytes it may store.
+    /// The node's storage limit.
     pub limit_bytes: u64,
-    /// Labels, widest first.
+    /// The node's locality labels, widest first.
     pub locality: serde_json::Value,
 }
 
-/// One of `cairn node list --json`.
+/// An entry of `cairn node list --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ListedNode {
-    /// `node-1`.
+    /// The node's name, such as `node-1`.
     pub name: String,
-    /// UUID.
+    /// The node's UUID.
     pub id: String,
-    /// `active`, `drained`, `dead`, ...
+    /// The node's state, such as `active`, `drained` or `dead`.
     pub state: String,
-    /// What an administrator wants of it.
+    /// The state that an administrator requested for the node.
     pub intended: String,
-    /// Bytes stored.
+    /// The number of bytes that the node stores.
     pub used_bytes: u64,
-    /// Bytes it may store.
+    /// The node's storage limit.
     pub limit_bytes: u64,
-    /// Chunks that records name there.
+    /// The number of chunks that the metadata assigns to the node.
     pub chunks: u64,
-    /// Their bytes.
+    /// The total size of the chunks that the metadata assigns to the node.
     pub chunk_bytes: u64,
-    /// Chunks that it counts itself.
+    /// The number of chunks that the node itself reports.
     pub stored_chunks: u64,
-    /// Writes under way that may be committed there.
+    /// The number of writes in flight that may still commit on the node.
     pub open_writes: u64,
 }
 
-/// `cairn stat KEY --json`.
+/// The output of `cairn stat KEY --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct KeyStatus {
-    /// The key.
+    /// The key that was queried.
     pub key: String,
-    /// The blob.
+    /// The blob's UUID.
     pub uuid: String,
-    /// Its bytes.
+    /// The blob's size in bytes.
     pub size: u64,
-    /// Digest over its rows.
+    /// The digest of the blob's rows.
     pub digest: String,
-    /// `4+2` and its sizes.
+    /// The blob's layout, such as `4+2`, with its size parameters.
     pub layout: serde_json::Value,
-    /// Its extents.
+    /// The blob's extents.
     pub extents: serde_json::Value,
-    /// Where its chunks are.
+    /// The locations of the blob's chunks.
     pub chunks: Vec<ChunkStatus>,
 }
 
 /// One chunk of a blob.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ChunkStatus {
-    /// Number of the chunk in its segment.
+    /// The index of the chunk in its segment.
     pub index: u32,
-    /// Name of its node; nothing for a hole.
+    /// The name of the node that stores the chunk, or `None` for a hole.
     pub node: Option<String>,
-    /// For people.
+    /// The human-readable state.
     pub state: String,
 }
 
 /// A line of `cairn ls --json`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ListedKey {
-    /// The key.
+    /// The listed key.
     pub key: String,
-    /// Its bytes.
+    /// The blob's size in bytes.
     pub size: u64,
-    /// Last modification.
+    /// The modification time.
     pub mtime: serde_json::Value,
-    /// The blob.
+    /// The blob's UUID.
     pub uuid: String,
 }
 
 impl ClusterStatus {
-    /// The node of a name.
+    /// Returns the status of the node named `name`.
     ///
     /// # Panics
-    /// When there is none.
+    /// Panics if no node has that name.
     #[must_use]
     pub fn node(&self, name: &str) -> &NodeStatus {
         self.nodes.iter().find(|node| node.name == name).unwrap_or_else(|| panic!("no {name} in {self:?}"))
     }
 
-    /// The elected master, if one is.
+    /// Returns the elected master, if there is one.
     #[must_use]
     pub fn elected(&self) -> Option<&MasterStatus> {
         self.masters.iter().find(|master| master.elected)

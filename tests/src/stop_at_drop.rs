@@ -1,6 +1,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Sets the flag that ends a test's other threads, also if the test fails. Their scope would wait for ever otherwise.
+/// A guard that sets a stop flag when dropped. Without it, a panicking test would wait forever for its scoped threads.
 #[derive(Debug)]
 pub struct StopAtDrop<'a>(pub &'a AtomicBool);
 

@@ -1,9 +1,9 @@
 //! A group of masters in one process, on a simulated network and real disks.
 
 mod clock;
-mod directory;
+mod faulty_key_value;
 mod host;
-mod planted;
+mod registry;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -21,28 +21,29 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 pub use clock::GroupClock;
-pub use directory::Directory;
-use host::{Booted, Host};
-pub use service::Service;
+use host::{Host, RunningMaster};
+pub use registry::MasterRegistry;
+pub use service::ServiceVariant;
 
-use crate::network::{Network, Place};
+use crate::network::{Network, Peer};
 
-/// How long a test waits for what must happen.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+/// Timeout for events that must eventually happen.
+pub const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What a group is like.
+/// The configuration of a [`StoreGroup`].
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
-    /// Masters.
+    /// The number of masters.
     pub size: u64,
-    /// How long their logs get.
+    /// The limits on the length of the Raft logs.
     pub limits: LogLimits,
-    /// What the network's troubles are drawn from.
+    /// The seed for the network's delays and losses.
     pub seed: u64,
 }
 
-/// The masters: each a real one with its store, its managers and its services, on a runtime of its own, so that all its
-/// tasks can be ended at once, as a crash does.
+/// A group of in-process masters, each with its real store, managers and services.
+///
+/// Each master has its own runtime, so that a simulated crash can stop all its tasks at once.
 #[derive(Debug)]
 pub struct StoreGroup {
     network: Network,
@@ -50,137 +51,140 @@ pub struct StoreGroup {
     root: TempDir,
     members: Vec<Member>,
     limits: LogLimits,
-    service: Service,
+    service: ServiceVariant,
     hosts: Vec<Option<Host>>,
-    directory: Directory,
+    registry: MasterRegistry,
     crashes: u64,
 }
 
 impl StoreGroup {
-    /// Makes the group's disks and its network; no master runs yet.
-    pub fn new(options: &GroupOptions, clock: GroupClock, service: Service) -> Self {
+    /// Creates the group's directory and network without starting any master.
+    pub fn new(options: &GroupOptions, clock: GroupClock, service: ServiceVariant) -> Self {
         let member = |id: u64| Member { id, name: format!("master-{id}"), address: format!("10.0.0.{id}:7000") };
         Self {
             network: Network::new(options.seed),
-            root: clock.disk(),
+            root: clock.create_directory(),
             clock,
             members: (1..=options.size).map(member).collect(),
             limits: options.limits,
             service,
             hosts: (0..options.size).map(|_| None).collect(),
-            directory: Directory::default(),
+            registry: MasterRegistry::default(),
             crashes: 0,
         }
     }
 
-    /// Starts every master, in real time.
+    /// Creates a group that runs in real time and starts all its masters.
     pub async fn start(options: &GroupOptions) -> Self {
-        let mut group = Self::new(options, GroupClock::Real, Service::Right);
+        let mut group = Self::new(options, GroupClock::Real, ServiceVariant::Correct);
         for id in group.ids() {
             group.restart(id).await;
         }
         group
     }
 
-    /// Its network.
+    /// Returns the group's simulated network.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The masters that run.
-    pub fn directory(&self) -> &Directory {
-        &self.directory
+    /// Returns the registry of running masters.
+    pub fn registry(&self) -> &MasterRegistry {
+        &self.registry
     }
 
-    /// How a client with this number of its own reaches the masters.
+    /// Returns the options for a client that connects through the simulated network. `number` must be unique.
     pub fn client_options(&self, number: u64) -> ClientOptions {
         let masters = self.members.iter().map(|member| member.address.clone()).collect();
-        let connector = self.network.connector(Place::Client(number));
+        let connector = self.network.connector(Peer::Client(number));
         ClientOptions { connector, ..ClientOptions::new(masters, format!("client {number}")) }
     }
 
-    /// A client that has found the elected master.
+    /// Connects a new client to the elected master.
     pub async fn client(&self, number: u64) -> Client {
         let connecting = Client::connect(self.client_options(number));
         connecting.await.unwrap_or_else(|error| panic!("client {number}: {error}"))
     }
 
-    /// The ids of all masters.
+    /// Returns the IDs of all masters.
     pub fn ids(&self) -> Vec<u64> {
         self.members.iter().map(|member| member.id).collect()
     }
 
-    /// The store of a master that runs.
+    /// Returns a master's store, or `None` if the master is not running.
     pub fn store(&self, id: u64) -> Option<Arc<ReplicatedStore>> {
-        self.directory.store(id)
+        self.registry.store(id)
     }
 
-    /// The directory of a master.
+    /// Returns a master's data directory.
     pub fn dir(&self, id: u64) -> PathBuf {
         self.root.path().join(format!("master-{id}"))
     }
 
-    /// How many snapshots a master has installed: each begins a new generation of its state.
+    /// Returns the number of snapshots that a master has installed. Each one starts a new generation of its state.
     pub fn snapshots_installed(&self, id: u64) -> u64 {
         let generations = std::fs::read_dir(self.dir(id).join("state")).into_iter().flatten().flatten();
         let numbers = generations.filter_map(|generation| generation.file_name().to_str()?.parse::<u64>().ok());
         numbers.max().map_or(0, |newest| newest - 1)
     }
 
-    /// Crashes so far.
+    /// Returns the number of crashes so far.
     pub fn crashes(&self) -> u64 {
         self.crashes
     }
 
-    /// Waits until one master is elected, and names it.
+    /// Waits until a master is elected and returns its ID.
     pub async fn elected(&self) -> u64 {
-        let elected = self.directory.elected();
-        timeout(PATIENCE, elected).await.expect("a master is elected")
+        let elected = self.registry.elected();
+        timeout(WAIT_TIMEOUT, elected).await.expect("timed out waiting for an elected master")
     }
 
-    /// Ends all tasks of a master at once, without any farewell, and waits until its files are closed.
+    /// Simulates a crash: aborts all tasks of a master and waits until its files are closed.
     pub async fn crash(&mut self, id: u64) {
         let host = self.take(id);
-        let dying = tokio::task::spawn_blocking(move || host.end());
-        timeout(PATIENCE, dying).await.expect("it ends").expect("it does not panic");
+        let dying = tokio::task::spawn_blocking(move || host.shut_down());
+        timeout(WAIT_TIMEOUT, dying)
+            .await
+            .expect("timed out stopping the master")
+            .expect("stopping the master panicked");
     }
 
-    /// Starts a master that does not run, on the disk it left.
+    /// Starts a stopped master on its existing data.
     pub async fn restart(&mut self, id: u64) {
         let (options, network) = (self.options(id), self.network.clone());
         let runtime = self.clock.runtime();
         let started = runtime.spawn(host::boot(options, self.limits, network, self.service)).await;
-        let booted = started.expect("it does not panic");
-        self.put(id, runtime, booted);
+        let master_tasks = started.expect("the master panicked during startup");
+        self.put(id, runtime, master_tasks);
     }
 
-    /// As [`Self::crash`], outside of any runtime.
-    pub fn crash_now(&mut self, id: u64) {
-        self.take(id).end();
+    /// Like [`Self::crash`], but blocks. Must be called outside of a runtime.
+    pub fn crash_blocking(&mut self, id: u64) {
+        self.take(id).shut_down();
     }
 
-    /// As [`Self::restart`], outside of any runtime.
-    pub fn restart_now(&mut self, id: u64) {
+    /// Like [`Self::restart`], but blocks. Must be called outside of a runtime.
+    pub fn restart_blocking(&mut self, id: u64) {
         let (options, network) = (self.options(id), self.network.clone());
         let runtime = self.clock.runtime();
-        let booted = runtime.block_on(host::boot(options, self.limits, network, self.service));
-        self.put(id, runtime, booted);
+        let master_tasks = runtime.block_on(host::boot(options, self.limits, network, self.service));
+        self.put(id, runtime, master_tasks);
     }
 
-    /// The runtimes of the masters that run.
+    /// Returns the ID and runtime of each running master.
     pub(crate) fn runtimes(&self) -> impl Iterator<Item = (u64, &Runtime)> {
         (1..).zip(&self.hosts).filter_map(|(id, host)| host.as_ref().map(|host| (id, &host.runtime)))
     }
 
-    fn put(&mut self, id: u64, runtime: Runtime, booted: Booted) {
-        self.directory.enter(id, Arc::clone(&booted.store));
-        self.hosts[position(id)] = Some(Host { runtime, booted });
+    fn put(&mut self, id: u64, runtime: Runtime, master_tasks: RunningMaster) {
+        self.registry.register(id, Arc::clone(&master_tasks.store));
+        self.hosts[position(id)] = Some(Host { runtime, master_tasks });
     }
 
     fn take(&mut self, id: u64) -> Host {
-        self.directory.leave(id);
+        self.registry.unregister(id);
         self.crashes += 1;
-        self.hosts[position(id)].take().expect("only a master that runs can crash")
+        self.hosts[position(id)].take().expect("cannot crash a master that is not running")
     }
 
     fn options(&self, id: u64) -> StoreOptions {
@@ -193,7 +197,7 @@ impl StoreGroup {
             members: self.members.clone(),
             join: Vec::new(),
             lease: LeaseOptions::default(),
-            connector: self.network.connector(Place::Master(id)),
+            connector: self.network.connector(Peer::Master(id)),
             log: LogOptions::default(),
             wall_clock: Arc::new(SystemClock),
             log_writing: self.clock.log_writing(),
@@ -203,18 +207,18 @@ impl StoreGroup {
 }
 
 impl Drop for StoreGroup {
-    /// Ends the masters, and waits until their files are closed: `RocksDB` must be at rest when the process exits.
+    /// Stops the masters and waits until their files are closed, because `RocksDB` must be idle when the process exits.
     fn drop(&mut self) {
         for id in self.ids() {
-            self.directory.leave(id);
+            self.registry.unregister(id);
         }
         let hosts: Vec<_> = self.hosts.drain(..).flatten().collect();
-        // A runtime is not ended on a thread of another one, which may be where the group is dropped.
-        let ended = thread::scope(|scope| scope.spawn(|| hosts.into_iter().for_each(Host::end)).join());
-        assert!(ended.is_ok() || thread::panicking(), "a master did not end well");
+        // The group may be dropped inside a runtime, where Tokio forbids shutting down another runtime.
+        let ended = thread::scope(|scope| scope.spawn(|| hosts.into_iter().for_each(Host::shut_down)).join());
+        assert!(ended.is_ok() || thread::panicking(), "a master panicked during shutdown");
     }
 }
 
 fn position(id: u64) -> usize {
-    usize::try_from(id - 1).expect("ids are counted from 1")
+    usize::try_from(id - 1).expect("master ID out of range")
 }

@@ -53,7 +53,7 @@ def put(key, data):
     subprocess.run([cairn, "put", "-", key], input=data, check=True, capture_output=True)
 "#;
 
-/// One master, three nodes and two mounts. The fields are dropped in this order.
+/// A cluster of one master and three nodes, mounted twice. The field order is the drop order.
 #[derive(Debug)]
 pub struct TwoMounts {
     here: Mount,
@@ -74,10 +74,10 @@ impl TwoMounts {
         Some(Self { here: cluster.mount("here"), there: cluster.mount("there"), cluster, _machine: machine })
     }
 
-    /// Runs a Python script after the definitions at the top of this file.
+    /// Runs a Python script with the definitions of `PRELUDE` in scope.
     ///
     /// # Panics
-    /// If the script fails.
+    /// Panics if the script fails.
     #[track_caller]
     pub fn run(&self, script: &str) {
         let mut python = Command::new("python3");

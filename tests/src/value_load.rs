@@ -1,4 +1,4 @@
-//! Clients that change and read small values through the client library, with all they are told in a history.
+//! A load generator that reads and writes small values through the client library and records a history.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::answers::Answers;
-use crate::history::{Action, History, Ticket};
+use crate::answers::ResponseLog;
+use crate::history::{Action, History, OperationId};
 use crate::linearizability::{STEPS_LIMIT, check};
 use crate::wait;
 
-/// Threads of all clients together.
+/// Number of worker threads that all clients share.
 const THREADS: usize = 2;
-/// Pause between two requests of a client, at least: keeps the histories of long runs within what a checker can search.
-const PACE: Duration = Duration::from_millis(15);
-/// Keys that the clients share at a time.
+/// Minimum interval between the requests of one client. It keeps long histories small enough for the checker.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(15);
+/// Number of keys that the clients share at any time.
 const SHARED_KEYS: u64 = 4;
-/// Requests after which clients go on to new keys, so that no value grows for ever.
+/// Number of requests after which the clients switch to new keys, which bounds the size of the values.
 const REQUESTS_PER_KEY_SET: u64 = 1500;
-/// How long the load runs undisturbed before a fault.
-const QUIET: Duration = Duration::from_secs(2);
-/// In which enough requests for any test are answered.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// Duration for which the load runs before a fault is injected.
+const WARM_UP: Duration = Duration::from_secs(2);
+/// Timeout for completing as many requests as any test needs.
+const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A load on the key-value service.
 pub struct ValueLoad {
@@ -41,12 +41,12 @@ pub struct ValueLoad {
     stop: watch::Sender<bool>,
 }
 
-/// Names keys that the clients of a load use at the moment.
+/// A handle for picking from the keys that a load currently uses.
 #[derive(Clone)]
 pub struct CurrentKeys(Arc<Shared>);
 
 impl CurrentKeys {
-    /// One of them.
+    /// Returns a random key from the current set.
     pub fn pick(&self) -> Key {
         let set = self.0.requests.load(Ordering::Relaxed) / REQUESTS_PER_KEY_SET;
         key(set, rand::rng().random_range(0..SHARED_KEYS))
@@ -56,34 +56,35 @@ impl CurrentKeys {
 struct Shared {
     masters: Vec<String>,
     history: History,
-    answers: Answers,
+    responses: ResponseLog,
     requests: AtomicU64,
     failures: Mutex<Vec<String>>,
 }
 
 impl fmt::Debug for ValueLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ValueLoad").field("answers", &self.shared.answers.count()).finish_non_exhaustive()
+        f.debug_struct("ValueLoad").field("responses", &self.shared.responses.count()).finish_non_exhaustive()
     }
 }
 
 impl ValueLoad {
-    /// Starts so many clients of the masters at these addresses, each with a session of its own.
+    /// Starts `clients` clients of the given masters, each with its own session.
     ///
     /// # Panics
-    /// When the machine gives no threads.
+    /// Panics if the runtime cannot be created.
     #[must_use]
     pub fn start(masters: Vec<String>, clients: u64) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
         let shared = Arc::new(Shared {
             masters,
             history: History::default(),
-            answers: Answers::default(),
+            responses: ResponseLog::default(),
             requests: AtomicU64::new(0),
             failures: Mutex::default(),
         });
         let stop = watch::Sender::new(false);
-        let mut load = Self { runtime: runtime.expect("a runtime can be made"), clients: JoinSet::new(), shared, stop };
+        let mut load =
+            Self { runtime: runtime.expect("failed to create a runtime"), clients: JoinSet::new(), shared, stop };
         for client in 1..=clients {
             let working = Arc::clone(&load.shared).work(client, load.stop.subscribe());
             load.clients.spawn_on(working, load.runtime.handle());
@@ -91,94 +92,94 @@ impl ValueLoad {
         load
     }
 
-    /// Where the clients run.
+    /// Returns the runtime on which the clients run.
     pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
-    /// What the clients were told.
+    /// Returns the history of requests and responses.
     pub fn history(&self) -> &History {
         &self.shared.history
     }
 
-    /// When.
-    pub fn answers(&self) -> &Answers {
-        &self.shared.answers
+    /// Returns the log of response times.
+    pub fn answers(&self) -> &ResponseLog {
+        &self.shared.responses
     }
 
-    /// Names keys that the clients use at the moment.
+    /// Returns a handle to the keys that the clients currently use.
     pub fn current_keys(&self) -> CurrentKeys {
         CurrentKeys(Arc::clone(&self.shared))
     }
 
-    /// Waits until so many more requests are answered.
+    /// Waits for `more` further responses.
     #[track_caller]
     pub fn wait_answers(&self, more: usize) {
-        let enough = self.shared.answers.count() + more;
-        let what = format!("{more} more requests are answered; failures: {:?}", self.shared.failures.lock());
-        wait::until_true(&what, PATIENCE, || self.shared.answers.count() >= enough);
+        let enough = self.shared.responses.count() + more;
+        let what = format!("{more} more responses have arrived; failures: {:?}", self.shared.failures.lock());
+        wait::until_true(&what, WAIT_TIMEOUT, || self.shared.responses.count() >= enough);
     }
 
-    /// Lets it run undisturbed; the run is void if too little happens then.
+    /// Runs the load for two seconds without faults. Panics if the request rate is too low for a conclusive run.
     #[track_caller]
     pub fn quiet(&self) {
         self.wait_answers(1);
-        let end = Instant::now() + QUIET;
-        wait::until_true("a quiet time passes", PATIENCE, || Instant::now() >= end);
-        self.shared.answers.require_load(QUIET / 2);
+        let end = Instant::now() + WARM_UP;
+        wait::until_true("the warm-up period has passed", WAIT_TIMEOUT, || Instant::now() >= end);
+        self.shared.responses.require_load(WARM_UP / 2);
     }
 
-    /// Waits until a request that was sent after `moment` is answered; returns how long after.
+    /// Waits for a response to a request sent after `moment`, and returns the time from `moment` to that response.
     #[track_caller]
     pub fn wait_service(&self, moment: Instant, limit: Duration) -> Duration {
-        wait::until("requests are answered again", limit, || self.shared.answers.service_after(moment))
+        wait::until("requests succeed again", limit, || self.shared.responses.service_after(moment))
     }
 
-    /// Stops the clients once their last requests are answered, and reads every key they have used once more.
+    /// Stops the clients, waits for their last requests, and reads every key that they used once more.
     ///
     /// # Panics
-    /// When a client panicked.
+    /// Panics if a client panicked.
     #[track_caller]
-    pub fn end(mut self) -> EndedLoad {
+    pub fn end(mut self) -> LoadResults {
         self.stop.send_replace(true);
         self.runtime.block_on(async {
             while let Some(ended) = self.clients.join_next().await {
-                ended.expect("no client panics");
+                ended.expect("a client panicked");
             }
             self.shared.read_all().await;
         });
-        EndedLoad {
+        LoadResults {
             history: self.shared.history.clone(),
-            answers: self.shared.answers.clone(),
+            answers: self.shared.responses.clone(),
             failures: std::mem::take(&mut *self.shared.failures.lock()),
         }
     }
 
-    /// Ends it in the middle of everything.
+    /// Aborts the clients without waiting for requests in flight.
     pub fn abandon(self) {
         self.runtime.shutdown_background();
     }
 }
 
-/// A load that is over.
+/// The results of a finished [`ValueLoad`].
 #[derive(Debug)]
-pub struct EndedLoad {
-    /// All that was asked and told.
+pub struct LoadResults {
+    /// The history of requests and responses.
     pub history: History,
-    /// When.
-    pub answers: Answers,
-    /// Why requests failed that did.
+    /// The log of response times.
+    pub answers: ResponseLog,
+    /// The error messages of the failed requests.
     pub failures: Vec<String>,
 }
 
-impl EndedLoad {
-    /// Checks that every request was answered, and that the history is linearizable.
+impl LoadResults {
+    /// Asserts that every request succeeded and that the history is linearizable.
     ///
     /// # Panics
-    /// When it is not so.
+    /// Panics if either check fails.
     #[track_caller]
     pub fn check(&self) {
-        assert_eq!(self.failures, Vec::<String>::new(), "every request is answered in the end");
+        assert_eq!(self.failures, Vec::<String>::new(), "some requests failed");
         check(&self.history.operations(), STEPS_LIMIT).unwrap_or_else(|error| panic!("{error}"));
     }
 }
@@ -186,7 +187,7 @@ impl EndedLoad {
 impl Shared {
     async fn work(self: Arc<Self>, client: u64, stop: watch::Receiver<bool>) {
         let library = self.connect().await;
-        let mut pace = interval(PACE);
+        let mut pace = interval(REQUEST_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written = 0;
         while !*stop.borrow() {
@@ -210,29 +211,29 @@ impl Shared {
         Client::connect(options).await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// One request, to its answer. One of unknown outcome stays in the history without one.
+    /// Sends and records one request. A failed request stays in the history without a response.
     async fn request(&self, library: &Client, client: u64, key: Key, action: Action) {
-        let ticket = self.history.invoke(client, key.as_str(), action.clone());
+        let operation_id = self.history.invoke(client, key.as_str(), action.clone());
         let invoked_at = Instant::now();
-        let answer = match action {
+        let response = match action {
             Action::Get => library.get_value(&key).await.map(Option::unwrap_or_default),
             Action::Put(value) => library.put_value(&key, value).await.map(|()| Bytes::new()),
             Action::Append(suffix) => library.append_value(&key, suffix).await.map(|()| Bytes::new()),
         };
-        self.note(ticket, invoked_at, answer);
+        self.record(operation_id, invoked_at, response);
     }
 
-    fn note(&self, ticket: Ticket, invoked_at: Instant, answer: Result<Bytes, ClientError>) {
-        match answer {
+    fn record(&self, operation_id: OperationId, invoked_at: Instant, response: Result<Bytes, ClientError>) {
+        match response {
             Ok(value) => {
-                self.history.answered(ticket, value);
-                self.answers.note(invoked_at);
+                self.history.complete(operation_id, value);
+                self.responses.record(invoked_at);
             }
             Err(error) => self.failures.lock().push(error.to_string()),
         }
     }
 
-    /// What was acknowledged must be there: without a read after it, a loss is not in the history.
+    /// Reads every key once, because a lost write only shows in the history if a read follows it.
     async fn read_all(&self) {
         let reader = self.connect().await;
         let sets = self.requests.load(Ordering::Relaxed) / REQUESTS_PER_KEY_SET;
@@ -246,5 +247,5 @@ impl Shared {
 }
 
 fn key(set: u64, number: u64) -> Key {
-    Key::try_from(format!("{set}/{number}")).expect("it is short and plain")
+    Key::try_from(format!("{set}/{number}")).expect("invalid key")
 }

@@ -1,4 +1,4 @@
-//! Asks a master for its vote, as another master does that stands for election.
+//! Sends Raft vote requests to a master of a test cluster, as a candidate would.
 
 use std::fs;
 use std::path::Path;
@@ -13,14 +13,14 @@ use tonic::Status;
 
 use crate::bare_cluster::BareCluster;
 
-/// The directory of every master says whose it is.
+/// The fields of `identity.toml` in a master's data directory.
 #[derive(Debug, Deserialize)]
 struct Identity {
     id: String,
     cluster: String,
 }
 
-/// Speaks for the other masters of a group to one of them.
+/// A client that requests votes from one master on behalf of the other masters.
 #[derive(Debug)]
 pub struct VoteRequester {
     runtime: Runtime,
@@ -31,23 +31,23 @@ pub struct VoteRequester {
 }
 
 impl VoteRequester {
-    /// For the master of this id, in a group whose masters are numbered from 1.
+    /// Creates a requester for the master with ID `target`. Master IDs start at 1.
     ///
     /// # Panics
-    /// When a master has no identity yet.
+    /// Panics if a master has not written its identity file yet.
     #[must_use]
     pub fn of(cluster: &BareCluster, target: u64) -> Self {
         let addresses = cluster.addresses();
         let read = |id: usize| identity(&cluster.data(&format!("master-{id}")));
         let identities: Vec<Identity> = (1..=addresses.len()).map(read).collect();
-        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime can be made");
-        let disks = identities.iter().map(|identity| identity.id.parse().expect("an id")).collect();
+        let runtime = Builder::new_current_thread().enable_all().build().expect("failed to create a runtime");
+        let disks = identities.iter().map(|identity| identity.id.parse().expect("invalid master ID")).collect();
         let address = addresses[position(target)].clone();
-        let id = identities[0].cluster.parse().expect("the id of a cluster");
+        let id = identities[0].cluster.parse().expect("invalid cluster ID");
         Self { runtime, target, address, disks, cluster: id }
     }
 
-    /// Asks for a vote for `candidate` in `term`, whose log is said to be longer than any.
+    /// Requests a vote for `candidate` in `term`, claiming a log that is longer than any real one.
     pub fn ask(&self, candidate: u64, term: u64) -> Result<wire::VoteResponse, Status> {
         let header = wire::RaftHeader {
             cluster: self.cluster.to_wire(),
@@ -78,5 +78,5 @@ fn identity(directory: &Path) -> Identity {
 }
 
 fn position(id: u64) -> usize {
-    usize::try_from(id - 1).expect("ids are counted from 1")
+    usize::try_from(id - 1).expect("master ID out of range")
 }

@@ -1,23 +1,21 @@
-//! Waiting for something observable. The only place of the harness where a polling interval lives.
+//! Helpers that poll for a condition. All polling intervals of the harness are defined here.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a cheap probe (a file, a process) is looked at.
+/// Minimum pause between two probes, which suits cheap probes such as checking a file or process.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The pause after a probe, as a multiple of the time it took. One that starts a program would otherwise keep a processor
-/// from what is waited for.
+/// The pause after a probe, as a multiple of the probe's duration. This stops expensive probes from starving the
+/// processes under test.
 const PAUSE_PER_PROBE: u32 = 4;
 
-/// How often any probe is looked at, at least; and the pause for what is measured meanwhile and would be slower for being
-/// looked at.
-const SELDOM_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum pause between two probes. Also the fixed pause while a measurement is running that polling would disturb.
+const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Calls `probe` until it answers `Some`, or `deadline` has passed: then `None`.
+/// Calls `probe` until it returns `Some`. Returns `None` if `deadline` passes first.
 ///
-/// The probe runs at least once, and once more after the deadline, so that a slow probe cannot turn
-/// a condition that holds into a failure.
+/// The last probe starts after the deadline, so that a slow probe cannot cause a false failure.
 pub fn within<T>(deadline: Duration, probe: impl FnMut() -> Option<T>) -> Option<T> {
     within_every(PROBE_INTERVAL, deadline, probe)
 }
@@ -32,33 +30,34 @@ fn within_every<T>(interval: Duration, deadline: Duration, mut probe: impl FnMut
         if begun >= end {
             return None;
         }
-        thread::sleep((PAUSE_PER_PROBE * begun.elapsed()).clamp(interval, SELDOM_INTERVAL));
+        thread::sleep((PAUSE_PER_PROBE * begun.elapsed()).clamp(interval, MAX_PROBE_INTERVAL));
     }
 }
 
-/// Like [`within`], and panics with `what` when the deadline passes.
+/// Like [`within`], but panics on timeout. `what` describes the awaited condition.
 #[track_caller]
 pub fn until<T>(what: &str, deadline: Duration, probe: impl FnMut() -> Option<T>) -> T {
     match within(deadline, probe) {
         Some(found) => found,
-        None => panic!("waited {deadline:?} in vain: {what}"),
+        None => panic!("timed out after {deadline:?} waiting until {what}"),
     }
 }
 
-/// Like [`until`], for a condition.
+/// Like [`until`], but for a boolean condition.
 #[track_caller]
 pub fn until_true(what: &str, deadline: Duration, mut holds: impl FnMut() -> bool) {
     until(what, deadline, || holds().then_some(()));
 }
 
-/// Like [`until_true`], and looks seldom enough to leave the machine to what is measured.
+/// Like [`until_true`], but polls infrequently, so as not to disturb a measurement.
 #[track_caller]
 pub fn until_true_at_leisure(what: &str, deadline: Duration, mut holds: impl FnMut() -> bool) {
-    let held = within_every(SELDOM_INTERVAL, deadline, || holds().then_some(()));
-    assert!(held.is_some(), "waited {deadline:?} in vain: {what}");
+    let held = within_every(MAX_PROBE_INTERVAL, deadline, || holds().then_some(()));
+    assert!(held.is_some(), "timed out after {deadline:?} waiting until {what}");
 }
 
-/// Lets time pass where the duration itself is the point: the length of a fault, or the pace of a load.
+/// Sleeps for `duration`. Use this only where the duration itself matters, such as the length of a fault or the pace of
+/// a load.
 pub fn pause(duration: Duration) {
     thread::sleep(duration);
 }
@@ -70,23 +69,23 @@ mod tests {
     use std::time::{Duration, Instant};
 
     #[test]
-    fn a_condition_that_holds_at_once_needs_no_time() {
+    fn probe_runs_even_with_zero_timeout() {
         assert_eq!(within(Duration::ZERO, || Some(7)), Some(7));
     }
 
     #[test]
-    fn a_condition_that_never_holds_ends_with_the_deadline() {
+    fn wait_returns_none_on_timeout() {
         let mut probes = 0;
         let found = within(Duration::from_millis(30), || {
             probes += 1;
             None::<()>
         });
         assert_eq!(found, None);
-        assert!(probes >= 2, "probed at least at the start and after the deadline, was {probes}");
+        assert!(probes >= 2, "expected a probe at the start and one after the deadline, got {probes}");
     }
 
     #[test]
-    fn a_probe_that_takes_long_is_not_at_work_all_the_time() {
+    fn slow_probe_is_polled_less_often() {
         let mut at_work = Duration::ZERO;
         let begun = Instant::now();
         let found = within(Duration::from_millis(200), || {

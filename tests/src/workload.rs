@@ -1,4 +1,4 @@
-//! Files to copy: the same bytes for the same seed, and never compressible.
+//! Generates incompressible test files whose content is determined by a seed.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -7,57 +7,58 @@ use std::path::{Path, PathBuf};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-const PIECE_BYTES: usize = 1 << 20;
-/// Largest file of a tree.
+const BUFFER_BYTES: usize = 1 << 20;
+/// Maximum size of a file in a generated tree.
 const TREE_FILE_LIMIT_BYTES: u64 = 5_000_000;
 
-/// BLAKE3 of a file.
+/// A BLAKE3 checksum.
 pub type Sum = [u8; 32];
 
-/// A file that was written, and what its readers must see.
+/// A generated file and its expected checksum.
 #[derive(Debug, Clone)]
 pub struct SourceFile {
-    /// Its name, which is also the key it gets.
+    /// The file name, which is also its key in the cluster.
     pub name: String,
-    /// Where the original is.
+    /// The path of the original file.
     pub path: PathBuf,
-    /// Its BLAKE3.
+    /// The BLAKE3 checksum of the content.
     pub sum: Sum,
 }
 
-/// `length` bytes that follow from `seed`.
+/// Returns `length` pseudorandom bytes determined by `seed`.
 #[must_use]
 pub fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
-    stream_of(seed).fill(&mut bytes);
+    random_stream(seed).fill(&mut bytes);
     bytes
 }
 
-/// Endless bytes, which a hash makes faster than a generator whose code is not optimised for tests.
-fn stream_of(seed: u64) -> blake3::OutputReader {
+/// Returns an endless pseudorandom stream. In test builds, BLAKE3 is faster than an unoptimized random number
+/// generator.
+fn random_stream(seed: u64) -> blake3::OutputReader {
     blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof()
 }
 
-/// Writes a file of random bytes.
+/// Writes a file of pseudorandom bytes.
 ///
 /// # Panics
-/// When the folder cannot be written.
+/// Panics if the file cannot be written.
 #[must_use]
-pub fn random_file(folder: &Path, name: &str, size_bytes: u64, seed: u64) -> SourceFile {
-    let path = folder.join(name);
+pub fn random_file(directory: &Path, name: &str, size_bytes: u64, seed: u64) -> SourceFile {
+    let path = directory.join(name);
     let sum = write_random(&path, size_bytes, seed)
         .unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()));
     SourceFile { name: name.to_owned(), path, sum }
 }
 
 fn write_random(path: &Path, size_bytes: u64, seed: u64) -> io::Result<Sum> {
-    let mut source = stream_of(seed);
+    let mut source = random_stream(seed);
     let mut file = BufWriter::new(File::create_new(path)?);
     let mut hash = blake3::Hasher::new();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; BUFFER_BYTES];
     let mut left = size_bytes;
     while left > 0 {
-        let length = usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
+        let length = usize::try_from(left).unwrap_or(BUFFER_BYTES).min(BUFFER_BYTES);
         source.fill(&mut piece[..length]);
         hash.update(&piece[..length]);
         file.write_all(&piece[..length])?;
@@ -67,19 +68,19 @@ fn write_random(path: &Path, size_bytes: u64, seed: u64) -> io::Result<Sum> {
     Ok(hash.finalize().into())
 }
 
-/// Writes `count` files of 0 B to 5 MB into a new folder: an empty one, the sizes around every boundary of
-/// the default layout, and then sizes spread evenly over the orders of magnitude, as real trees have them.
+/// Writes `count` files of 0 B to 5 MB into `directory`. The first sizes are near the boundaries of the default layout.
+/// The rest are spread evenly over the orders of magnitude, as in real directory trees.
 ///
 /// # Panics
-/// When the folder cannot be written.
+/// Panics if a file cannot be written.
 #[must_use]
-pub fn tree(folder: &Path, count: usize, seed: u64) -> Vec<SourceFile> {
-    fs::create_dir_all(folder).unwrap_or_else(|error| panic!("cannot make {}: {error}", folder.display()));
+pub fn tree(directory: &Path, count: usize, seed: u64) -> Vec<SourceFile> {
+    fs::create_dir_all(directory).unwrap_or_else(|error| panic!("cannot create {}: {error}", directory.display()));
     let mut generator = SmallRng::seed_from_u64(seed);
     (0..count)
         .map(|index| {
             let size = boundary_size(index).unwrap_or_else(|| size_of_any_magnitude(&mut generator));
-            random_file(folder, &format!("tree-{index:05}.bin"), size, seed + index as u64)
+            random_file(directory, &format!("tree-{index:05}.bin"), size, seed + index as u64)
         })
         .collect()
 }
@@ -98,11 +99,11 @@ fn size_of_any_magnitude(generator: &mut SmallRng) -> u64 {
     generator.random_range(0..=limit)
 }
 
-/// BLAKE3 of a file, read from its start to its end.
+/// Returns the BLAKE3 checksum of a file, reading it sequentially.
 pub fn sum_of_file(path: &Path) -> io::Result<Sum> {
     let mut file = File::open(path)?;
     let mut hash = blake3::Hasher::new();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; BUFFER_BYTES];
     loop {
         match file.read(&mut piece)? {
             0 => return Ok(hash.finalize().into()),
@@ -111,7 +112,7 @@ pub fn sum_of_file(path: &Path) -> io::Result<Sum> {
     }
 }
 
-/// BLAKE3 of bytes in memory.
+/// Returns the BLAKE3 checksum of `bytes`.
 #[must_use]
 pub fn sum_of_bytes(bytes: &[u8]) -> Sum {
     blake3::hash(bytes).into()
@@ -123,24 +124,24 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_file_has_the_sum_that_its_maker_says() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = random_file(folder.path(), "file", 3 * 1024 * 1024 + 5, 7);
+    fn generated_file_matches_its_checksum() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = random_file(directory.path(), "file", 3 * 1024 * 1024 + 5, 7);
         assert_eq!(sum_of_file(&file.path).unwrap(), file.sum);
         assert_eq!(sum_of_bytes(&fs::read(&file.path).unwrap()), file.sum);
         assert_eq!(fs::metadata(&file.path).unwrap().len(), 3 * 1024 * 1024 + 5);
     }
 
     #[test]
-    fn a_seed_fixes_the_bytes() {
+    fn bytes_are_determined_by_seed() {
         assert_eq!(random_bytes(1, 100), random_bytes(1, 100));
         assert_ne!(random_bytes(1, 100), random_bytes(2, 100));
     }
 
     #[test]
-    fn a_tree_has_files_from_empty_to_five_megabytes() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = tree(folder.path(), 40, 1);
+    fn tree_sizes_range_from_zero_to_five_megabytes() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = tree(directory.path(), 40, 1);
         let sizes: Vec<u64> = files.iter().map(|file| fs::metadata(&file.path).unwrap().len()).collect();
         assert_eq!(sizes.len(), 40);
         assert_eq!((sizes.iter().min(), sizes.iter().max()), (Some(&0), Some(&5_000_000)));

@@ -8,20 +8,20 @@ use cairn_proto::transport::ReservedAddress;
 use super::{BareCluster, Program};
 
 #[test]
-fn daemons_of_a_cluster_have_their_addresses_to_themselves_before_they_run() {
+fn daemon_ports_are_reserved_before_start() {
     let mut cluster = BareCluster::of_masters(3, "1+0", Program::Cairn);
     cluster.add_node("node-1", Program::Cairn);
     cluster.add_node("node-2", Program::Cairn);
-    let listening = listening(cluster.root());
-    assert_eq!(listening.len(), 5);
-    for address in listening {
-        assert_eq!(ReservedAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+    let listen_addresses = listen_addresses(cluster.root());
+    assert_eq!(listen_addresses.len(), 5);
+    for address in listen_addresses {
+        assert_eq!(HeldAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
     }
 }
 
-/// Where the daemons of the configurations in a folder will listen.
-fn listening(folder: &Path) -> Vec<SocketAddr> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+/// Returns the listen addresses of all configuration files in `directory`.
+fn listen_addresses(directory: &Path) -> Vec<SocketAddr> {
+    let files = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
     let configs = files.filter(|path| path.extension().is_some_and(|extension| extension == "toml"));
     let listen = |path: PathBuf| {
         let config: toml::Table = fs::read_to_string(path).unwrap().parse().unwrap();

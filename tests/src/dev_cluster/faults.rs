@@ -1,4 +1,4 @@
-//! What happens to a cluster: daemons that die, fall silent and come back.
+//! Fault injection for a [`DevCluster`]: killing, pausing and restarting daemons.
 
 use nix::sys::signal::Signal;
 
@@ -8,25 +8,25 @@ use crate::fuse;
 use crate::watchdog::processes_of;
 
 impl DevCluster {
-    /// `kill -9` of a daemon, behind the back of `cairn dev`.
+    /// Kills a daemon with SIGKILL, bypassing `cairn dev`.
     #[track_caller]
     pub fn kill(&self, name: &str) {
         self.process(name).kill();
     }
 
-    /// SIGSTOP: the daemon answers nothing, and its connections stay open.
+    /// Pauses a daemon with SIGSTOP. The daemon stops responding, but its connections stay open.
     #[track_caller]
     pub fn freeze(&self, name: &str) {
         self.process(name).signal(Signal::SIGSTOP);
     }
 
-    /// SIGCONT after [`freeze`](Self::freeze).
+    /// Resumes a daemon with SIGCONT after [`freeze`](Self::freeze).
     #[track_caller]
     pub fn thaw(&self, name: &str) {
         self.process(name).signal(Signal::SIGCONT);
     }
 
-    /// `kill -9` of every daemon at once, and of the mount.
+    /// Kills all daemons, including the mount, with SIGKILL at the same time.
     #[track_caller]
     pub fn kill_everything(&self) {
         let processes = processes_of(&self.dir());
@@ -39,19 +39,19 @@ impl DevCluster {
         fuse::detach(&self.mount_path());
     }
 
-    /// `cairn dev kill`.
+    /// Runs `cairn dev kill`. Does not check the exit status.
     #[track_caller]
     pub fn dev_kill(&self, name: &str) -> Finished {
         self.dev("kill", &[name])
     }
 
-    /// `cairn dev start`, whatever comes of it.
+    /// Runs `cairn dev start`. Does not check the exit status.
     #[track_caller]
     pub fn dev_start(&self, name: &str) -> Finished {
         self.dev("start", &[name])
     }
 
-    /// Starts daemons that were killed and waits until every node serves.
+    /// Restarts the named daemons and waits until every node is active.
     #[track_caller]
     pub fn revive(&self, names: &[&str]) {
         for name in names {

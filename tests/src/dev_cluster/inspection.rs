@@ -1,4 +1,4 @@
-//! Whether the records of a cluster and what its nodes keep agree.
+//! Consistency checks between a cluster's metadata and the chunks on its nodes.
 
 use std::time::Duration;
 
@@ -7,17 +7,18 @@ use crate::status::{FsckReport, ListedNode};
 use crate::wait;
 
 impl DevCluster {
-    /// `cairn fsck`, which says by its exit code whether all agrees.
+    /// Runs `cairn fsck` and returns its report. Accepts exit code 0 (consistent) or 5 (problems found).
     #[must_use]
     #[track_caller]
     pub fn fsck(&self, arguments: &[&str]) -> FsckReport {
-        let answer = self.run(&[&["fsck", "--json"], arguments].concat());
-        let report: FsckReport = if answer.code() == Some(0) { answer.json() } else { answer.expect_code(5).json() };
+        let response = self.run(&[&["fsck", "--json"], arguments].concat());
+        let report: FsckReport =
+            if response.code() == Some(0) { response.json() } else { response.expect_code(5).json() };
         assert_eq!(report.ok, report.problems.is_empty(), "{report:?}");
         report
     }
 
-    /// Chunks that nodes have, as they told last.
+    /// Returns the total number of chunks that the nodes last reported.
     #[must_use]
     #[track_caller]
     pub fn stored_chunks(&self) -> u64 {
@@ -25,7 +26,7 @@ impl DevCluster {
         nodes.iter().map(|node| node.stored_chunks).sum()
     }
 
-    /// Waits until records and nodes agree, with nothing left to be dropped, deleted or rebuilt.
+    /// Waits until `cairn fsck` finds no problems and no deletions or repairs are pending.
     #[track_caller]
     pub fn wait_clean(&self, deadline: Duration) {
         let mut last = None;

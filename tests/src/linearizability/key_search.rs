@@ -3,99 +3,112 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::NotLinearizable;
-use super::places::{Place, places};
-use super::values::{EMPTY, UNREAD, ValueId, Values};
+use super::values::{EMPTY, UNOBSERVED, ValueId, Values};
+use super::write_position::{WritePosition, positions};
 use crate::history::{Action, Operation};
 
-/// The sending or the answer of an operation, in the list of those that have no place in the order yet.
+/// A request or response event in the doubly linked list of operations that are not yet ordered.
 #[derive(Debug, Clone, Copy)]
 struct Event {
     operation: usize,
-    is_answer: bool,
+    is_response: bool,
     previous: usize,
     next: usize,
 }
 
-/// Stands before the first event and behind the last one.
-const RING: usize = 0;
+/// The index of the sentinel that precedes the first event and follows the last.
+const SENTINEL: usize = 0;
 
-/// A search for an order of the operations on one key.
+/// A backtracking search for a valid order of the operations on one key.
 pub(super) struct KeySearch<'h> {
     key: &'h str,
     operations: Vec<&'h Operation>,
     events: Vec<Event>,
-    /// Event of each operation's sending, and of its answer.
-    sent: Vec<usize>,
-    answered: Vec<Option<usize>>,
+    /// The index of each operation's request event. `response_events` holds the index of its response event.
+    request_events: Vec<usize>,
+    response_events: Vec<Option<usize>>,
     values: Values,
-    /// Where each operation's write is seen.
-    places: Vec<Place>,
-    /// The order so far: each operation, and the value before it.
+    /// The position of each operation's write in the get responses.
+    positions: Vec<WritePosition>,
+    /// The current partial order: each operation with the value that preceded it.
     order: Vec<(usize, ValueId)>,
-    /// Sum of the marks of the operations in the order: names the set of them.
+    /// The XOR of the hashes of the ordered operations, which identifies that set.
     placed: u128,
-    unanswered_left: usize,
-    /// Puts without a place.
+    responses_left: usize,
+    /// The number of puts that are not yet ordered.
     puts_left: usize,
 }
 
 impl<'h> KeySearch<'h> {
     pub(super) fn new(key: &'h str, operations: Vec<&'h Operation>) -> Self {
-        let mut moments: Vec<(u64, usize, bool)> = Vec::new();
+        let mut timestamps: Vec<(u64, usize, bool)> = Vec::new();
         for (number, operation) in operations.iter().enumerate() {
-            moments.push((operation.invoked_at, number, false));
-            moments.extend(operation.answer.as_ref().map(|answer| (answer.returned_at, number, true)));
+            timestamps.push((operation.invoked_at, number, false));
+            timestamps.extend(operation.response.as_ref().map(|response| (response.returned_at, number, true)));
         }
-        moments.sort_unstable();
-        let last = moments.len();
-        let mut events = vec![Event { operation: usize::MAX, is_answer: false, previous: last, next: 1.min(last) }];
-        let (mut sent, mut answered) = (vec![RING; operations.len()], vec![None; operations.len()]);
-        for (position, (_, operation, is_answer)) in moments.into_iter().enumerate() {
+        timestamps.sort_unstable();
+        let last = timestamps.len();
+        let mut events = vec![Event { operation: usize::MAX, is_response: false, previous: last, next: 1.min(last) }];
+        let (mut request_events, mut response_events) =
+            (vec![SENTINEL; operations.len()], vec![None; operations.len()]);
+        for (position, (_, operation, is_response)) in timestamps.into_iter().enumerate() {
             let here = position + 1;
-            let next = if here == last { RING } else { here + 1 };
-            events.push(Event { operation, is_answer, previous: position, next });
-            if is_answer {
-                answered[operation] = Some(here);
+            let next = if here == last { SENTINEL } else { here + 1 };
+            events.push(Event { operation, is_response, previous: position, next });
+            if is_response {
+                response_events[operation] = Some(here);
             } else {
-                sent[operation] = here;
+                request_events[operation] = here;
             }
         }
-        let unanswered_left = answered.iter().flatten().count();
+        let responses_left = response_events.iter().flatten().count();
         let puts_left = operations.iter().filter(|operation| is_put(operation)).count();
-        let (values, places, order) = (Values::new(), places(&operations), Vec::new());
-        Self { key, operations, events, sent, answered, values, places, order, placed: 0, unanswered_left, puts_left }
+        let (values, positions, order) = (Values::new(), positions(&operations), Vec::new());
+        Self {
+            key,
+            operations,
+            events,
+            request_events,
+            response_events,
+            values,
+            positions,
+            order,
+            placed: 0,
+            responses_left,
+            puts_left,
+        }
     }
 
-    /// Looks for an order, at most `steps_limit` steps long.
+    /// Searches for a valid order, taking at most `steps_limit` steps.
     pub(super) fn run(mut self, steps_limit: u64) -> Result<(), NotLinearizable> {
         let mut seen: HashSet<(u128, ValueId)> = HashSet::new();
         let mut value = EMPTY;
-        let mut event = self.events[RING].next;
+        let mut event = self.events[SENTINEL].next;
         let mut deepest = (0, None);
         let mut steps = 0;
-        while self.unanswered_left > 0 {
+        while self.responses_left > 0 {
             steps += 1;
             if steps > steps_limit {
                 return Err(self.out_of_steps(steps_limit));
             }
-            let Event { operation, is_answer, next, .. } = self.events[event];
-            if is_answer {
-                // Its operation had to come before this, and found no place: what was placed last was wrong.
+            let Event { operation, is_response, next, .. } = self.events[event];
+            if is_response {
+                // An operation must be ordered before its response, and this one could not be, so backtrack.
                 if deepest.1.is_none() || self.order.len() > deepest.0 {
                     deepest = (self.order.len(), Some(operation));
                 }
                 let Some((wrong, before)) = self.order.pop() else { return Err(self.violation(deepest)) };
-                self.take_back(wrong);
+                self.unplace(wrong);
                 value = before;
-                event = self.events[self.sent[wrong]].next;
+                event = self.events[self.request_events[wrong]].next;
                 continue;
             }
             match self.apply(operation, value) {
-                Some(after) if seen.insert((self.placed ^ mark(operation), after)) => {
+                Some(after) if seen.insert((self.placed ^ operation_hash(operation), after)) => {
                     self.order.push((operation, value));
                     self.place(operation);
                     value = after;
-                    event = if self.is_hopeless(value) { self.first_answer() } else { self.events[RING].next };
+                    event = if self.is_dead_end(value) { self.first_response() } else { self.events[SENTINEL].next };
                 }
                 _ => event = next,
             }
@@ -103,73 +116,75 @@ impl<'h> KeySearch<'h> {
         Ok(())
     }
 
-    /// The value after the operation; `None` if its answer would be wrong here.
+    /// Returns the value after applying the operation, or `None` if that contradicts a response.
     fn apply(&mut self, number: usize, value: ValueId) -> Option<ValueId> {
         let operation = self.operations[number];
-        match (&operation.action, &operation.answer) {
+        match (&operation.action, &operation.response) {
             (Action::Put(written), _) => self.write(number, EMPTY, written),
             (Action::Append(added), _) => self.write(number, value, added),
             (Action::Get, None) => Some(value),
-            (Action::Get, Some(answer)) => self.values.is_answer(value, number, &answer.value).then_some(value),
+            (Action::Get, Some(response)) => {
+                self.values.equals_response(value, number, &response.value).then_some(value)
+            }
         }
     }
 
-    /// What a write makes of a value; `None` if an answer shows that it met another.
+    /// Returns `value` with `added` appended, or `None` if a get shows that the write was applied to a different value.
     fn write(&mut self, number: usize, value: ValueId, added: &Bytes) -> Option<ValueId> {
-        let (get, end) = match self.places[number] {
-            Place::Unknown => return Some(self.values.append(value, added)),
-            Place::Nowhere => return Some(UNREAD),
-            Place::Within { get, end } => (get, end),
+        let (get, end) = match self.positions[number] {
+            WritePosition::Unknown => return Some(self.values.append(value, added)),
+            WritePosition::Nowhere => return Some(UNOBSERVED),
+            WritePosition::Within { get, end } => (get, end),
         };
         let after = self.values.append(value, added);
-        let answer = self.operations[get].answer.as_ref()?;
-        self.values.ends_at(after, end, get, &answer.value).then_some(after)
+        let response = self.operations[get].response.as_ref()?;
+        self.values.ends_at(after, end, get, &response.value).then_some(after)
     }
 
-    /// Whether the value can never become what the next get was told: from now on it only grows.
-    fn is_hopeless(&mut self, value: ValueId) -> bool {
+    /// Returns true if no puts remain and no appends can turn `value` into the response of the next get.
+    fn is_dead_end(&mut self, value: ValueId) -> bool {
         if self.puts_left > 0 {
             return false;
         }
-        let mut event = self.events[RING].next;
-        while event != RING {
+        let mut event = self.events[SENTINEL].next;
+        while event != SENTINEL {
             let Event { operation: number, next, .. } = self.events[event];
             let operation = self.operations[number];
-            if let (Action::Get, Some(answer)) = (&operation.action, &operation.answer) {
-                return !self.values.leads_to_answer(value, number, &answer.value);
+            if let (Action::Get, Some(response)) = (&operation.action, &operation.response) {
+                return !self.values.is_prefix_of_response(value, number, &response.value);
             }
             event = next;
         }
         false
     }
 
-    /// The first answer in the list: looking at it takes the last operation back.
-    fn first_answer(&self) -> usize {
-        let mut event = self.events[RING].next;
-        while !self.events[event].is_answer {
+    /// Returns the first response event in the list. Visiting that event makes the search backtrack.
+    fn first_response(&self) -> usize {
+        let mut event = self.events[SENTINEL].next;
+        while !self.events[event].is_response {
             event = self.events[event].next;
         }
         event
     }
 
     fn place(&mut self, operation: usize) {
-        self.placed ^= mark(operation);
-        self.unlink(self.sent[operation]);
+        self.placed ^= operation_hash(operation);
+        self.unlink(self.request_events[operation]);
         self.puts_left -= usize::from(is_put(self.operations[operation]));
-        if let Some(answer) = self.answered[operation] {
-            self.unlink(answer);
-            self.unanswered_left -= 1;
+        if let Some(response) = self.response_events[operation] {
+            self.unlink(response);
+            self.responses_left -= 1;
         }
     }
 
-    /// Undoes [`Self::place`]; the operation must be the one that was placed last.
-    fn take_back(&mut self, operation: usize) {
-        self.placed ^= mark(operation);
-        if let Some(answer) = self.answered[operation] {
-            self.relink(answer);
-            self.unanswered_left += 1;
+    /// Undoes [`Self::place`] for the most recently placed operation.
+    fn unplace(&mut self, operation: usize) {
+        self.placed ^= operation_hash(operation);
+        if let Some(response) = self.response_events[operation] {
+            self.relink(response);
+            self.responses_left += 1;
         }
-        self.relink(self.sent[operation]);
+        self.relink(self.request_events[operation]);
         self.puts_left += usize::from(is_put(self.operations[operation]));
     }
 
@@ -199,8 +214,8 @@ fn is_put(operation: &Operation) -> bool {
     matches!(operation.action, Action::Put(_))
 }
 
-/// A number for the operation that looks random, so that sums of them name sets: two sets share a name once in 2^128.
-fn mark(operation: usize) -> u128 {
+/// Returns a pseudorandom hash of an operation index. The XORs of two different sets collide with probability 2^-128.
+fn operation_hash(operation: usize) -> u128 {
     let half = |salt: u64| {
         // The finalizer of splitmix64.
         let mut bits = (operation as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(salt);

@@ -1,4 +1,4 @@
-//! The same verdict as another checker, on small histories of all kinds.
+//! Compares the checker with stateright's on small random histories.
 
 use bytes::Bytes;
 use proptest::prelude::{Just, Strategy, prop_oneof};
@@ -6,12 +6,12 @@ use proptest::{collection, proptest};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
 use super::{NotLinearizable, check};
-use crate::history::{Action, Answer, Operation};
+use crate::history::{Action, Operation, Response};
 
 const STEPS: u64 = 1_000_000;
 const CLIENTS: usize = 3;
 
-/// What a key does, as the other checker wants it told.
+/// The sequential specification of one key, for stateright.
 #[derive(Debug, Clone, Default)]
 struct Model(Vec<u8>);
 
@@ -29,54 +29,54 @@ impl SequentialSpec for Model {
     }
 }
 
-/// One thing that happens in a history.
+/// An event in a generated history.
 #[derive(Debug, Clone)]
-enum Happening {
+enum Event {
     Sent(usize, Action),
-    /// The oldest operation of the client is answered; a get by the text made of these.
-    Answered(usize, Vec<u8>),
-    /// The client goes away without an answer, and comes back as another one.
+    /// The client's pending operation completes. A get returns these bytes.
+    Completed(usize, Vec<u8>),
+    /// The client abandons its pending operation and continues under a new ID.
     Lost(usize),
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn event() -> impl Strategy<Value = Event> {
     let token = || prop_oneof![Just(Bytes::from_static(b"a")), Just(Bytes::from_static(b"b"))];
     let action = prop_oneof![Just(Action::Get), token().prop_map(Action::Put), token().prop_map(Action::Append),];
     let text = collection::vec(prop_oneof![Just(b'a'), Just(b'b')], 0..3);
     prop_oneof![
-        4 => (0..CLIENTS, action).prop_map(|(client, action)| Happening::Sent(client, action)),
-        4 => (0..CLIENTS, text).prop_map(|(client, text)| Happening::Answered(client, text)),
-        1 => (0..CLIENTS).prop_map(Happening::Lost),
+        4 => (0..CLIENTS, action).prop_map(|(client, action)| Event::Sent(client, action)),
+        4 => (0..CLIENTS, text).prop_map(|(client, text)| Event::Completed(client, text)),
+        1 => (0..CLIENTS).prop_map(Event::Lost),
     ]
 }
 
-/// The history of the happenings that are possible, and the other checker's verdict on it.
-fn played(happenings: Vec<Happening>) -> (Vec<Operation>, bool) {
+/// Builds a history from the applicable events, and returns it with stateright's verdict.
+fn build_history(events: Vec<Event>) -> (Vec<Operation>, bool) {
     let mut tester: LinearizabilityTester<u64, Model> = LinearizabilityTester::new(Model::default());
     let mut operations: Vec<Operation> = Vec::new();
-    let mut under_way: [Option<usize>; CLIENTS] = [None; CLIENTS];
+    let mut in_flight: [Option<usize>; CLIENTS] = [None; CLIENTS];
     let mut names: [u64; CLIENTS] = [0, 1, 2];
-    for (moment, happening) in (1..).zip(happenings) {
-        match happening {
-            Happening::Sent(client, action) if under_way[client].is_none() => {
+    for (moment, event) in (1..).zip(events) {
+        match event {
+            Event::Sent(client, action) if in_flight[client].is_none() => {
                 let name = names[client];
                 tester.on_invoke(name, action.clone()).unwrap();
-                under_way[client] = Some(operations.len());
+                in_flight[client] = Some(operations.len());
                 let key = "k".to_owned();
-                operations.push(Operation { client: name, key, action, invoked_at: moment, answer: None });
+                operations.push(Operation { client: name, key, action, invoked_at: moment, response: None });
             }
-            Happening::Answered(client, text) => {
-                let Some(number) = under_way[client].take() else { continue };
+            Event::Completed(client, text) => {
+                let Some(number) = in_flight[client].take() else { continue };
                 let value = if operations[number].action == Action::Get { text } else { Vec::new() };
                 tester.on_return(names[client], value.clone()).unwrap();
-                operations[number].answer = Some(Answer { returned_at: moment, value: value.into() });
+                operations[number].response = Some(Response { returned_at: moment, value: value.into() });
             }
-            Happening::Lost(client) => {
-                if under_way[client].take().is_some() {
+            Event::Lost(client) => {
+                if in_flight[client].take().is_some() {
                     names[client] += CLIENTS as u64;
                 }
             }
-            Happening::Sent(..) => {}
+            Event::Sent(..) => {}
         }
     }
     (operations, tester.is_consistent())
@@ -84,8 +84,8 @@ fn played(happenings: Vec<Happening>) -> (Vec<Operation>, bool) {
 
 proptest! {
     #[test]
-    fn the_verdict_is_that_of_another_checker(happenings in collection::vec(happening(), 0..14)) {
-        let (operations, linearizable) = played(happenings);
+    fn verdict_matches_stateright(events in collection::vec(event(), 0..14)) {
+        let (operations, linearizable) = build_history(events);
         match check(&operations, STEPS) {
             Ok(()) => assert!(linearizable, "{operations:#?}"),
             Err(NotLinearizable::Violation { .. }) => assert!(!linearizable, "{operations:#?}"),

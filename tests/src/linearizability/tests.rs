@@ -1,9 +1,9 @@
-//! Histories of which the verdict is known.
+//! Tests of the checker on histories with known verdicts.
 
 use bytes::Bytes;
 
 use super::{NotLinearizable, check};
-use crate::history::{Action, Answer, Operation};
+use crate::history::{Action, Operation, Response};
 
 const STEPS: u64 = 100_000;
 
@@ -11,9 +11,9 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn operation(client: u64, action: Action, invoked_at: u64, answer: Option<(u64, &str)>) -> Operation {
-    let answer = answer.map(|(returned_at, value)| Answer { returned_at, value: bytes(value) });
-    Operation { client, key: "k".to_owned(), action, invoked_at, answer }
+fn operation(client: u64, action: Action, invoked_at: u64, response: Option<(u64, &str)>) -> Operation {
+    let response = response.map(|(returned_at, value)| Response { returned_at, value: bytes(value) });
+    Operation { client, key: "k".to_owned(), action, invoked_at, response }
 }
 
 fn get(client: u64, invoked_at: u64, returned_at: u64, value: &str) -> Operation {
@@ -38,27 +38,27 @@ fn assert_violation(operations: &[Operation]) {
 }
 
 #[test]
-fn one_client_after_the_other_is_linearizable() {
+fn sequential_history_is_linearizable() {
     let operations = [get(1, 1, 2, ""), put(1, 3, 4, "a"), append(2, 5, 6, "b"), get(3, 7, 8, "ab")];
     check(&operations, STEPS).unwrap();
 }
 
 #[test]
-fn operations_that_overlap_may_happen_in_either_order() {
+fn concurrent_operations_may_apply_in_either_order() {
     check(&[append(1, 1, 10, "a"), append(2, 2, 9, "b"), get(3, 11, 12, "ba")], STEPS).unwrap();
     check(&[append(1, 1, 10, "a"), append(2, 2, 9, "b"), get(3, 11, 12, "ab")], STEPS).unwrap();
     check(&[put(1, 1, 10, "a"), get(2, 2, 3, "a"), get(3, 4, 5, "a")], STEPS).unwrap();
 }
 
 #[test]
-fn a_stale_read_is_caught() {
+fn detects_stale_read() {
     assert_violation(&[put(1, 1, 2, "old"), put(1, 3, 4, "new"), get(2, 5, 6, "old")]);
-    // The write is under way, but somebody has seen it already.
+    // The write is still in flight, but another client has already observed it.
     assert_violation(&[put(1, 1, 2, "old"), put(1, 3, 10, "new"), get(2, 4, 5, "new"), get(3, 6, 7, "old")]);
 }
 
 #[test]
-fn a_stale_read_is_caught_in_the_middle_of_a_long_history() {
+fn detects_stale_read_in_long_history() {
     let mut operations = Vec::new();
     let mut value = String::new();
     for number in 0..200 {
@@ -74,41 +74,41 @@ fn a_stale_read_is_caught_in_the_middle_of_a_long_history() {
     }
     assert_violation(&operations);
     operations.retain(|operation| operation.client != 20);
-    // Appends overlap their successors, but each was seen before the next was sent off.
+    // Each append overlaps the next one, and every get is consistent with the order in which they were sent.
     check(&operations, STEPS).unwrap();
 }
 
 #[test]
-fn an_append_that_happened_twice_is_caught() {
+fn detects_duplicate_append() {
     assert_violation(&[append(1, 1, 2, "a"), get(2, 3, 4, "aa")]);
     assert_violation(&[lost_append(1, 1, "a"), append(2, 2, 3, "b"), get(2, 4, 5, "aba")]);
 }
 
 #[test]
-fn an_append_that_was_acknowledged_and_lost_is_caught() {
+fn detects_lost_acknowledged_append() {
     assert_violation(&[append(1, 1, 2, "a"), append(1, 3, 4, "b"), get(2, 5, 6, "b")]);
     assert_violation(&[append(1, 1, 2, "a"), append(1, 3, 4, "b"), get(2, 5, 6, "ba")]);
 }
 
 #[test]
-fn a_value_that_nobody_wrote_is_caught() {
+fn detects_read_of_unwritten_value() {
     assert_violation(&[put(1, 1, 2, "a"), get(2, 3, 4, "c")]);
 }
 
 #[test]
-fn unanswered_append_applies_at_most_once_and_is_not_undone() {
+fn pending_append_applies_at_most_once_and_is_not_undone() {
     let late = |value: &str| [lost_append(1, 1, "a"), append(2, 2, 3, "b"), get(2, 100, 101, value)];
     for value in ["b", "ab", "ba"] {
         check(&late(value), STEPS).unwrap();
     }
     assert_violation(&[lost_append(1, 1, "a"), get(2, 2, 3, "a"), get(2, 4, 5, "")]);
     assert_violation(&[lost_append(1, 1, "a"), get(2, 2, 3, "aa")]);
-    // It cannot have happened before it was sent off.
+    // An append cannot take effect before it is sent.
     assert_violation(&[get(2, 1, 2, "a"), lost_append(1, 3, "a")]);
 }
 
 #[test]
-fn many_appends_at_once_are_put_in_the_order_that_a_later_get_saw() {
+fn concurrent_appends_are_ordered_by_a_later_get() {
     let order = [3, 0, 7, 1, 9, 4, 8, 2, 6, 5];
     let mut operations: Vec<Operation> =
         (0..10).map(|client| append(client, client, 1000, &format!("<{client}>"))).collect();
@@ -119,7 +119,7 @@ fn many_appends_at_once_are_put_in_the_order_that_a_later_get_saw() {
 
 #[test]
 fn checker_uses_read_results_to_stay_within_its_step_budget() {
-    // All at once, three times over: each time one get tells the order, and a put makes an end.
+    // Three rounds of concurrent appends. In each round, a put resets the value and one get reveals the order.
     let mut operations = Vec::new();
     for round in 0..3 {
         let (start, client) = (100 * round, 100 * round);
@@ -135,16 +135,16 @@ fn checker_uses_read_results_to_stay_within_its_step_budget() {
 }
 
 #[test]
-fn keys_are_searched_apart_and_the_wrong_one_is_named() {
+fn violation_names_the_affected_key() {
     let mut operations = vec![put(1, 1, 2, "a"), get(1, 3, 4, "a")];
     operations.push(Operation { key: "other".to_owned(), ..get(1, 5, 6, "a") });
     let verdict = check(&operations, STEPS).unwrap_err();
     assert!(matches!(&verdict, NotLinearizable::Violation { key, .. } if key == "other"), "{verdict}");
-    assert!(verdict.to_string().contains("client 1, \"other\": Get sent at 5, answered at 6: \"a\""), "{verdict}");
+    assert!(verdict.to_string().contains("client 1, \"other\": Get sent at 5, returned at 6: \"a\""), "{verdict}");
 }
 
 #[test]
-fn a_search_that_runs_out_of_steps_has_failed() {
+fn check_fails_if_step_budget_is_exhausted() {
     let mut operations: Vec<Operation> =
         (0..20).map(|client| append(client, client, 1000, &format!("<{client}>"))).collect();
     operations.push(get(30, 1001, 1002, "nothing of this"));

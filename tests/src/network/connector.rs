@@ -3,17 +3,17 @@ use std::io;
 use cairn_proto::transport::{ByteStream, Connector, Dialling, lazy_channel};
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Network, Place};
+use super::{Network, Peer};
 
-/// Connects over the network in the name of one place.
+/// A connector that opens connections from one peer of the simulated network.
 #[derive(Debug, Clone)]
 pub struct NetworkConnector {
     network: Network,
-    from: Place,
+    from: Peer,
 }
 
 impl NetworkConnector {
-    pub(super) fn new(network: Network, from: Place) -> Self {
+    pub(super) fn new(network: Network, from: Peer) -> Self {
         Self { network, from }
     }
 }
@@ -30,7 +30,10 @@ impl Connector for NetworkConnector {
                 Ok(stream) => Ok(Box::new(stream) as Box<dyn ByteStream>),
                 Err(refused) => {
                     tokio::time::sleep(refused.after).await;
-                    Err(io::Error::new(io::ErrorKind::ConnectionRefused, format!("nobody serves at {address}")))
+                    Err(io::Error::new(
+                        io::ErrorKind::ConnectionRefused,
+                        format!("no server is listening at {address}"),
+                    ))
                 }
             }
         })

@@ -8,10 +8,10 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 
-use super::exchange::Exchange;
-use super::{Network, Place};
+use super::streaming_call::StreamingCall;
+use super::{Network, Peer};
 
-/// What one place serves.
+/// The gRPC services of one peer.
 pub trait Services:
     Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send> + Clone + Send + 'static
 {
@@ -22,30 +22,30 @@ impl<S> Services for S where
 {
 }
 
-/// The services of one place, as the network lets one caller reach them.
+/// A service wrapper that applies network faults to the requests of one caller.
 #[derive(Debug, Clone)]
 pub(super) struct Delivery<S> {
     network: Network,
-    caller: Place,
-    here: Place,
+    caller: Peer,
+    server: Peer,
     services: S,
 }
 
 impl<S: Services> Delivery<S> {
-    pub(super) fn new(network: Network, caller: Place, here: Place, services: S) -> Self {
-        Self { network, caller, here, services }
+    pub(super) fn new(network: Network, caller: Peer, server: Peer, services: S) -> Self {
+        Self { network, caller, server, services }
     }
 
     async fn deliver(mut self, request: Request<Body>) -> Response<Body> {
-        if let Some(exchange) = Exchange::of(&request, &self.network, self.caller, self.here) {
-            let request = request.map(|messages| exchange.requests(messages));
+        if let Some(streaming_call) = StreamingCall::of(&request, &self.network, self.caller, self.server) {
+            let request = request.map(|messages| streaming_call.requests(messages));
             return match self.services.call(request).await {
-                Ok(response) => response.map(|messages| exchange.answers(messages)),
+                Ok(response) => response.map(|messages| streaming_call.responses(messages)),
             };
         }
-        match self.network.clone().carry(self.caller, self.here, self.services.call(request)).await {
+        match self.network.clone().transmit(self.caller, self.server, self.services.call(request)).await {
             Ok(Ok(response)) => response,
-            // What a caller sees of a request that got lost: nothing that tells whether it was executed.
+            // The error must not reveal whether the lost request was executed.
             Err(lost) => Status::unavailable(lost.to_string()).into_http(),
         }
     }

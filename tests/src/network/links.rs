@@ -3,47 +3,47 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 
-use super::Rates;
+use super::FaultRates;
 
-/// Who sends and receives.
+/// A participant in the simulated network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Place {
-    /// The master with this Raft id.
+pub enum Peer {
+    /// The master with this Raft ID.
     Master(u64),
     /// The client with this number.
     Client(u64),
 }
 
-/// What becomes of a request or an answer.
+/// The network's decision about one request or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Outcome {
     Arrives { after: Duration },
     Lost { after: Duration },
     CutOff { after: Duration },
 }
 
-/// Which links are cut, and what the others are like.
+/// The cut links, and the delay and loss rates of all other links.
 #[derive(Debug)]
 pub(super) struct Links {
-    pub(super) rates: Rates,
-    /// Pairs of sender and receiver.
-    cut: HashSet<(Place, Place)>,
+    pub(super) rates: FaultRates,
+    /// The cut links, as (sender, receiver) pairs.
+    cut: HashSet<(Peer, Peer)>,
 }
 
 impl Default for Links {
     fn default() -> Self {
-        Self { rates: Rates::RELIABLE, cut: HashSet::new() }
+        Self { rates: FaultRates::RELIABLE, cut: HashSet::new() }
     }
 }
 
 impl Links {
     pub(super) fn partition(&mut self, groups: &[&[u64]]) {
-        let is_master = |place: &Place| matches!(place, Place::Master(_));
+        let is_master = |peer: &Peer| matches!(peer, Peer::Master(_));
         self.cut.retain(|(from, to)| !(is_master(from) && is_master(to)));
         for (number, group) in groups.iter().enumerate() {
             let others = groups.iter().enumerate().filter(|(other, _)| *other != number);
             for other in others.flat_map(|(_, other)| *other) {
-                self.cut.extend(group.iter().map(|master| (Place::Master(*master), Place::Master(*other))));
+                self.cut.extend(group.iter().map(|master| (Peer::Master(*master), Peer::Master(*other))));
             }
         }
     }
@@ -52,23 +52,23 @@ impl Links {
         self.cut.clear();
     }
 
-    pub(super) fn cut(&mut self, from: Place, to: Place) {
+    pub(super) fn cut(&mut self, from: Peer, to: Peer) {
         self.cut.insert((from, to));
     }
 
-    pub(super) fn departure(&self, from: Place, to: Place, random: &mut StdRng) -> Fate {
+    pub(super) fn request_outcome(&self, from: Peer, to: Peer, random: &mut StdRng) -> Outcome {
         if self.cut.contains(&(from, to)) {
-            return Fate::CutOff { after: self.rates.unreachable(random) };
+            return Outcome::CutOff { after: self.rates.unreachable(random) };
         }
         let after = self.rates.delay(random);
-        if self.rates.loses_request(random) { Fate::Lost { after } } else { Fate::Arrives { after } }
+        if self.rates.loses_request(random) { Outcome::Lost { after } } else { Outcome::Arrives { after } }
     }
 
-    pub(super) fn answer(&self, from: Place, to: Place, random: &mut StdRng) -> Fate {
+    pub(super) fn response_outcome(&self, from: Peer, to: Peer, random: &mut StdRng) -> Outcome {
         if self.cut.contains(&(to, from)) {
-            return Fate::CutOff { after: self.rates.unreachable(random) };
+            return Outcome::CutOff { after: self.rates.unreachable(random) };
         }
         let after = Duration::ZERO;
-        if self.rates.loses_answer(random) { Fate::Lost { after } } else { Fate::Arrives { after } }
+        if self.rates.loses_response(random) { Outcome::Lost { after } } else { Outcome::Arrives { after } }
     }
 }

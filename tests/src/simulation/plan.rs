@@ -5,58 +5,58 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::network::Rates;
+use crate::network::FaultRates;
 
-/// Faults of one run: how many, and how long from one to the next.
+/// The number of faults per run. `PAUSES_MS` is the time between two faults.
 const FAULTS: std::ops::Range<usize> = 4..9;
 const PAUSES_MS: std::ops::Range<u64> = 200..2000;
-/// Masters that may be down at the same time, as a share of all: also a majority, which stops the service.
-const DOWN_LIMIT: u64 = 2;
-/// Share of partitions that leave one master which reaches both sides.
-const BRIDGES: f64 = 0.3;
-/// Share of runs in which all masters crash at the end: it takes them as long as several other faults.
-const ALL_CRASH: f64 = 0.2;
+/// Maximum number of masters that are down at the same time. In a group of three, this loses the quorum.
+const MAX_DOWN: u64 = 2;
+/// The fraction of partitions in which one master can still reach both sides.
+const BRIDGE_PROBABILITY: f64 = 0.3;
+/// The fraction of runs in which all masters crash at the end. This costs as much time as several other faults.
+const ALL_CRASH_PROBABILITY: f64 = 0.2;
 
-/// What happens to the group.
+/// A fault, or the end of a fault, in a simulation run.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
-    /// A master ends without farewell.
+    /// A master crashes without shutting down cleanly.
     Crash(u64),
-    /// One that was down starts on the disk it left.
+    /// A crashed master restarts on its existing data.
     Restart(u64),
-    /// Masters of the two groups do not reach one another. One that is in neither reaches all: a bridge.
+    /// The two groups of masters cannot reach each other. A master in neither group reaches both, as a bridge.
     Partition(Vec<u64>, Vec<u64>),
-    /// What one master sends another gets lost.
+    /// All messages from the first master to the second are lost.
     OneWay(u64, u64),
-    /// All links are whole again.
+    /// All links are restored.
     Heal,
-    /// Requests are delayed and lost like this from now on.
-    Rates(Rates),
+    /// The network switches to these delay and loss rates.
+    FaultRates(FaultRates),
 }
 
-/// All that a seed draws before a run.
+/// The parameters and fault schedule of a run, generated from a seed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// The seed.
+    /// The seed that generated the plan.
     pub seed: u64,
-    /// Masters.
+    /// The number of masters.
     pub masters: u64,
-    /// Clients.
+    /// The number of clients.
     pub clients: u64,
-    /// Those of them that give an operation up when no answer comes, and go on with the next.
-    pub impatient_clients: u64,
-    /// Keys that they share.
+    /// The number of clients that abandon an operation after a short timeout and continue with the next.
+    pub short_timeout_clients: u64,
+    /// The number of keys that the clients share.
     pub keys: u64,
-    /// Whether logs are kept so short that masters need snapshots after an absence.
+    /// Whether Raft logs are so short that a lagging master needs a snapshot.
     pub short_log: bool,
-    /// Each fault, and how long after the one before it happens.
+    /// The faults, each with its delay after the previous fault.
     pub faults: Vec<(Duration, Fault)>,
-    /// Whether every master crashes once more, after the last answer and before every key is read.
+    /// Whether all masters crash after the last response and before the final reads.
     pub all_crash: bool,
 }
 
 impl Plan {
-    /// What this seed draws.
+    /// Generates the plan for `seed`.
     pub fn draw(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let masters = if random.random_bool(0.7) { 3 } else { 5 };
@@ -69,9 +69,9 @@ impl Plan {
         let (clients, keys, short_log) =
             (random.random_range(2..6), random.random_range(1..4), random.random_bool(0.5));
         let faults = (0..count).map(|_| draw_fault(&mut random)).collect();
-        let impatient_clients = random.random_range(0..clients);
-        let all_crash = random.random_bool(ALL_CRASH);
-        Self { seed, masters, clients, impatient_clients, keys, short_log, faults, all_crash }
+        let short_timeout_clients = random.random_range(0..clients);
+        let all_crash = random.random_bool(ALL_CRASH_PROBABILITY);
+        Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash }
     }
 }
 
@@ -82,33 +82,34 @@ fn draw_fault(masters: u64, down: &mut Vec<u64>, random: &mut StdRng) -> Fault {
             down.retain(|id| *id != master);
             Fault::Restart(master)
         }
-        0..=3 if (down.len() as u64) < DOWN_LIMIT => {
+        0..=3 if (down.len() as u64) < MAX_DOWN => {
             down.push(master);
             Fault::Crash(master)
         }
         4..=6 => {
             let mut ids: Vec<u64> = (1..=masters).collect();
             ids.shuffle(random);
-            if random.random_bool(BRIDGES) {
+            if random.random_bool(BRIDGE_PROBABILITY) {
                 ids.pop();
             }
             let other = ids.split_off(random.random_range(1..ids.len()));
             Fault::Partition(ids, other)
         }
         7 => Fault::OneWay(master, master % masters + 1),
-        8 => Fault::Rates(if random.random_bool(0.7) { Rates::UNRELIABLE } else { Rates::RELIABLE }),
+        8 => Fault::FaultRates(if random.random_bool(0.7) { FaultRates::UNRELIABLE } else { FaultRates::RELIABLE }),
         _ => Fault::Heal,
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, masters, clients, impatient_clients, keys, short_log, faults, all_crash } = self;
+        let Self { seed, masters, clients, short_timeout_clients, keys, short_log, faults, all_crash } = self;
         writeln!(
             f,
-            "seed {seed}: {masters} masters, {clients} clients ({impatient_clients} impatient), {keys} keys, short log: {short_log}"
+            "seed {seed}: {masters} masters, {clients} clients ({short_timeout_clients} with a short timeout), \
+             {keys} keys, short log: {short_log}"
         )?;
         faults.iter().try_for_each(|(pause, fault)| writeln!(f, "  {pause:?} later {fault:?}"))?;
-        if *all_crash { writeln!(f, "  all crash after the last answer") } else { Ok(()) }
+        if *all_crash { writeln!(f, "  all masters crash after the last response") } else { Ok(()) }
     }
 }

@@ -1,13 +1,13 @@
-//! That a seed is repeatable where it promises to be, and that the simulation finds what is planted.
+//! Tests that plans are reproducible and that the simulation detects injected bugs.
 
 use super::{Failure, Plan, run};
 use crate::linearizability::NotLinearizable;
-use crate::store_group::Service;
+use crate::store_group::ServiceVariant;
 
-/// Runs in which a planted fault must show.
+/// Number of seeds within which an injected bug must be detected.
 const TRIES: u64 = 40;
 
-fn finds_violation(service: Service) -> bool {
+fn finds_violation(service: ServiceVariant) -> bool {
     (0..TRIES).any(|seed| {
         let found = run(&Plan::draw(seed), service);
         matches!(found, Err(Failure::History(NotLinearizable::Violation { .. })))
@@ -15,17 +15,17 @@ fn finds_violation(service: Service) -> bool {
 }
 
 #[test]
-fn a_seed_draws_the_same_plan_and_another_one_another() {
+fn plan_is_determined_by_seed() {
     assert_eq!(Plan::draw(1), Plan::draw(1));
     assert_ne!(Plan::draw(1).faults, Plan::draw(2).faults);
 }
 
 #[test]
-fn reads_that_any_master_answers_from_its_own_state_are_found() {
-    assert!(finds_violation(Service::StaleReads));
+fn detects_stale_reads() {
+    assert!(finds_violation(ServiceVariant::StaleReads));
 }
 
 #[test]
-fn appends_that_are_applied_as_often_as_they_arrive_are_found() {
-    assert!(finds_violation(Service::Repeats));
+fn detects_duplicate_writes() {
+    assert!(finds_violation(ServiceVariant::DuplicateWrites));
 }

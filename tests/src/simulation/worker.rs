@@ -11,23 +11,23 @@ use tokio::time::sleep;
 use crate::history::{Action, History};
 use crate::recording_client::RecordingClient;
 
-/// Pause between two operations.
-const THINKING_MS: std::ops::Range<u64> = 1..40;
+/// The range of pauses between two operations.
+const THINK_TIME_MS: std::ops::Range<u64> = 1..40;
 
-/// A client at work.
+/// A simulated client that sends random operations.
 pub(super) struct Worker {
     pub(super) id: u64,
     pub(super) options: ClientOptions,
-    /// Keys to choose from.
+    /// The number of keys to choose from.
     pub(super) keys: u64,
     pub(super) random: StdRng,
     pub(super) history: History,
-    /// Not 0 once it is to end.
+    /// Set to a nonzero value to stop the worker.
     pub(super) stop: Arc<AtomicU64>,
 }
 
 impl Worker {
-    /// Works until told to stop.
+    /// Sends random operations until `stop` is set.
     pub(super) async fn run(mut self) {
         let Some(client) = self.connect().await else { return };
         let client = RecordingClient::new(self.id, client, &self.history);
@@ -43,17 +43,17 @@ impl Worker {
                 _ => Action::Get,
             };
             if let Err(error) = client.run(&key, action).await {
-                expect_given_up(&error);
+                assert_timed_out(&error);
             }
         }
     }
 
-    /// `None`: told to stop before there was an elected master.
+    /// Retries until it connects to an elected master. Returns `None` if the worker is stopped first.
     async fn connect(&mut self) -> Option<Client> {
         while !self.is_stopped() {
             match Client::connect(self.options.clone()).await {
                 Ok(client) => return Some(client),
-                Err(error) => expect_given_up(&error),
+                Err(error) => assert_timed_out(&error),
             }
             self.think().await;
         }
@@ -61,7 +61,7 @@ impl Worker {
     }
 
     async fn think(&mut self) {
-        sleep(Duration::from_millis(self.random.random_range(THINKING_MS))).await;
+        sleep(Duration::from_millis(self.random.random_range(THINK_TIME_MS))).await;
     }
 
     fn is_stopped(&self) -> bool {
@@ -69,7 +69,7 @@ impl Worker {
     }
 }
 
-/// Reads every key once: without a read after it, a loss is not in the history.
+/// Reads every key once, because a lost write only shows in the history if a read follows it.
 pub(super) async fn read_all(options: ClientOptions, keys: u64, history: History) {
     let client = Client::connect(options).await.unwrap_or_else(|error| panic!("{error}"));
     let reader = RecordingClient::new(0, client, &history);
@@ -78,8 +78,8 @@ pub(super) async fn read_all(options: ClientOptions, keys: u64, history: History
     }
 }
 
-/// Anything but the end of a client's patience is a fault of the service or of the client library.
-fn expect_given_up(error: &ClientError) {
+/// Asserts that `error` results from a timeout. Any other error is a bug in the service or the client library.
+fn assert_timed_out(error: &ClientError) {
     let given_up = matches!(
         error,
         ClientError::OutcomeUnknown { .. } | ClientError::Unavailable { .. } | ClientError::Unreachable { .. }

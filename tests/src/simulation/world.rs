@@ -7,34 +7,34 @@ use rand::{RngExt, SeedableRng};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep_until};
 
-use crate::network::{Network, Place};
-use crate::store_group::{GroupClock, GroupOptions, Service, StoreGroup};
+use crate::network::{Network, Peer};
+use crate::store_group::{GroupClock, GroupOptions, ServiceVariant, StoreGroup};
 
-/// How far each place runs before the next one does. A message is under way for about as long.
+/// The simulated time for which each runtime runs per turn. This is also roughly the latency of a message.
 const TICK: Duration = Duration::from_millis(1);
 
-/// The masters, their clients, and the time that all of them share.
+/// The masters, their clients and the shared simulated clock.
 ///
-/// Each master has a runtime of its own, so that one can be ended; all run on one thread, one after the other, a tick of
-/// simulated time each. Within a tick the order is drawn anew.
+/// Each master has its own runtime, so that it can crash independently. The runtimes take turns on one thread, one tick
+/// each, in an order that is shuffled for every tick.
 pub(super) struct World {
     group: StoreGroup,
     clients: Runtime,
     now: Duration,
-    /// Each runtime's own time, and ours, when it began. Clients are place 0.
-    began: BTreeMap<u64, (Instant, Duration)>,
+    /// For each runtime, its own clock and the shared clock at the time it started.
+    start_times: BTreeMap<u64, (Instant, Duration)>,
     random: StdRng,
 }
 
-/// The clients' place in the order of a tick.
+/// The runtime ID of the clients. Masters use their Raft IDs, which start at 1.
 const CLIENTS: u64 = 0;
 
 impl World {
-    pub(super) fn new(options: &GroupOptions, service: Service) -> Self {
+    pub(super) fn new(options: &GroupOptions, service: ServiceVariant) -> Self {
         let clients = GroupClock::Simulated.runtime();
         let mut world = Self {
             group: StoreGroup::new(options, GroupClock::Simulated, service),
-            began: BTreeMap::from([(CLIENTS, (own_time(&clients), Duration::ZERO))]),
+            start_times: BTreeMap::from([(CLIENTS, (runtime_now(&clients), Duration::ZERO))]),
             clients,
             now: Duration::ZERO,
             random: StdRng::seed_from_u64(options.seed),
@@ -66,22 +66,23 @@ impl World {
     }
 
     pub(super) fn crash(&mut self, id: u64) {
-        self.began.remove(&id);
-        self.group.crash_now(id);
+        self.start_times.remove(&id);
+        self.group.crash_blocking(id);
     }
 
     pub(super) fn restart(&mut self, id: u64) {
-        self.group.restart_now(id);
+        self.group.restart_blocking(id);
         let runtimes = self.group.runtimes();
-        let began = runtimes.filter(|(place, _)| *place == id).map(|(_, runtime)| (own_time(runtime), self.now));
-        self.began.extend(began.map(|began| (id, began)).collect::<Vec<_>>());
+        let start_times =
+            runtimes.filter(|(place, _)| *place == id).map(|(_, runtime)| (runtime_now(runtime), self.now));
+        self.start_times.extend(start_times.map(|start_times| (id, start_times)).collect::<Vec<_>>());
     }
 
     pub(super) fn cut(&self, from: u64, to: u64) {
-        self.network().cut(Place::Master(from), Place::Master(to));
+        self.network().cut(Peer::Master(from), Peer::Master(to));
     }
 
-    /// Lets the time pass.
+    /// Advances the simulation by `time`.
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -89,7 +90,7 @@ impl World {
         }
     }
 
-    /// Lets the time pass until `condition` holds; false if it does not within `limit`.
+    /// Advances the simulation until `condition` holds. Returns false if `limit` passes first.
     pub(super) fn run_until(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + limit;
         while !condition(self) {
@@ -106,13 +107,13 @@ impl World {
         let mut places: Vec<(u64, &Runtime)> = self.group.runtimes().chain([(CLIENTS, &self.clients)]).collect();
         places.shuffle(&mut self.random);
         for (place, runtime) in places {
-            let (own, ours) = self.began[&place];
+            let (own, ours) = self.start_times[&place];
             let until = own + self.now.saturating_sub(ours);
             runtime.block_on(async { sleep_until(until).await });
         }
     }
 }
 
-fn own_time(runtime: &Runtime) -> Instant {
+fn runtime_now(runtime: &Runtime) -> Instant {
     runtime.block_on(async { Instant::now() })
 }

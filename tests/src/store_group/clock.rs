@@ -4,26 +4,27 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::binary::profile_directory;
 
-/// Threads of one master in real time.
+/// Number of worker threads per master when running in real time.
 const WORKERS: usize = 2;
 
-/// The time that a group lives in.
+/// The time source of a group of masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupClock {
-    /// The machine's, on a real disk.
+    /// Real time, with the data on disk.
     Real,
-    /// Simulated, which moves on when nothing can happen before; on a disk in memory, since no power fails here.
+    /// Simulated time, which advances when all tasks are idle. The data is on a tmpfs if possible, since no power cuts
+    /// are simulated.
     Simulated,
 }
 
 impl GroupClock {
-    /// A runtime for one master.
+    /// Creates a runtime for one master.
     pub(crate) fn runtime(self) -> Runtime {
         let built = match self {
             Self::Real => Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build(),
             Self::Simulated => Builder::new_current_thread().enable_all().start_paused(true).build(),
         };
-        built.expect("a runtime can be made")
+        built.expect("failed to create a runtime")
     }
 
     pub(super) fn log_writing(self) -> LogWriting {
@@ -33,19 +34,19 @@ impl GroupClock {
         }
     }
 
-    pub(super) fn disk(self) -> TempDir {
-        let mut folder = tempfile::Builder::new();
-        let made = match self {
+    pub(super) fn create_directory(self) -> TempDir {
+        let mut builder = tempfile::Builder::new();
+        let created = match self {
             Self::Real => {
                 let parent = profile_directory().join("clusters");
-                std::fs::create_dir_all(&parent).expect("the target directory can be written");
-                folder.prefix("group-").tempdir_in(parent)
+                std::fs::create_dir_all(&parent).expect("failed to write to the target directory");
+                builder.prefix("group-").tempdir_in(parent)
             }
             Self::Simulated if std::path::Path::new("/dev/shm").is_dir() => {
-                folder.prefix("group-").tempdir_in("/dev/shm")
+                builder.prefix("group-").tempdir_in("/dev/shm")
             }
-            Self::Simulated => folder.prefix("group-").tempdir(),
+            Self::Simulated => builder.prefix("group-").tempdir(),
         };
-        made.expect("a folder can be made")
+        created.expect("failed to create a directory")
     }
 }

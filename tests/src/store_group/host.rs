@@ -14,31 +14,36 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::PATIENCE;
-use super::service::{Service, Services};
-use crate::network::{Network, Place};
+use super::WAIT_TIMEOUT;
+use super::service::{ServiceVariant, Services};
+use crate::network::{Network, Peer};
 
-/// One master that runs.
+/// A running master and its runtime.
 pub(super) struct Host {
     pub(super) runtime: Runtime,
-    pub(super) booted: Booted,
+    pub(super) master_tasks: RunningMaster,
 }
 
-/// What runs on a master's runtime.
-pub(super) struct Booted {
+/// The store and server task of a running master.
+pub(super) struct RunningMaster {
     pub(super) store: Arc<ReplicatedStore>,
     serving: JoinHandle<()>,
 }
 
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Host").field("store", &self.booted.store.master_id()).finish_non_exhaustive()
+        f.debug_struct("Host").field("store", &self.master_tasks.store.master_id()).finish_non_exhaustive()
     }
 }
 
-/// Opens a master and has it take part until its runtime ends.
-pub(super) async fn boot(options: StoreOptions, limits: LogLimits, network: Network, service: Service) -> Booted {
-    let (place, address) = (Place::Master(options.master), options.address.clone());
+/// Opens a master and runs it until the current runtime shuts down.
+pub(super) async fn boot(
+    options: StoreOptions,
+    limits: LogLimits,
+    network: Network,
+    service: ServiceVariant,
+) -> RunningMaster {
+    let (place, address) = (Peer::Master(options.master), options.address.clone());
     let opened = Master::open_with(options, limits, Arc::new(SystemClock), settings()).await;
     let master = opened.unwrap_or_else(|error| panic!("{place:?}: {error}"));
     let (store, served) = (Arc::clone(master.store()), Arc::clone(master.store()));
@@ -48,12 +53,12 @@ pub(super) async fn boot(options: StoreOptions, limits: LogLimits, network: Netw
             Ok(())
         };
         let ended = master.run(serve, pending()).await;
-        panic!("{place:?} ended by itself: {ended:?}");
+        panic!("{place:?} exited unexpectedly: {ended:?}");
     });
-    Booted { store, serving }
+    RunningMaster { store, serving }
 }
 
-/// As a daemon's with a configuration that names no times.
+/// Returns the settings of a master with the default timing configuration.
 fn settings() -> Settings {
     let timing = TimingConfig::default();
     Settings {
@@ -71,18 +76,20 @@ fn settings() -> Settings {
 }
 
 impl Host {
-    /// Ends every task, then waits until the databases are closed.
-    pub(super) fn end(self) {
-        let Self { runtime, booted: Booted { store, serving } } = self;
-        assert!(!serving.is_finished(), "a master ended by itself");
+    /// Aborts all tasks of the master and waits until its databases are closed.
+    pub(super) fn shut_down(self) {
+        let Self { runtime, master_tasks: RunningMaster { store, serving } } = self;
+        assert!(!serving.is_finished(), "a master exited unexpectedly");
         let closed = store.closed();
-        runtime.shutdown_timeout(PATIENCE);
+        runtime.shutdown_timeout(WAIT_TIMEOUT);
         drop(store);
-        let waiting = Builder::new_current_thread().enable_time().build().expect("a runtime can be made");
+        let waiting = Builder::new_current_thread().enable_time().build().expect("failed to create a runtime");
         waiting.block_on(async {
             for mut closed in closed {
                 let closing = async { while closed.changed().await.is_ok() {} };
-                timeout(PATIENCE, closing).await.expect("a database of a crashed master is closed");
+                timeout(WAIT_TIMEOUT, closing)
+                    .await
+                    .expect("timed out waiting for a crashed master's database to close");
             }
         });
     }

@@ -10,42 +10,42 @@ use cairn_proto::wire::key_value_server::KeyValueServer;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-use super::planted::PlantedValues;
+use super::faulty_key_value::FaultyKeyValue;
 
-/// The key-value service that masters serve: the real one, or one with a fault that tests must find.
+/// The variant of the key-value service that masters run: the real one, or one with a bug that tests must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Service {
-    /// As it ships.
+pub enum ServiceVariant {
+    /// The production service.
     #[default]
-    Right,
-    /// Every master answers gets from what it has applied.
+    Correct,
+    /// Every master serves gets from its local state, even if it is not elected.
     StaleReads,
-    /// Writes are applied as often as they arrive.
-    Repeats,
+    /// Retried writes are applied again instead of being deduplicated.
+    DuplicateWrites,
 }
 
-impl Service {
-    /// Whether calls at this path have the fault.
-    fn is_planted_at(self, path: &str) -> bool {
+impl ServiceVariant {
+    /// Returns true if the faulty service handles the RPC at `path`.
+    fn is_faulty_at(self, path: &str) -> bool {
         match self {
-            Self::Right => false,
+            Self::Correct => false,
             Self::StaleReads => path == "/cairn.v1.KeyValue/Get",
-            Self::Repeats => matches!(path, "/cairn.v1.KeyValue/Put" | "/cairn.v1.KeyValue/Append"),
+            Self::DuplicateWrites => matches!(path, "/cairn.v1.KeyValue/Put" | "/cairn.v1.KeyValue/Append"),
         }
     }
 }
 
-/// All services of one master, the key-value service with its fault if it has one.
+/// The services of one master, with some key-value RPCs optionally routed to the faulty service.
 #[derive(Clone)]
 pub(super) struct Services {
-    service: Service,
+    service: ServiceVariant,
     real: transport::Services,
-    planted: KeyValueServer<PlantedValues>,
+    faulty: KeyValueServer<FaultyKeyValue>,
 }
 
 impl Services {
-    pub(super) fn new(service: Service, real: transport::Services, store: Arc<ReplicatedStore>) -> Self {
-        Self { service, real, planted: KeyValueServer::new(PlantedValues::new(store)) }
+    pub(super) fn new(service: ServiceVariant, real: transport::Services, store: Arc<ReplicatedStore>) -> Self {
+        Self { service, real, faulty: KeyValueServer::new(FaultyKeyValue::new(store)) }
     }
 }
 
@@ -59,8 +59,8 @@ impl tonic::codegen::Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        if self.service.is_planted_at(request.uri().path()) {
-            return self.planted.call(request);
+        if self.service.is_faulty_at(request.uri().path()) {
+            return self.faulty.call(request);
         }
         self.real.call(request)
     }

@@ -14,7 +14,7 @@ async fn acknowledged_appends_survive_a_crash_of_all_masters() {
     for id in group.ids() {
         group.crash(id).await;
     }
-    assert!(group.directory().elected_now().is_none());
+    assert!(group.registry().elected_now().is_none());
     for id in group.ids() {
         group.restart(id).await;
     }

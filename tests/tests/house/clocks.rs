@@ -1,12 +1,13 @@
-//! The wall clock may jump, so only listed files read it: those that show times or handle dates that users give.
+//! Restricts wall clock reads to files that display times or handle user-supplied dates, because the wall clock can
+//! jump.
 
 use crate::SourceTree;
 
-/// Put together here, so that this file has none itself.
+/// The forbidden call, split so that this file does not match it.
 const WALL_CLOCK: &str = concat!("SystemTime::", "now");
 
-/// Where it may be read: times that are shown, modification times of files, and dates in certificates.
-const MAY_READ: [&str; 6] = [
+/// Paths that may read the wall clock, for displayed times, file modification times and certificate dates.
+const ALLOWED_PATHS: [&str; 6] = [
     "fs/src/client/blobs/put_options.rs",
     "master/src/clock.rs",
     "fs/src/fuse/adapter.rs",
@@ -15,24 +16,24 @@ const MAY_READ: [&str; 6] = [
     "proto/src/security/authority.rs",
 ];
 
-fn readings(tree: &SourceTree) -> Vec<String> {
-    let files = tree.rust_files().filter(|file| !MAY_READ.iter().any(|allowed| file.path.starts_with(allowed)));
+fn wall_clock_reads(tree: &SourceTree) -> Vec<String> {
+    let files = tree.rust_files().filter(|file| !ALLOWED_PATHS.iter().any(|allowed| file.path.starts_with(allowed)));
     files
         .flat_map(|file| file.code_lines().map(move |(number, line)| (&file.path, number, line)))
         .filter(|(_, _, line)| line.contains(WALL_CLOCK))
-        .map(|(path, number, _)| format!("{path}:{number}: decide by a monotonic clock"))
+        .map(|(path, number, _)| format!("{path}:{number}: reads the wall clock; use a monotonic clock"))
         .collect()
 }
 
 #[test]
-fn the_wall_clock_is_read_where_times_are_shown() {
-    crate::assert_kept(readings);
+fn wall_clock_is_read_only_in_allowed_files() {
+    crate::assert_workspace_passes(wall_clock_reads);
 }
 
 #[test]
-fn a_decision_by_the_wall_clock_is_found() {
+fn detects_wall_clock_read() {
     let line = format!("let late = {WALL_CLOCK}() > deadline;");
-    crate::assert_found(readings, "master/src/lease/decide.rs", &line);
-    crate::assert_found(readings, "node/src/store.rs", &line);
-    crate::assert_allowed(readings, "fs/src/cli/put_source.rs", &line);
+    crate::assert_violation(wall_clock_reads, "master/src/lease/decide.rs", &line);
+    crate::assert_violation(wall_clock_reads, "node/src/store.rs", &line);
+    crate::assert_allowed(wall_clock_reads, "fs/src/cli/put_source.rs", &line);
 }

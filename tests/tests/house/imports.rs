@@ -1,21 +1,21 @@
-//! Who may import what.
+//! Checks the rules for imports.
 
 use crate::SourceTree;
 use crate::source_tree::SourceFile;
 
-/// Crates that few places keep to themselves, and those places.
-const CONFINED: [(&str, &[&str]); 2] =
+/// External crates, each with the only paths that may use it.
+const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
     [("fuser", &["fs/src/fuse", "tests/src/bench/memory_mount"]), ("openraft", &["master/src/store/raft"])];
 
-/// Folders, and modules of the same crate that they know nothing of.
-const ONE_WAY: [(&str, &[&str]); 4] = [
+/// Directories, each with the modules of the same crate that it must not import.
+const FORBIDDEN_IMPORTS: [(&str, &[&str]); 4] = [
     ("fs/src/cache", &["filesystem", "fuse", "cli"]),
     ("fs/src/client", &["filesystem", "fuse", "cli"]),
     ("fs/src/filesystem", &["fuse", "cli"]),
     ("fs/src/fuse", &["cli"]),
 ];
 
-/// `use` statements with the number of their first line, whole even if they go over several lines.
+/// Returns each `use` statement with its first line number. Multi-line statements are joined.
 fn use_statements(file: &SourceFile) -> Vec<(usize, String)> {
     let mut statements = Vec::new();
     let mut open: Option<(usize, String)> = None;
@@ -43,13 +43,13 @@ fn is_use(line: &str) -> bool {
     rest.starts_with("use ")
 }
 
-fn globs(tree: &SourceTree) -> Vec<String> {
+fn glob_imports(tree: &SourceTree) -> Vec<String> {
     let statements = tree
         .rust_files()
         .flat_map(|file| use_statements(file).into_iter().map(move |(number, text)| (&file.path, number, text)));
     statements
         .filter(|(_, _, text)| text.contains('*'))
-        .map(|(path, number, text)| format!("{path}:{number}: {text} hides where its names come from"))
+        .map(|(path, number, text)| format!("{path}:{number}: glob import `{text}`; import each name explicitly"))
         .collect()
 }
 
@@ -61,32 +61,34 @@ fn mentions_crate(line: &str, name: &str) -> bool {
     line.match_indices(&path).any(|(position, _)| starts_a_path(position)) || line == format!("use {name};")
 }
 
-fn strays(tree: &SourceTree) -> Vec<String> {
+fn restricted_crate_uses(tree: &SourceTree) -> Vec<String> {
     let mut found = Vec::new();
-    for (name, homes) in CONFINED {
-        let is_stray = |file: &&SourceFile| homes.iter().all(|home| !file.path.starts_with(home));
-        for file in tree.rust_files().filter(is_stray) {
+    for (name, allowed_paths) in RESTRICTED_CRATES {
+        let is_restricted = |file: &&SourceFile| allowed_paths.iter().all(|home| !file.path.starts_with(home));
+        for file in tree.rust_files().filter(is_restricted) {
             let lines = file.code_lines().filter(|(_, line)| mentions_crate(line, name));
-            let homes = homes.join("*, ");
-            found.extend(lines.map(|(number, _)| format!("{}:{number}: {name} belongs to {homes}*", file.path)));
+            let allowed_paths = allowed_paths.join("*, ");
+            found.extend(
+                lines.map(|(number, _)| format!("{}:{number}: {name} may only be used in {allowed_paths}*", file.path)),
+            );
         }
     }
     found
 }
 
-fn is_in(path: &str, folder: &str) -> bool {
-    path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
+fn is_in(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/') || rest == ".rs")
 }
 
-fn against_the_way(tree: &SourceTree) -> Vec<String> {
+fn layering_violations(tree: &SourceTree) -> Vec<String> {
     let mut found = Vec::new();
-    for (folder, unknown) in ONE_WAY {
-        for file in tree.rust_files().filter(|file| is_in(&file.path, folder)) {
+    for (directory, unknown) in FORBIDDEN_IMPORTS {
+        for file in tree.rust_files().filter(|file| is_in(&file.path, directory)) {
             for module in unknown {
                 let path = format!("crate::{module}::");
                 let lines = file.code_lines().filter(|(_, line)| line.contains(&path));
                 found.extend(
-                    lines.map(|(number, _)| format!("{}:{number}: {folder} knows nothing of {module}", file.path)),
+                    lines.map(|(number, _)| format!("{}:{number}: {directory} must not import {module}", file.path)),
                 );
             }
         }
@@ -95,47 +97,51 @@ fn against_the_way(tree: &SourceTree) -> Vec<String> {
 }
 
 #[test]
-fn no_import_takes_everything() {
-    crate::assert_kept(globs);
+fn workspace_has_no_glob_imports() {
+    crate::assert_workspace_passes(glob_imports);
 }
 
 #[test]
-fn a_glob_is_found_wherever_it_hides() {
-    crate::assert_found(globs, "node/src/store.rs", "use std::fmt::*;");
-    crate::assert_found(globs, "node/src/store.rs", "pub(crate) use self::{\n    one,\n    two::*,\n};");
-    crate::assert_found(globs, "node/src/store.rs", "mod tests {\n    use super::*;\n}");
-    crate::assert_allowed(globs, "node/src/store.rs", "let product = use_count * 2;\nuse std::fmt;");
+fn detects_glob_imports() {
+    crate::assert_violation(glob_imports, "node/src/store.rs", "use std::fmt::*;");
+    crate::assert_violation(glob_imports, "node/src/store.rs", "pub(crate) use self::{\n    one,\n    two::*,\n};");
+    crate::assert_violation(glob_imports, "node/src/store.rs", "mod tests {\n    use super::*;\n}");
+    crate::assert_allowed(glob_imports, "node/src/store.rs", "let product = use_count * 2;\nuse std::fmt;");
 }
 
 #[test]
 fn fuser_and_openraft_stay_in_their_modules() {
-    crate::assert_kept(strays);
+    crate::assert_workspace_passes(restricted_crate_uses);
 }
 
 #[test]
-fn a_stray_import_is_found() {
-    // Put together here, so that this file has no stray itself.
-    let [file_attr, log_id] = CONFINED.map(|(name, _)| format!("use {name}::Thing;"));
-    crate::assert_found(strays, "fs/src/filesystem.rs", &file_attr);
-    crate::assert_found(strays, "master/src/lease.rs", &log_id);
-    crate::assert_found(strays, "master/src/lease.rs", &format!("fn f() -> {}::LogId {{}}", CONFINED[1].0));
-    crate::assert_allowed(strays, "fs/src/fuse.rs", &file_attr);
-    crate::assert_allowed(strays, "master/src/store/raft/log.rs", &log_id);
+fn detects_restricted_crate_use() {
+    // Built at run time, so that this file does not violate the rule.
+    let [file_attr, log_id] = RESTRICTED_CRATES.map(|(name, _)| format!("use {name}::Thing;"));
+    crate::assert_violation(restricted_crate_uses, "fs/src/filesystem.rs", &file_attr);
+    crate::assert_violation(restricted_crate_uses, "master/src/lease.rs", &log_id);
+    crate::assert_violation(
+        restricted_crate_uses,
+        "master/src/lease.rs",
+        &format!("fn f() -> {}::LogId {{}}", RESTRICTED_CRATES[1].0),
+    );
+    crate::assert_allowed(restricted_crate_uses, "fs/src/fuse.rs", &file_attr);
+    crate::assert_allowed(restricted_crate_uses, "master/src/store/raft/log.rs", &log_id);
     crate::assert_allowed(
-        strays,
+        restricted_crate_uses,
         "fs/src/filesystem.rs",
         &format!("// {file_attr}\nuse crate::not_{};", &file_attr[4..]),
     );
 }
 
 #[test]
-fn folders_import_one_way() {
-    crate::assert_kept(against_the_way);
+fn imports_respect_layering() {
+    crate::assert_workspace_passes(layering_violations);
 }
 
 #[test]
-fn an_import_against_the_way_is_found() {
-    crate::assert_found(against_the_way, "fs/src/client/reader.rs", "use crate::filesystem::Inode;");
-    crate::assert_found(against_the_way, "fs/src/filesystem.rs", "use crate::fuse::Adapter;");
-    crate::assert_allowed(against_the_way, "fs/src/filesystem.rs", "use crate::client::Client;");
+fn detects_layering_violation() {
+    crate::assert_violation(layering_violations, "fs/src/client/reader.rs", "use crate::filesystem::Inode;");
+    crate::assert_violation(layering_violations, "fs/src/filesystem.rs", "use crate::fuse::Adapter;");
+    crate::assert_allowed(layering_violations, "fs/src/filesystem.rs", "use crate::client::Client;");
 }

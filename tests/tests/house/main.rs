@@ -1,38 +1,38 @@
-//! House rules that no compiler checks. Each rule has a test on the tree and one with a planted violation.
+//! Repository rules that the compiler cannot check. Each rule is tested on the workspace and on a synthetic violation.
 
-#![allow(clippy::unwrap_used, reason = "all of this binary is test code, functions beside the tests included")]
+#![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
 
 mod clocks;
 mod dependencies;
+mod forbidden_patterns;
+mod guarantees;
 mod imports;
-mod leftovers;
+mod local_paths;
 mod names;
-mod promises;
 mod sizes;
 mod source_tree;
 mod top_level;
-mod workplace;
 
 use source_tree::SourceTree;
 
-/// Fails with every violation that `rule` finds in the workspace.
+/// Asserts that `rule` finds no violation in the workspace.
 #[track_caller]
-fn assert_kept(rule: impl Fn(&SourceTree) -> Vec<String>) {
+fn assert_workspace_passes(rule: impl Fn(&SourceTree) -> Vec<String>) {
     let violations = rule(&SourceTree::of_workspace());
     assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
-/// Checks that `rule` finds exactly one violation in a tree of one planted file, and none without it.
+/// Asserts that `rule` finds exactly one violation in a tree that contains only the given file.
 #[track_caller]
-fn assert_found(rule: impl Fn(&SourceTree) -> Vec<String>, path: &str, text: &str) {
-    let violations = rule(&SourceTree::planted(&[(path, text)]));
-    assert_eq!(violations.len(), 1, "planted in {path}: {text:?}, found {violations:?}");
-    assert!(violations[0].contains(path), "the file is not named: {}", violations[0]);
+fn assert_violation(rule: impl Fn(&SourceTree) -> Vec<String>, path: &str, text: &str) {
+    let violations = rule(&SourceTree::from_files(&[(path, text)]));
+    assert_eq!(violations.len(), 1, "expected one violation in {path} with content {text:?}, found {violations:?}");
+    assert!(violations[0].contains(path), "the violation does not name the file: {}", violations[0]);
 }
 
-/// Checks that `rule` lets a planted file pass.
+/// Asserts that `rule` finds no violation in a tree that contains only the given file.
 #[track_caller]
 fn assert_allowed(rule: impl Fn(&SourceTree) -> Vec<String>, path: &str, text: &str) {
-    let violations = rule(&SourceTree::planted(&[(path, text)]));
+    let violations = rule(&SourceTree::from_files(&[(path, text)]));
     assert_eq!(violations, Vec::<String>::new(), "{path}: {text:?}");
 }

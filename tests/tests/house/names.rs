@@ -1,27 +1,27 @@
-//! A file is named for the one thing in it.
+//! Forbids generic file and directory names.
 
 use crate::SourceTree;
 
-/// Names that say nothing of what is inside.
-const DRAWERS: [&str; 8] = ["utils", "util", "common", "misc", "helpers", "helper", "types", "mod"];
+/// Names that do not describe a module's content.
+const GENERIC_NAMES: [&str; 8] = ["utils", "util", "common", "misc", "helpers", "helper", "types", "mod"];
 
-fn drawers(tree: &SourceTree) -> Vec<String> {
-    let is_drawer = |path: &str| path.trim_end_matches(".rs").split('/').any(|part| DRAWERS.contains(&part));
+fn generic_names(tree: &SourceTree) -> Vec<String> {
+    let is_generic = |path: &str| path.trim_end_matches(".rs").split('/').any(|part| GENERIC_NAMES.contains(&part));
     tree.rust_files()
-        .filter(|file| is_drawer(&file.path))
-        .map(|file| format!("{}: name it for what is in it", file.path))
+        .filter(|file| is_generic(&file.path))
+        .map(|file| format!("{}: the name is too generic; name the module after its content", file.path))
         .collect()
 }
 
 #[test]
-fn no_file_or_folder_is_a_drawer_for_everything() {
-    crate::assert_kept(drawers);
+fn no_module_has_a_generic_name() {
+    crate::assert_workspace_passes(generic_names);
 }
 
 #[test]
-fn a_drawer_is_found() {
-    crate::assert_found(drawers, "node/src/utils.rs", "");
-    crate::assert_found(drawers, "node/src/common/thing.rs", "");
-    crate::assert_found(drawers, "node/src/store/mod.rs", "");
-    crate::assert_allowed(drawers, "node/src/commonality.rs", "");
+fn detects_generic_name() {
+    crate::assert_violation(generic_names, "node/src/utils.rs", "");
+    crate::assert_violation(generic_names, "node/src/common/thing.rs", "");
+    crate::assert_violation(generic_names, "node/src/store/mod.rs", "");
+    crate::assert_allowed(generic_names, "node/src/commonality.rs", "");
 }

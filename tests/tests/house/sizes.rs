@@ -1,12 +1,12 @@
-//! Small rooms.
+//! Limits the length of source files.
 
 use crate::SourceTree;
 use cairn_tests::fuse::notice;
 
-/// No Rust file is longer.
+/// Maximum length of a Rust file.
 const HARD_LIMIT_LINES: usize = 700;
-/// A longer one is worth a look, and is listed.
-const LOOK_LIMIT_LINES: usize = 300;
+/// Files longer than this are listed in a notice.
+const SOFT_LIMIT_LINES: usize = 300;
 
 fn longer_than(tree: &SourceTree, limit: usize) -> Vec<String> {
     let lengths = tree.rust_files().map(|file| (file.text.lines().count(), &file.path));
@@ -16,16 +16,16 @@ fn longer_than(tree: &SourceTree, limit: usize) -> Vec<String> {
 }
 
 #[test]
-fn no_file_is_too_long_and_long_ones_are_listed() {
-    for file in longer_than(&SourceTree::of_workspace(), LOOK_LIMIT_LINES) {
-        notice(&format!("worth a look: {file}"));
+fn no_file_exceeds_the_line_limit() {
+    for file in longer_than(&SourceTree::of_workspace(), SOFT_LIMIT_LINES) {
+        notice(&format!("consider splitting {file}"));
     }
-    crate::assert_kept(|tree| longer_than(tree, HARD_LIMIT_LINES));
+    crate::assert_workspace_passes(|tree| longer_than(tree, HARD_LIMIT_LINES));
 }
 
 #[test]
-fn a_long_file_is_found() {
+fn detects_long_file() {
     let rule = |tree: &SourceTree| longer_than(tree, HARD_LIMIT_LINES);
-    crate::assert_found(rule, "node/src/store.rs", &"\n".repeat(HARD_LIMIT_LINES + 1));
+    crate::assert_violation(rule, "node/src/store.rs", &"\n".repeat(HARD_LIMIT_LINES + 1));
     crate::assert_allowed(rule, "node/src/store.rs", &"\n".repeat(HARD_LIMIT_LINES));
 }

@@ -3,32 +3,36 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A text file, by its path from the root of the workspace.
+/// A text file with its path relative to the workspace root.
 #[derive(Debug)]
 pub(crate) struct SourceFile {
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
-/// All text files that are not generated.
+/// All text files of the workspace, except those in git-ignored top-level entries.
 #[derive(Debug)]
 pub(crate) struct SourceTree {
     files: Vec<SourceFile>,
 }
 
 impl SourceTree {
-    /// The workspace this test was built from.
+    /// Reads the workspace under test.
     pub(crate) fn of_workspace() -> Self {
         let root = workspace_root();
         let ignored = ignored_entries(&root);
         let mut files = Vec::new();
         collect(&root, &root, &ignored, &mut files);
-        assert!(files.iter().any(|file| file.path == "Cargo.toml"), "{} is not the workspace", root.display());
+        assert!(
+            files.iter().any(|file| file.path == "{} is not the workspace root"),
+            "{} is not the workspace",
+            root.display()
+        );
         Self { files }
     }
 
-    /// A tree that has only these files.
-    pub(crate) fn planted(files: &[(&str, &str)]) -> Self {
+    /// Builds a synthetic tree from (path, content) pairs.
+    pub(crate) fn from_files(files: &[(&str, &str)]) -> Self {
         let file = |(path, text): &(&str, &str)| SourceFile { path: (*path).to_owned(), text: (*text).to_owned() };
         Self { files: files.iter().map(file).collect() }
     }
@@ -43,30 +47,30 @@ impl SourceTree {
 }
 
 impl SourceFile {
-    /// Lines with their numbers, without those that are only comment.
+    /// Returns the trimmed lines with their numbers, skipping comment-only lines.
     pub(crate) fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
         let lines = self.text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
         lines.filter(|(_, line)| !line.starts_with("//"))
     }
 }
 
-/// The tree that is tested. Cargo says which when it runs a test; the path at compile time may be that of another clone
-/// that shares the target directory.
+/// Returns the root of the workspace under test. Prefers the path that cargo sets at run time, because the compile-time
+/// path may belong to another clone that shares the target directory.
 pub(crate) fn workspace_root() -> PathBuf {
-    let told = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    let manifest = told.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));
-    manifest.parent().expect("a member has a workspace").to_path_buf()
+    let runtime_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    let manifest = runtime_dir.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")));
+    manifest.parent().expect("the package directory has no parent").to_path_buf()
 }
 
-/// Entries of the root that git ignores, written `/name`.
+/// Returns `.git` and the top-level entries that `.gitignore` lists as `/name`.
 fn ignored_entries(root: &Path) -> Vec<PathBuf> {
     let text = fs::read_to_string(root.join(".gitignore")).unwrap();
     let names = text.lines().filter_map(|line| line.trim().strip_prefix('/'));
     names.chain([".git"]).map(|name| root.join(name.trim_end_matches('/'))).collect()
 }
 
-fn collect(root: &Path, folder: &Path, ignored: &[PathBuf], files: &mut Vec<SourceFile>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn collect(root: &Path, directory: &Path, ignored: &[PathBuf], files: &mut Vec<SourceFile>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let entry = entry.unwrap();
         let (path, kind) = (entry.path(), entry.file_type().unwrap());
         if ignored.contains(&path) {
@@ -75,9 +79,9 @@ fn collect(root: &Path, folder: &Path, ignored: &[PathBuf], files: &mut Vec<Sour
         if kind.is_dir() {
             collect(root, &path, ignored, files);
         } else if kind.is_file() {
-            // What is not UTF-8 is no source text.
+            // Files that are not UTF-8 are not source files.
             if let Ok(text) = String::from_utf8(fs::read(&path).unwrap()) {
-                let path = path.strip_prefix(root).unwrap().to_str().expect("names in the tree are UTF-8").to_owned();
+                let path = path.strip_prefix(root).unwrap().to_str().expect("the file name is not UTF-8").to_owned();
                 files.push(SourceFile { path, text });
             }
         }

@@ -4,42 +4,42 @@ use cairn_master::store::LogLimits;
 use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
-use cairn_tests::network::Rates;
+use cairn_tests::network::FaultRates;
 use cairn_tests::recording_client::RecordingClient;
 use cairn_tests::scale::Scale;
-use cairn_tests::store_group::{GroupOptions, PATIENCE, StoreGroup};
+use cairn_tests::store_group::{GroupOptions, StoreGroup, WAIT_TIMEOUT};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::load::{Load, Orders, chance};
+use crate::load::{Load, LoadControl, chance};
 use crate::nemesis::{crash_all, repartition};
-use crate::short_logs::{installs_snapshot, logs_are_short, logs_begin_after};
+use crate::short_logs::{wait_for_purge, wait_for_short_logs, wait_for_snapshot_install};
 use crate::{LONG_LOG, SHORTEST_LOG, SHORTEST_LOG_ENTRIES};
 
-/// How long a master is down.
-const DOWN: Duration = Duration::from_millis(300);
-/// Operations after which the group serves again.
-const SERVED_AGAIN: u64 = 50;
-/// More entries than the elected master has in its log and nobody else: what its clients ask for at the moment.
-const UNSHARED_ENTRIES: u64 = 30;
+/// Downtime of a crashed master.
+const DOWNTIME: Duration = Duration::from_millis(300);
+/// Number of completed operations that shows that the group has recovered.
+const RECOVERY_OPERATIONS: u64 = 50;
+/// An upper bound on the entries that only the elected master has in its log: its clients' requests in flight.
+const MAX_UNREPLICATED_ENTRIES: u64 = 30;
 
-/// What a run of the generic test is like.
+/// The parameters of the generic KVRaft test.
 #[derive(Debug, Clone, Copy)]
-#[allow(clippy::struct_excessive_bools, reason = "each is a fault of its own, and all go together")]
-pub(crate) struct Generic {
+#[allow(clippy::struct_excessive_bools, reason = "the faults are independent and can be combined")]
+pub(crate) struct GenericTest {
     pub(crate) servers: u64,
     pub(crate) clients: u64,
-    /// The network loses and delays requests.
+    /// Whether the network loses and delays requests.
     pub(crate) unreliable: bool,
-    /// The elected master crashes under load, and all masters at the end of each iteration.
+    /// Whether the elected master crashes under load, and all masters crash at the end of each iteration.
     pub(crate) crashes: bool,
-    /// Masters are put into two groups at random, again and again.
+    /// Whether the masters are repeatedly partitioned into two random groups.
     pub(crate) partitions: bool,
-    /// The log is so short that all masters take snapshots, and one that crashed needs one.
+    /// Whether the log is so short that all masters take snapshots and a crashed master needs one to catch up.
     pub(crate) snapshots: bool,
 }
 
-impl Generic {
+impl GenericTest {
     pub(crate) const RELIABLE: Self =
         Self { servers: 5, clients: 5, unreliable: false, crashes: false, partitions: false, snapshots: false };
 
@@ -47,13 +47,13 @@ impl Generic {
         if self.snapshots { SHORTEST_LOG } else { LONG_LOG }
     }
 
-    /// Every client has a key of its own. It appends tokens to it or reads it, and each read must be what it appended so
-    /// far. After each iteration another client reads every key.
+    /// Runs the test. Each client appends tokens to its own key and checks that every read returns exactly those
+    /// tokens. After each iteration, another client verifies every key.
     pub(crate) async fn run(self) {
         let _machine = Machine::alone_at_full_size();
         let scale = Scale::from_environment();
         let options = GroupOptions { size: self.servers, limits: self.limits(), seed: rand::random() };
-        println!("seed of the network {}", options.seed);
+        println!("network seed: {}", options.seed);
         let mut group = StoreGroup::start(&options).await;
         group.elected().await;
         let history = History::default();
@@ -61,9 +61,9 @@ impl Generic {
         for iteration in 0..u64::from(scale.iterations) {
             let clients = connect(&group, iteration * self.clients, self.clients, &history).await;
             let load = Load::start(clients, append_and_read);
-            self.fault(&mut group, &load, scale.iteration).await;
-            let written = timeout(PATIENCE, load.ended()).await.expect("every operation is answered in the end");
-            for Written { key, value } in written {
+            self.inject_faults(&mut group, &load, scale.iteration).await;
+            let written = timeout(WAIT_TIMEOUT, load.finish()).await.expect("some operations never completed");
+            for ExpectedValue { key, value } in written {
                 assert_eq!(reader.get(&key).await, value, "key {key:?} after iteration {iteration}");
             }
             self.check_logs(&group).await;
@@ -72,14 +72,21 @@ impl Generic {
         check(&history.operations(), STEPS_LIMIT).unwrap();
     }
 
-    /// One iteration of load and faults, after which the network is whole and all masters run.
-    pub(crate) async fn fault<T: Send + 'static>(&self, group: &mut StoreGroup, load: &Load<T>, lasts: Duration) {
-        group.network().set_rates(if self.unreliable { Rates::UNRELIABLE } else { Rates::RELIABLE });
-        load.under_way().await;
-        let end = Instant::now() + lasts;
+    /// Injects one iteration of faults under load. Afterwards, no link is cut and all masters are running.
+    pub(crate) async fn inject_faults<T: Send + 'static>(
+        &self,
+        group: &mut StoreGroup,
+        load: &Load<T>,
+        duration: Duration,
+    ) {
+        group.network().set_rates(if self.unreliable { FaultRates::UNRELIABLE } else { FaultRates::RELIABLE });
+        load.require_min_rate().await;
+        let end = Instant::now() + duration;
         if self.crashes {
             self.crash_elected(group).await;
-            timeout(PATIENCE, load.answers(SERVED_AGAIN)).await.expect("the group serves after the crash");
+            timeout(WAIT_TIMEOUT, load.wait_for_operations(RECOVERY_OPERATIONS))
+                .await
+                .expect("the group did not recover from the crash");
         }
         if self.partitions {
             repartition(group, end).await;
@@ -95,63 +102,66 @@ impl Generic {
         }
     }
 
-    /// Ends the elected master, and starts it again a moment later. Where logs are short the others have purged by
-    /// then what it lacks.
+    /// Crashes the elected master and restarts it. With short logs, delays the restart until the other masters have
+    /// purged the entries that it needs.
     async fn crash_elected(&self, group: &mut StoreGroup) {
         let elected = group.elected().await;
         let installed = group.snapshots_installed(elected);
         group.crash(elected).await;
         if !self.snapshots {
-            sleep(DOWN).await;
+            sleep(DOWNTIME).await;
             return group.restart(elected).await;
         }
         let others = group.ids().into_iter().filter_map(|id| group.store(id));
         let last_index = others.map(|store| store.log_size().last_index).max().unwrap();
-        logs_begin_after(group, last_index + UNSHARED_ENTRIES).await;
+        wait_for_purge(group, last_index + MAX_UNREPLICATED_ENTRIES).await;
         group.restart(elected).await;
-        installs_snapshot(group, elected, installed).await;
+        wait_for_snapshot_install(group, elected, installed).await;
     }
 
-    /// Every master has purged its log behind a snapshot, and keeps no more of it than the limits say.
+    /// With snapshots enabled, asserts that every master has purged its log and is within the log limits.
     pub(crate) async fn check_logs(&self, group: &StoreGroup) {
         if self.snapshots {
-            logs_begin_after(group, 0).await;
-            logs_are_short(group, &group.ids(), SHORTEST_LOG_ENTRIES).await;
+            wait_for_purge(group, 0).await;
+            wait_for_short_logs(group, &group.ids(), SHORTEST_LOG_ENTRIES).await;
         }
     }
 
-    /// A run in which the network's faults met no request shows nothing.
+    /// Asserts that the network faults affected at least one request. Otherwise the run is inconclusive.
     pub(crate) fn check_network(&self, group: &StoreGroup) {
-        let troubles = group.network().troubles();
-        println!("{troubles:?}, {} crashes", group.crashes());
+        let stats = group.network().stats();
+        println!("{stats:?}, {} crashes", group.crashes());
         if self.unreliable {
-            assert!(troubles.requests_lost > 0 && troubles.answers_lost > 0, "void: nothing was lost");
+            assert!(
+                stats.requests_lost > 0 && stats.responses_lost > 0,
+                "inconclusive: no request or no response was lost"
+            );
         }
         if self.partitions {
-            assert!(troubles.cut_off > 0, "void: no partition met a request");
+            assert!(stats.cut_off > 0, "inconclusive: no partition affected a request");
         }
     }
 }
 
-/// Clients with the next ids after `last_id`, each with a connection and a session of its own.
+/// Connects `clients` clients with the IDs after `last_id`, each with its own connection and session.
 pub(crate) async fn connect(group: &StoreGroup, last_id: u64, clients: u64, history: &History) -> Vec<RecordingClient> {
     let connecting = (last_id + 1..=last_id + clients)
         .map(|id| async move { RecordingClient::new(id, group.client(id).await, history) });
     join_all(connecting).await
 }
 
-/// What a client left behind.
-pub(crate) struct Written {
+/// A client's key and its expected final value.
+pub(crate) struct ExpectedValue {
     key: String,
     value: String,
 }
 
-async fn append_and_read(client: RecordingClient, orders: Orders) -> Written {
+async fn append_and_read(client: RecordingClient, control: LoadControl) -> ExpectedValue {
     let key = format!("k{}", client.id());
     let mut value = String::new();
     client.put(&key, "").await;
     let mut appended = 0;
-    while orders.go_on() {
+    while control.record_and_continue() {
         if chance(50) {
             let token = format!("x {} {appended} y", client.id());
             appended += 1;
@@ -161,5 +171,5 @@ async fn append_and_read(client: RecordingClient, orders: Orders) -> Written {
             assert_eq!(client.get(&key).await, value, "client {}", client.id());
         }
     }
-    Written { key, value }
+    ExpectedValue { key, value }
 }

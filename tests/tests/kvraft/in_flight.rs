@@ -1,4 +1,4 @@
-//! Clients with as many requests under way as a session may have.
+//! Tests with the maximum number of requests in flight per session.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,24 +6,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cairn_tests::recording_client::RecordingClient;
 use futures_util::future::join_all;
 
-use crate::generic::Generic;
+use crate::generic::GenericTest;
 use crate::linearizable::run;
-use crate::load::{Orders, chance};
+use crate::load::{LoadControl, chance};
 
-/// The masters remember the answers to so many requests of a session.
+/// Number of responses per session that the masters keep for deduplication.
 const IN_FLIGHT: usize = 64;
-/// Operations after which a client goes on to a new key, so that values stay short.
+/// Number of operations after which a client switches to a new key, which keeps values short.
 const OPERATIONS_PER_KEY: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn test_persist_partition_unreliable_many_in_flight() {
-    run(Generic { crashes: true, partitions: true, unreliable: true, ..Generic::RELIABLE }, many_at_once).await;
+    run(
+        GenericTest { crashes: true, partitions: true, unreliable: true, ..GenericTest::RELIABLE },
+        run_concurrent_requests,
+    )
+    .await;
 }
 
-/// Appends to keys of its own, and a get now and then, each as soon as one before it is answered. Returns the keys.
-async fn many_at_once(client: RecordingClient, orders: Orders) -> BTreeSet<String> {
+/// Keeps [`IN_FLIGHT`] appends and occasional gets in flight on the client's own keys. Returns the keys that it used.
+async fn run_concurrent_requests(client: RecordingClient, control: LoadControl) -> BTreeSet<String> {
     let (begun, key) = (AtomicU64::new(0), |number| format!("{}/{}", client.id(), number / OPERATIONS_PER_KEY));
-    let one_by_one = async || {
+    let run_sequentially = async || {
         loop {
             let number = begun.fetch_add(1, Ordering::Relaxed);
             if chance(90) {
@@ -31,11 +35,11 @@ async fn many_at_once(client: RecordingClient, orders: Orders) -> BTreeSet<Strin
             } else {
                 client.get(&key(number)).await;
             }
-            if !orders.go_on() {
+            if !control.record_and_continue() {
                 return;
             }
         }
     };
-    join_all((0..IN_FLIGHT).map(|_| one_by_one())).await;
+    join_all((0..IN_FLIGHT).map(|_| run_sequentially())).await;
     (0..begun.load(Ordering::Relaxed)).map(key).collect()
 }

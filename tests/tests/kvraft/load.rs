@@ -6,89 +6,92 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// With fewer operations in a second before the fault, a run shows nothing.
-const LEAST_RATE: f64 = 50.0;
-/// How long the rate is measured.
-const SPAN: Duration = Duration::from_secs(1);
-/// How often it is, at most.
-const SECONDS: usize = 5;
+/// Minimum operations per second before a fault. A run with less load is inconclusive.
+const MIN_RATE: f64 = 50.0;
+/// Duration of one rate measurement.
+const MEASUREMENT_PERIOD: Duration = Duration::from_secs(1);
+/// Maximum number of rate measurements.
+const MAX_MEASUREMENTS: usize = 5;
 
-/// Clients that load a group until told to stop.
+/// A set of client tasks that send requests until they are stopped.
 pub(crate) struct Load<T> {
     stop: watch::Sender<bool>,
-    working: JoinSet<T>,
+    tasks: JoinSet<T>,
     operations: watch::Sender<u64>,
 }
 
-/// What a client's loop needs to know.
+/// A client task's handle to the stop flag and the operation counter.
 #[derive(Clone)]
-pub(crate) struct Orders {
+pub(crate) struct LoadControl {
     stop: watch::Receiver<bool>,
     operations: watch::Sender<u64>,
 }
 
-impl Orders {
-    /// Counts an operation that was answered; true while there is to be another one.
-    pub(crate) fn go_on(&self) -> bool {
+impl LoadControl {
+    /// Counts a completed operation. Returns true if the client should continue.
+    pub(crate) fn record_and_continue(&self) -> bool {
         self.operations.send_modify(|operations| *operations += 1);
         !*self.stop.borrow()
     }
 }
 
 impl<T: Send + 'static> Load<T> {
-    /// Starts a loop for each client.
+    /// Spawns `work` for each client.
     pub(crate) fn start<W: Future<Output = T> + Send + 'static>(
         clients: impl IntoIterator<Item = RecordingClient>,
-        work: impl Fn(RecordingClient, Orders) -> W,
+        work: impl Fn(RecordingClient, LoadControl) -> W,
     ) -> Self {
         let stop = watch::Sender::new(false);
         let operations = watch::Sender::new(0);
-        let mut working = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for client in clients {
-            working.spawn(work(client, Orders { stop: stop.subscribe(), operations: operations.clone() }));
+            tasks.spawn(work(client, LoadControl { stop: stop.subscribe(), operations: operations.clone() }));
         }
-        Self { stop, working, operations }
+        Self { stop, tasks, operations }
     }
 
-    /// Returns after a second on the network as it is, before any other fault, in which enough happened. The run is void
-    /// if there is no such second: the machine may stand still for one, but not for all of them.
-    pub(crate) async fn under_way(&self) {
+    /// Waits for a second in which the load reaches the minimum rate, and panics if there is none. Tries several times,
+    /// because the machine may stall for a second.
+    pub(crate) async fn require_min_rate(&self) {
         let mut rates = Vec::new();
-        while rates.len() < SECONDS && rates.iter().all(|rate| *rate < LEAST_RATE) {
-            rates.push(self.rate_of_a_second().await);
+        while rates.len() < MAX_MEASUREMENTS && rates.iter().all(|rate| *rate < MIN_RATE) {
+            rates.push(self.measure_rate().await);
         }
         println!("operations per second before the fault: {rates:.0?}");
-        assert!(rates.iter().any(|rate| *rate >= LEAST_RATE), "void: {rates:.0?} a second, {LEAST_RATE} needed");
+        assert!(
+            rates.iter().any(|rate| *rate >= MIN_RATE),
+            "inconclusive: {rates:.0?} operations per second, need {MIN_RATE}"
+        );
     }
 
-    async fn rate_of_a_second(&self) -> f64 {
+    async fn measure_rate(&self) -> f64 {
         let (before, started) = (*self.operations.borrow(), Instant::now());
-        sleep(SPAN).await;
-        #[allow(clippy::cast_precision_loss, reason = "counts of a second")]
+        sleep(MEASUREMENT_PERIOD).await;
+        #[allow(clippy::cast_precision_loss, reason = "the count for one second is small")]
         let operations = (*self.operations.borrow() - before) as f64;
         operations / started.elapsed().as_secs_f64()
     }
 
-    /// Returns once so many more operations are answered.
-    pub(crate) async fn answers(&self, more: u64) {
+    /// Waits until `more` further operations have completed.
+    pub(crate) async fn wait_for_operations(&self, more: u64) {
         let mut operations = self.operations.subscribe();
         let enough = *operations.borrow_and_update() + more;
-        operations.wait_for(|operations| *operations >= enough).await.expect("the load counts its operations");
+        operations.wait_for(|operations| *operations >= enough).await.expect("the operation counter was dropped");
     }
 
-    /// No operation begins any more.
+    /// Signals the clients to start no further operations.
     pub(crate) fn stop(&self) {
         self.stop.send_replace(true);
     }
 
-    /// What the clients come to, once their last operations are answered.
-    pub(crate) async fn ended(self) -> Vec<T> {
+    /// Stops the clients, waits for their last operations, and returns their results.
+    pub(crate) async fn finish(self) -> Vec<T> {
         self.stop();
-        self.working.join_all().await
+        self.tasks.join_all().await
     }
 }
 
-/// Whether to do what happens in `percent` of all cases.
+/// Returns true with a probability of `percent` percent.
 pub(crate) fn chance(percent: u32) -> bool {
     rand::rng().random_range(0..100) < percent
 }

@@ -1,11 +1,12 @@
-//! The tests of the KVRaft lab and of 6.824, by name, on groups of real stores: real Raft, real gRPC, a real disk, and a
-//! network that delays, loses and cuts as theirs does. `DESIGN.md` says where ours ask for more.
+//! The tests of the KVRaft lab and of 6.824, under their original names. They run on real Raft, gRPC and disks, over a
+//! simulated network with the same faults as the originals. `DESIGN.md` lists the additional checks.
 //!
-//! Tests whose servers, clients and faults are a part of another's run at full size alone.
+//! A test whose servers, clients and faults are a subset of another test's runs only at full size.
 
-#![allow(clippy::unwrap_used, reason = "all of this binary is test code, functions beside the tests included")]
-#![allow(clippy::print_stdout, reason = "what a failed run is repeated with is shown with it")]
+#![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
+#![allow(clippy::print_stdout, reason = "the seed is needed to reproduce a failure")]
 
+mod basic;
 mod generic;
 mod in_flight;
 mod linearizable;
@@ -17,18 +18,17 @@ mod persistence;
 mod shared_keys;
 mod short_logs;
 mod snapshots;
-mod steady;
 
 use cairn_master::store::LogLimits;
 
-/// As in production: no snapshot is taken in these short runs.
+/// The production log limits, with which these short runs take no snapshot.
 const LONG_LOG: LogLimits = LogLimits { snapshot_every: 20_000, kept_log: 50_000, purge_batch: 4096 };
 
-/// With these limits a log holds at most [`SHORT_LOG_ENTRIES`], and followers that were away need snapshots.
+/// Limits that keep a log within [`SHORT_LOG_ENTRIES`], so that lagging followers need snapshots.
 const SHORT_LOG: LogLimits = LogLimits { snapshot_every: 500, kept_log: 1000, purge_batch: 100 };
 const SHORT_LOG_ENTRIES: u64 = 2000;
 
-/// The same for a few clients that write for seconds. A master that starts again counts from there to its next
-/// snapshot, so its log may have twice the entries between two.
+/// Limits that force snapshots even if a few clients write for only seconds. A restart resets the count to the next
+/// snapshot, so a log may hold twice the snapshot interval.
 const SHORTEST_LOG: LogLimits = LogLimits { snapshot_every: 50, kept_log: 20, purge_batch: 7 };
 const SHORTEST_LOG_ENTRIES: u64 = 200;

@@ -1,28 +1,28 @@
 use std::time::Duration;
 
-use cairn_tests::network::Place;
+use cairn_tests::network::Peer;
 use cairn_tests::store_group::StoreGroup;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-/// How long a partition lasts.
-const PARTITION: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_millis(1200);
+/// The range of partition durations.
+const PARTITION_DURATION: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_millis(1200);
 
-/// Puts every master into one of two groups by a fair coin, at least once, and again and again until `end`.
+/// Partitions the masters into two random groups, at least once and then repeatedly until `end`.
 pub(crate) async fn repartition(group: &StoreGroup, end: Instant) {
     loop {
         let (one, other) = split(&group.ids());
         group.network().partition(&[&one, &other]);
-        let lasts = rand::rng().random_range(PARTITION);
-        sleep(lasts).await;
+        let duration = rand::rng().random_range(PARTITION_DURATION);
+        sleep(duration).await;
         if Instant::now() >= end {
             return;
         }
     }
 }
 
-/// Two groups by a fair coin. Coins that put every master into the same one part nobody, and are thrown again: a run
-/// has time for two partitions only, and of those both would be none once in 256 runs.
+/// Splits the masters into two random, non-empty groups. A run has time for only two partitions, so allowing empty
+/// groups would leave one run in 256 without any partition.
 fn split(masters: &[u64]) -> (Vec<u64>, Vec<u64>) {
     loop {
         let (one, other): (Vec<u64>, Vec<u64>) = masters.iter().partition(|_| rand::rng().random_bool(0.5));
@@ -32,14 +32,14 @@ fn split(masters: &[u64]) -> (Vec<u64>, Vec<u64>) {
     }
 }
 
-/// Lets a client reach only these masters.
-pub(crate) fn tie(group: &StoreGroup, client: u64, masters: &[u64]) {
+/// Cuts a client's links to all masters except `masters`.
+pub(crate) fn restrict_client(group: &StoreGroup, client: u64, masters: &[u64]) {
     for other in group.ids().into_iter().filter(|id| !masters.contains(id)) {
-        group.network().cut(Place::Client(client), Place::Master(other));
+        group.network().cut(Peer::Client(client), Peer::Master(other));
     }
 }
 
-/// Ends every master, and starts all of them again after a second.
+/// Crashes all masters and restarts them after one second.
 pub(crate) async fn crash_all(group: &mut StoreGroup) {
     for id in group.ids() {
         group.crash(id).await;

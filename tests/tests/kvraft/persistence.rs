@@ -1,13 +1,13 @@
-//! With crashes: the elected master alone under load, and all of them at the end of each iteration.
+//! Tests with crashes: the elected master crashes under load, and all masters crash at the end of each iteration.
 
-use crate::generic::Generic;
+use crate::generic::GenericTest;
 
-const CRASHES: Generic = Generic { crashes: true, ..Generic::RELIABLE };
+const CRASHES: GenericTest = GenericTest { crashes: true, ..GenericTest::RELIABLE };
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_persist_one_client() {
-    Generic { clients: 1, ..CRASHES }.run().await;
+    GenericTest { clients: 1, ..CRASHES }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,17 +19,17 @@ async fn test_persist_concurrent() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_persist_concurrent_unreliable() {
-    Generic { unreliable: true, ..CRASHES }.run().await;
+    GenericTest { unreliable: true, ..CRASHES }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_persist_partition() {
-    Generic { partitions: true, ..CRASHES }.run().await;
+    GenericTest { partitions: true, ..CRASHES }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_persist_partition_unreliable() {
-    Generic { partitions: true, unreliable: true, ..CRASHES }.run().await;
+    GenericTest { partitions: true, unreliable: true, ..CRASHES }.run().await;
 }

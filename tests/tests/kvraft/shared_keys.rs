@@ -1,16 +1,16 @@
-//! What clients do that share keys.
+//! A workload in which all clients share the same keys.
 
 use std::collections::BTreeSet;
 
 use cairn_tests::recording_client::RecordingClient;
 use rand::RngExt;
 
-use crate::load::{Orders, chance};
+use crate::load::{LoadControl, chance};
 
 const KEYS: u64 = 15;
 
-/// Half appends, one put in twenty, gets otherwise; each on any of the keys. Returns those it has used.
-pub(crate) async fn on_shared_keys(client: RecordingClient, orders: Orders) -> BTreeSet<String> {
+/// Sends 50 % appends, 5 % puts and 45 % gets to random shared keys. Returns the keys that it used.
+pub(crate) async fn use_shared_keys(client: RecordingClient, control: LoadControl) -> BTreeSet<String> {
     let mut used = BTreeSet::new();
     let mut written = 0;
     loop {
@@ -25,13 +25,13 @@ pub(crate) async fn on_shared_keys(client: RecordingClient, orders: Orders) -> B
             client.get(&key).await;
         }
         used.insert(key);
-        if !orders.go_on() {
+        if !control.record_and_continue() {
             return used;
         }
     }
 }
 
-/// Reads every key that clients have used: without a read after it, a loss is not in the history.
+/// Reads every used key, because a lost write only shows in the history if a read follows it.
 pub(crate) async fn read_all(reader: &RecordingClient, used: Vec<BTreeSet<String>>) {
     for key in used.into_iter().flatten().collect::<BTreeSet<_>>() {
         reader.get(&key).await;

@@ -1,4 +1,4 @@
-//! With a short log: followers that were away catch up by snapshot, and log and snapshot stay small.
+//! Tests with a short log: lagging followers catch up from a snapshot, and the log and snapshots stay small.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
 use cairn_tests::recording_client::RecordingClient;
 use cairn_tests::scale::Scale;
-use cairn_tests::store_group::{GroupOptions, PATIENCE, StoreGroup};
+use cairn_tests::store_group::{GroupOptions, StoreGroup, WAIT_TIMEOUT};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::generic::Generic;
-use crate::short_logs::logs_are_short;
+use crate::generic::GenericTest;
+use crate::short_logs::wait_for_short_logs;
 use crate::{SHORT_LOG, SHORT_LOG_ENTRIES};
 
 const SNAPSHOT_LIMIT_BYTES: u64 = 256 << 10;
-/// Requests that a client has under way where many puts are wanted.
+/// Number of concurrent requests in `put_many`.
 const WRITERS: u64 = 32;
 
-async fn three(limits_seed: u64) -> StoreGroup {
-    let group = StoreGroup::start(&GroupOptions { size: 3, limits: SHORT_LOG, seed: limits_seed }).await;
+async fn start_three_masters(seed: u64) -> StoreGroup {
+    let group = StoreGroup::start(&GroupOptions { size: 3, limits: SHORT_LOG, seed }).await;
     group.elected().await;
     group
 }
@@ -31,7 +31,7 @@ async fn client(group: &StoreGroup, id: u64, history: &History) -> Arc<Recording
     Arc::new(RecordingClient::new(id, group.client(id).await, history))
 }
 
-/// Puts each number below `puts` into the key of its name modulo `keys`, many at a time.
+/// Concurrently puts each number below `puts` into the key `number % keys`.
 async fn put_many(client: &Arc<RecordingClient>, puts: u64, keys: u64) {
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -45,14 +45,14 @@ async fn put_many(client: &Arc<RecordingClient>, puts: u64, keys: u64) {
     writers.join_all().await;
 }
 
-/// Bytes of the largest checkpoint that a master keeps to send. Older ones may be removed meanwhile.
+/// Returns the size of a master's largest snapshot. Tolerates older snapshots being removed concurrently.
 fn snapshot_bytes(dir: &Path) -> u64 {
     let snapshots = std::fs::read_dir(dir.join("snapshots")).unwrap().flatten();
-    snapshots.map(|snapshot| folder_bytes(&snapshot.path())).max().unwrap_or(0)
+    snapshots.map(|snapshot| directory_bytes(&snapshot.path())).max().unwrap_or(0)
 }
 
-fn folder_bytes(folder: &Path) -> u64 {
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn directory_bytes(directory: &Path) -> u64 {
+    let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
     files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
@@ -60,13 +60,13 @@ fn folder_bytes(folder: &Path) -> u64 {
 async fn test_snapshot_rpc() {
     const PUTS: u64 = 5 * SHORT_LOG_ENTRIES / 2;
     let _machine = Machine::alone_at_full_size();
-    let group = three(1).await;
+    let group = start_three_masters(1).await;
     let history = History::default();
     let (client_one, writer) = (client(&group, 1, &history).await, client(&group, 2, &history).await);
     client_one.put("a", "A").await;
     let elected = group.elected().await;
     let [absent, other] = group.ids().into_iter().filter(|id| *id != elected).collect::<Vec<_>>()[..] else {
-        panic!("three masters, one of them elected");
+        panic!("expected two masters besides the elected one");
     };
     group.network().partition(&[&[absent], &[elected, other]]);
     let behind = group.store(absent).unwrap().log_size().last_index;
@@ -75,11 +75,11 @@ async fn test_snapshot_rpc() {
         client_one.put(&number.to_string(), number.to_string()).await;
     }
     client_one.put("b", "B").await;
-    logs_are_short(&group, &[elected, other], SHORT_LOG_ENTRIES).await;
+    wait_for_short_logs(&group, &[elected, other], SHORT_LOG_ENTRIES).await;
     let kept_from = group.store(elected).unwrap().log_size().purged_index;
-    assert!(kept_from > behind, "void: the log still has what the absent master lacks");
+    assert!(kept_from > behind, "inconclusive: the log still has the entries that the lagging master needs");
 
-    // The absent master and the elected one alone: nothing commits before the former has the state.
+    // The quorum now needs the lagging master, so nothing commits until it has caught up.
     group.network().partition(&[&[absent, elected], &[other]]);
     client_one.put("c", "C").await;
     client_one.put("d", "D").await;
@@ -95,7 +95,7 @@ async fn test_snapshot_rpc() {
     }
     let applied = group.store(elected).unwrap().view().unwrap().applied_index();
     let last = group.store(other).unwrap();
-    timeout(PATIENCE, last.wait_applied(applied)).await.expect("all masters catch up");
+    timeout(WAIT_TIMEOUT, last.wait_applied(applied)).await.expect("a master did not catch up");
     check(&history.operations(), STEPS_LIMIT).unwrap();
 }
 
@@ -104,7 +104,7 @@ async fn test_snapshot_size() {
     const KEYS: u64 = 10;
     let _machine = Machine::alone_at_full_size();
     let puts = Scale::from_environment().puts;
-    let group = three(2).await;
+    let group = start_three_masters(2).await;
     let history = History::default();
     let (before, writer) = (client(&group, 1, &history).await, client(&group, 2, &history).await);
     for _ in 0..20 {
@@ -114,13 +114,13 @@ async fn test_snapshot_size() {
         }
     }
     put_many(&writer, puts, KEYS).await;
-    logs_are_short(&group, &group.ids(), SHORT_LOG_ENTRIES).await;
+    wait_for_short_logs(&group, &group.ids(), SHORT_LOG_ENTRIES).await;
     for id in group.ids() {
         let store = group.store(id).unwrap();
-        assert!(store.log_size().last_index > puts, "master {id} has all puts");
+        assert!(store.log_size().last_index > puts, "master {id} is missing some puts");
         let bytes = snapshot_bytes(&group.dir(id));
         println!("master {id}: {:?}, snapshots of {bytes} bytes", store.log_size());
-        assert!(bytes > 0, "void: master {id} has no snapshot");
+        assert!(bytes > 0, "inconclusive: master {id} has no snapshot");
         assert!(bytes <= SNAPSHOT_LIMIT_BYTES, "snapshots of {bytes} bytes on master {id}");
     }
     let reader = client(&group, 3, &history).await;
@@ -131,34 +131,34 @@ async fn test_snapshot_size() {
     check(&history.operations(), STEPS_LIMIT).unwrap();
 }
 
-const SNAPSHOTS: Generic = Generic { snapshots: true, ..Generic::RELIABLE };
+const SNAPSHOTS: GenericTest = GenericTest { snapshots: true, ..GenericTest::RELIABLE };
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_snapshot_recover() {
-    Generic { clients: 1, crashes: true, ..SNAPSHOTS }.run().await;
+    GenericTest { clients: 1, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_snapshot_recover_many_clients() {
-    Generic { clients: 20, crashes: true, ..SNAPSHOTS }.run().await;
+    GenericTest { clients: 20, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_snapshot_unreliable() {
-    Generic { unreliable: true, ..SNAPSHOTS }.run().await;
+    GenericTest { unreliable: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_snapshot_unreliable_recover() {
-    Generic { unreliable: true, crashes: true, ..SNAPSHOTS }.run().await;
+    GenericTest { unreliable: true, crashes: true, ..SNAPSHOTS }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_snapshot_unreliable_recover_concurrent_partition() {
-    Generic { unreliable: true, crashes: true, partitions: true, ..SNAPSHOTS }.run().await;
+    GenericTest { unreliable: true, crashes: true, partitions: true, ..SNAPSHOTS }.run().await;
 }

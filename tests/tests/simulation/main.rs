@@ -1,10 +1,10 @@
-//! Groups of masters in simulated time, one for each seed.
+//! Runs one simulated group of masters per seed.
 
-#![allow(clippy::unwrap_used, reason = "all of this binary is test code, functions beside the tests included")]
-#![allow(clippy::print_stdout, reason = "what the runs went through is shown with a failure")]
+#![allow(clippy::unwrap_used, reason = "this whole binary is test code, including its helper functions")]
+#![allow(clippy::print_stdout, reason = "the statistics help to diagnose a failure")]
 
-mod confined;
 mod effects;
+mod isolation;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,35 +12,35 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use cairn_tests::Machine;
-use cairn_tests::simulation::{Passed, Plan, run};
-use cairn_tests::store_group::Service;
+use cairn_tests::simulation::{Plan, RunStats, run};
+use cairn_tests::store_group::ServiceVariant;
 use parking_lot::Mutex;
 
-use confined::{Unfinished, confined};
+use isolation::{RunError, run_isolated};
 
-/// Seeds of every run of the tests.
+/// The default seeds.
 const SEEDS: Range<u64> = 0..8;
-/// Seeds at a time.
+/// Number of seeds that run concurrently.
 const WORKERS: usize = 2;
-/// Real time for one seed, which takes a second: a busy machine may be slow.
-const SEED_LIMIT: Duration = Duration::from_mins(2);
+/// Real-time limit for one seed. A seed normally takes a second, but the machine may be busy.
+const SEED_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// `CAIRN_SEEDS`: how many, or `first..end`.
+/// Returns the seeds that `CAIRN_SEEDS` selects (a count, or `first..end`), or the default seeds.
 fn seeds() -> Range<u64> {
     cairn_tests::sample::seeds("CAIRN_SEEDS").unwrap_or(SEEDS)
 }
 
-/// Seeds under way, and what became of the others.
+/// The queue of seeds and the results so far.
 struct Runs {
     next: AtomicU64,
     end: u64,
-    passed: Mutex<Vec<Passed>>,
+    passed: Mutex<Vec<RunStats>>,
     failures: Mutex<Vec<String>>,
 }
 
 impl Runs {
-    /// Plays one seed after the other.
-    fn play(&self) {
+    /// Runs seeds from the queue until it is empty.
+    fn run_seeds(&self) {
         loop {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
             if seed >= self.end {
@@ -48,15 +48,16 @@ impl Runs {
             }
             let plan = Plan::draw(seed);
             let played = plan.clone();
-            let failure = match confined(SEED_LIMIT, move || run(&played, Service::Right)) {
+            let failure = match run_isolated(SEED_TIMEOUT, move || run(&played, ServiceVariant::Correct)) {
                 Ok(Ok(run)) => {
                     self.passed.lock().push(run);
                     continue;
                 }
                 Ok(Err(failure)) => failure.to_string(),
                 Err(unfinished) => {
-                    if matches!(unfinished, Unfinished::Hangs(_)) {
-                        // It keeps a processor and its databases: no other seed would have a fair run.
+                    if matches!(unfinished, RunError::TimedOut(_)) {
+                        // Skip the remaining seeds: the hung run still holds a CPU and its databases, which would
+                        // distort them.
                         self.next.fetch_max(self.end, Ordering::Relaxed);
                     }
                     unfinished.to_string()
@@ -68,14 +69,14 @@ impl Runs {
 }
 
 #[test]
-fn no_seed_breaks_a_promise() {
+fn all_seeds_pass() {
     let _machine = Machine::alone();
     let (seeds, started) = (seeds(), Instant::now());
     let next = AtomicU64::new(seeds.start);
     let runs = Runs { next, end: seeds.end, passed: Mutex::default(), failures: Mutex::default() };
     thread::scope(|scope| {
         for _ in 0..WORKERS {
-            scope.spawn(|| runs.play());
+            scope.spawn(|| runs.run_seeds());
         }
     });
     let (passed, failures) = (runs.passed.into_inner(), runs.failures.into_inner());

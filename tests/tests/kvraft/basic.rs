@@ -1,11 +1,11 @@
-//! Without crashes and partitions.
+//! Tests without crashes or partitions.
 
 use std::time::Duration;
 
 use cairn_tests::Machine;
 use cairn_tests::history::History;
 use cairn_tests::linearizability::{STEPS_LIMIT, check};
-use cairn_tests::network::Rates;
+use cairn_tests::network::FaultRates;
 use cairn_tests::recording_client::RecordingClient;
 use cairn_tests::scale::Scale;
 use cairn_tests::store_group::{GroupOptions, StoreGroup};
@@ -13,27 +13,27 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::LONG_LOG;
-use crate::generic::{Generic, connect};
+use crate::generic::{GenericTest, connect};
 
-/// How often masters tell one another that they live.
+/// The Raft heartbeat interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_basic() {
-    Generic { clients: 1, ..Generic::RELIABLE }.run().await;
+    GenericTest { clients: 1, ..GenericTest::RELIABLE }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_concurrent() {
-    Generic::RELIABLE.run().await;
+    GenericTest::RELIABLE.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "full size"]
 async fn test_unreliable() {
-    Generic { unreliable: true, ..Generic::RELIABLE }.run().await;
+    GenericTest { unreliable: true, ..GenericTest::RELIABLE }.run().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,10 +42,10 @@ async fn test_unreliable_one_key() {
     const APPENDS: u64 = 10;
     let _machine = Machine::alone_at_full_size();
     let options = GroupOptions { size: 3, limits: LONG_LOG, seed: rand::random() };
-    println!("seed of the network {}", options.seed);
+    println!("network seed: {}", options.seed);
     let group = StoreGroup::start(&options).await;
     group.elected().await;
-    group.network().set_rates(Rates::UNRELIABLE);
+    group.network().set_rates(FaultRates::UNRELIABLE);
     let history = History::default();
     let reader = RecordingClient::new(0, group.client(0).await, &history);
     reader.put("k", "").await;
@@ -70,12 +70,12 @@ async fn test_unreliable_one_key() {
             .collect();
         assert!(places.is_sorted(), "client {client} in {value:?}");
     }
-    let troubles = group.network().troubles();
-    assert!(troubles.requests_lost > 0 && troubles.answers_lost > 0, "void: nothing was lost");
+    let stats = group.network().stats();
+    assert!(stats.requests_lost > 0 && stats.responses_lost > 0, "inconclusive: no request or no response was lost");
     check(&history.operations(), STEPS_LIMIT).unwrap();
 }
 
-/// An append goes on its way at once, not with the next heartbeat.
+/// An append must be replicated immediately instead of waiting for the next heartbeat.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_speed() {
     let _machine = Machine::alone();
@@ -90,6 +90,6 @@ async fn test_speed() {
     }
     times.sort_unstable();
     let median = times[times.len() / 2];
-    println!("half of {} appends took less than {median:?}", times.len());
-    assert!(median < HEARTBEAT_INTERVAL / 2, "half of all appends take {median:?} and more");
+    println!("median latency of {} appends: {median:?}", times.len());
+    assert!(median < HEARTBEAT_INTERVAL / 2, "the median append latency is too high: {median:?}");
 }

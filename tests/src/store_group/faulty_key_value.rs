@@ -8,15 +8,15 @@ use cairn_proto::{Refusal, wire};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
-/// A key-value service that does everything wrong: gets are answered from what this master has applied, whoever is
-/// elected, and writes are applied as often as they arrive.
-pub(super) struct PlantedValues {
+/// A deliberately broken key-value service. Gets read the local state even if this master is not elected, and retried
+/// writes are not deduplicated.
+pub(super) struct FaultyKeyValue {
     store: Arc<ReplicatedStore>,
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
-impl PlantedValues {
+impl FaultyKeyValue {
     pub(super) fn new(store: Arc<ReplicatedStore>) -> Self {
         Self { store }
     }
@@ -35,35 +35,35 @@ impl PlantedValues {
     }
 }
 
-fn checked(key: String) -> Result<Key, Refusal> {
+fn parse_key(key: String) -> Result<Key, Refusal> {
     Key::try_from(key).map_err(|error| Refusal::InvalidKey { why: error.to_string() })
 }
 
 #[async_trait]
-impl KeyValue for PlantedValues {
-    async fn get(&self, request: Request<wire::GetValueRequest>) -> Answer<wire::GetValueResponse> {
-        let key = checked(request.into_inner().key)?;
+impl KeyValue for FaultyKeyValue {
+    async fn get(&self, request: Request<wire::GetValueRequest>) -> RpcResult<wire::GetValueResponse> {
+        let key = parse_key(request.into_inner().key)?;
         let unreadable = |error: cairn_master::store::ReadError| Status::internal(error.to_string());
         let view = self.store.view().map_err(unreadable)?;
         let value = view.get(&keys::value(&key)).map_err(unreadable)?.map(|found| found.value);
         Ok(Response::new(wire::GetValueResponse { value, applied_index: view.applied_index() }))
     }
 
-    async fn list(&self, _: Request<wire::ListValuesRequest>) -> Answer<wire::ListValuesResponse> {
-        Err(Status::unimplemented("the planted service does not list values"))
+    async fn list(&self, _: Request<wire::ListValuesRequest>) -> RpcResult<wire::ListValuesResponse> {
+        Err(Status::unimplemented("the faulty test service does not support listing"))
     }
 
-    async fn put(&self, request: Request<wire::PutValueRequest>) -> Answer<wire::PutValueResponse> {
+    async fn put(&self, request: Request<wire::PutValueRequest>) -> RpcResult<wire::PutValueResponse> {
         let request = request.into_inner();
         let mut command = Command::new();
-        command.put(keys::value(&checked(request.key)?), request.value);
+        command.put(keys::value(&parse_key(request.key)?), request.value);
         Ok(Response::new(wire::PutValueResponse { applied_index: self.commit(command).await? }))
     }
 
-    async fn append(&self, request: Request<wire::AppendValueRequest>) -> Answer<wire::AppendValueResponse> {
+    async fn append(&self, request: Request<wire::AppendValueRequest>) -> RpcResult<wire::AppendValueResponse> {
         let request = request.into_inner();
         let mut command = Command::new();
-        command.append(keys::value(&checked(request.key)?), request.suffix);
+        command.append(keys::value(&parse_key(request.key)?), request.suffix);
         Ok(Response::new(wire::AppendValueResponse { applied_index: self.commit(command).await? }))
     }
 }

@@ -1,4 +1,4 @@
-//! Every numbered promise of a mount has a test with that number in its name.
+//! Checks that every numbered guarantee in `fs/SEMANTICS.md` has a test with that number in its name.
 
 use std::collections::BTreeSet;
 
@@ -28,24 +28,25 @@ fn tested_numbers(tree: &SourceTree) -> BTreeSet<u32> {
     numbers
 }
 
-fn untested(tree: &SourceTree) -> Vec<String> {
-    let semantics = tree.files().find(|file| file.path == SEMANTICS).expect("the promises are documented");
+fn untested_guarantees(tree: &SourceTree) -> Vec<String> {
+    let semantics = tree.files().find(|file| file.path == SEMANTICS).expect("fs/SEMANTICS.md is missing");
     let number = |rest: &str| rest.split_once("**")?.0.parse().ok();
     let promised: BTreeSet<u32> = semantics.text.split("**S").skip(1).filter_map(number).collect();
-    assert!(!promised.is_empty(), "{SEMANTICS} has no numbered promise");
+    assert!(!promised.is_empty(), "{SEMANTICS} has no numbered guarantee");
     let tested = tested_numbers(tree);
     promised.difference(&tested).map(|number| format!("{SEMANTICS}: no test is named s{number:02}_...")).collect()
 }
 
 #[test]
-fn every_promise_has_a_test() {
-    crate::assert_kept(untested);
+fn every_guarantee_has_a_test() {
+    crate::assert_workspace_passes(untested_guarantees);
 }
 
 #[test]
-fn promise_without_a_running_test_is_found() {
+fn detects_untested_guarantee() {
     let promises = "- **S7** One.\n- **S12** Two, unlike S13.";
-    let missing = |code: &str| untested(&SourceTree::planted(&[(SEMANTICS, promises), ("fs/src/tests.rs", code)]));
+    let missing =
+        |code: &str| untested_guarantees(&SourceTree::from_files(&[(SEMANTICS, promises), ("fs/src/tests.rs", code)]));
     assert_eq!(missing("#[tokio::test]\nasync fn s07_s12_appends() {}"), Vec::<String>::new());
     for code in [
         "#[test]\nfn s07_joins_unlike_s12_() {}",
