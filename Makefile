@@ -1,21 +1,21 @@
-# What people and CI run. `make help` lists it; every target can be run on a fresh machine.
+# Entry points for developers and CI. `make help` lists the targets.
 
-# Outside the checkout, so that RocksDB, which takes long to compile, is compiled once.
+# Build outside the checkout, so that all checkouts share one slow RocksDB build.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/cairn/target
 
-# RocksDB is compiled once and shared by all builds; the script runs a command that links it.
+# The wrapper builds RocksDB once and makes cargo link that shared copy.
 CARGO := .setup/rocksdb cargo
 
-# Always the whole workspace: a part of it alone has other features, and would be compiled again.
-# --locked: nothing here writes to the tree.
+# Always build the whole workspace: a single package would enable different features and force a rebuild.
+# --locked keeps cargo from changing Cargo.lock.
 WORKSPACE := --workspace --locked
 PROGRAMS := $(CARGO_TARGET_DIR)/release
 PREFIX ?= /usr/local
 
-# Demo, tests and lints use a profile that compiles quickly (Cargo.toml).
+# The demo, tests and lints use a profile that compiles quickly (see Cargo.toml).
 QUICK := $(WORKSPACE) --profile quick --no-default-features --features cairn-node/failpoints
 
-# Tests of clusters mostly wait, for heartbeats, elections and graces, so more run at a time than there are processors.
+# Cluster tests mostly wait for heartbeats, elections and grace periods, so run more tests than there are CPUs.
 export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 
 .DEFAULT_GOAL := help
@@ -24,47 +24,47 @@ export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## install what the build needs, where it is missing (Debian, Ubuntu)
+setup: ## install missing build and test dependencies (Debian, Ubuntu)
 	@.setup/install
 
-build: setup ## build the program `cairn`, as fast as it gets
+build: setup ## build the optimized `cairn` binary
 	$(CARGO) build --release $(WORKSPACE) --bin cairn
 
-install: ## install what `make build` built, with manual pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
+install: ## install the binary from `make build`, manual pages, completions and systemd units: PREFIX=/usr/local, DESTDIR
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" .package/install $(PROGRAMS)/cairn
 
-deb: build ## make a Debian package, in ~/.cache/cairn/target/debian
+deb: build ## build a Debian package in ~/.cache/cairn/target/debian
 	@.package/deb $(PROGRAMS)/cairn
 
 quick-build: setup
 	$(CARGO) build $(QUICK) --bin cairn
 
-bench-build: setup ## build `cairn-bench`, whose --help lists all that it measures
+bench-build: setup ## build `cairn-bench`; its --help lists the benchmarks
 	$(CARGO) build --release $(WORKSPACE) --bin cairn --bin cairn-bench
 
-demo: quick-build ## start a cluster here, copy a file in and out, kill two nodes, read again
+demo: quick-build ## start a local cluster, copy a file in and out, kill two nodes and read it again
 	@.demo/run $(CARGO_TARGET_DIR)/quick/cairn
 
-test: quick-build ## run all tests, or some: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 leaves out those that mount
+test: quick-build ## run all tests, or a subset: TESTS='--test cluster dead_nodes'; CAIRN_NO_FUSE=1 skips tests that mount
 	$(CARGO) test $(QUICK) $(TESTS)
 
 test-all: quick-build ## run all tests at full size; needs 40 GiB of disk
 	CAIRN_FULL=1 CAIRN_SEEDS=200 $(CARGO) test $(QUICK) -- --include-ignored
 
-sim: setup ## masters in simulated time under faults drawn from seeds: SEEDS=1000, or SEEDS=17..18 for one
+sim: setup ## run masters in simulated time under seeded faults: SEEDS=1000, or SEEDS=17..18 for one seed
 	CAIRN_SEEDS=$(or $(SEEDS),1000) $(CARGO) test $(QUICK) --test simulation -- --nocapture
 
-soak: setup ## check daemons and two mounts under faults: MINUTES=6 SEED=1; CAIRN=FILE checks another build
+soak: setup ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1; CAIRN=FILE tests another binary
 	$(CARGO) build $(QUICK) --bin cairn --bin cairn-soak
 	$(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN))) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
 
-recovery: quick-build ## restore the masters after histories drawn from seeds: SEEDS=50, or SEEDS=17..18 for one
+recovery: quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
 	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster recovery::seeded -- --nocapture
 
-fuzz: setup ## run libFuzzer on the parsers, a minute each: SECONDS=60 TARGETS='journal key_pattern'
+fuzz: setup ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)
 
-verify: setup ## what CI runs: format, lints and documentation with warnings denied, all tests
+verify: setup ## run the CI checks: formatting, lints, documentation, the library-only build and the tests
 	cargo fmt --all --check
 	$(CARGO) clippy $(QUICK) --all-targets -- --deny warnings
 	RUSTDOCFLAGS="--deny warnings" $(CARGO) doc $(QUICK) --no-deps --document-private-items
@@ -72,27 +72,27 @@ verify: setup ## what CI runs: format, lints and documentation with warnings den
 	$(CARGO) build $(QUICK) --bin cairn
 	$(CARGO) test $(QUICK)
 
-bench: bench-build ## measure the codec beside ISA-L, a mount beside the bare disk, repairs, and the key-value service beside etcd (needs root)
+bench: bench-build ## benchmark the codec against ISA-L, a mount against the local disk, repair, and the key-value service against etcd (needs root)
 	@.setup/isal
 	$(CARGO) bench --profile release $(WORKSPACE) --bench coding
 	$(PROGRAMS)/cairn-bench run $(BENCH)
 	$(PROGRAMS)/cairn-bench repair
 	$(PROGRAMS)/cairn-bench kv --peer etcd
 
-bench-peers: bench-build ## measure a mount beside GlusterFS, MooseFS and the bare disk, in 40 minutes (installs them if missing; needs root)
+bench-peers: bench-build ## benchmark a mount against GlusterFS, MooseFS and the local disk (40 minutes; installs missing peers; needs root)
 	$(PROGRAMS)/cairn-bench run --peers gluster,moosefs $(BENCH)
 
-bench-kv: bench-build ## measure the key-value service beside etcd's (installs etcd-server if it is missing)
+bench-kv: bench-build ## benchmark the key-value service against etcd (installs etcd-server if it is missing)
 	$(PROGRAMS)/cairn-bench kv --peer etcd $(BENCH)
 
-bench-keys: bench-build ## measure up to a million keys: their listing through a mount, and requests then (needs root)
+bench-keys: bench-build ## benchmark listings and requests with up to a million keys (needs root)
 	$(PROGRAMS)/cairn-bench keys $(BENCH)
 
-bench-repair: bench-build ## measure the rebuilding of what three nodes lose, one after the other
+bench-repair: bench-build ## benchmark repair after wiping three nodes, one at a time
 	$(PROGRAMS)/cairn-bench repair $(BENCH)
 
-fmt: ## format the source
+fmt: ## format the source code
 	cargo fmt --all
 
-fix: setup fmt ## format, and apply what clippy can mend by itself
+fix: setup fmt ## format the source code and apply clippy's automatic fixes
 	$(CARGO) clippy $(QUICK) --all-targets --fix --allow-dirty --allow-staged

@@ -1,10 +1,10 @@
-//! Compiles what the benchmark asks of its peers without a system `protoc`.
+//! Generates the benchmark's etcd client without a system `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const FOLDER: &str = "bench/peers";
-    println!("cargo:rerun-if-changed={FOLDER}/etcd.proto");
-    let descriptors = protox::compile(["etcd.proto"], [FOLDER])?;
-    // As the clients of Cairn, so that both cost the same.
+    const PROTO_DIRECTORY: &str = "bench/peers";
+    println!("cargo:rerun-if-changed={PROTO_DIRECTORY}/etcd.proto");
+    let descriptors = protox::compile(["etcd.proto"], [PROTO_DIRECTORY])?;
+    // Use the same settings as Cairn's clients, so that both have the same client-side overhead.
     tonic_prost_build::configure()
         .build_server(false)
         .bytes(".")

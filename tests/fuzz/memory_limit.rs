@@ -1,4 +1,5 @@
-//! Aborts a target that allocates too much. The limit of libFuzzer itself works only with a sanitizer.
+//! An allocator that aborts a fuzz target at a memory limit. The built-in limit of libFuzzer works only with a
+//! sanitizer.
 
 use std::alloc::System;
 

@@ -1,26 +1,28 @@
-//! The same work on any mounted directory, and comparisons of what each took.
+//! Benchmarks of mounts, the key-value service, repair, heartbeats, and large numbers of keys and tables.
 
 mod comparison;
+mod cpu_time;
 mod heartbeats;
 mod keys;
 mod kv;
 mod latencies;
 mod memory_mount;
 mod output;
-mod processor_time;
 mod repair;
 mod scratch;
 mod spread;
 mod tables;
 
-pub use comparison::{Amount, ComparisonOptions, Costs, Figure, Figures, Machine, Report, Row, Unit};
-pub use comparison::{SubjectError, SyncProof, SyncProofs, System, Verdict, WorkError};
-pub use comparison::{clear_at_end_of_input, compare, work};
-pub use heartbeats::{HeartbeatsError, HeartbeatsFigures, HeartbeatsOptions, HeartbeatsReport};
+pub use comparison::{
+    ComparisonOptions, Machine, Report, ResourceUsage, Row, RowResult, RowResults, Unit, WorkloadSize,
+};
+pub use comparison::{RoundError, SyncProof, SyncProofs, System, SystemError, Verdict};
+pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
+pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};
-pub use keys::{KeysError, KeysFigures, KeysOptions, KeysReport, RequestFigures, make_keys, measure_keys};
+pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, make_keys, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use memory_mount::serve_memory_mount;
-pub use repair::{RepairError, RepairFigures, RepairOptions, RepairReport, measure_repairs};
+pub use repair::{RepairError, RepairOptions, RepairReport, RepairResult, measure_repairs};
 pub use spread::Spread;
-pub use tables::{TablesError, TablesFigures, TablesOptions, measure_tables};
+pub use tables::{TablesError, TablesOptions, TablesResult, measure_tables};

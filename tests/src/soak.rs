@@ -1,8 +1,9 @@
 //! The soak test: a black-box check of real daemons, two kernel mounts and the command line under faults.
 //!
 //! Worker processes run operations and record a history. The main process injects faults. After the run, pure functions
-//! judge the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
+//! check the history against `fs/SEMANTICS.md`. `tests/DESIGN.md` describes the rules.
 
+mod checker;
 mod client;
 mod clock;
 mod content;
@@ -12,9 +13,8 @@ mod faults;
 mod final_checks;
 mod finding;
 mod history;
-mod judge;
 mod operations;
-mod planted;
+mod planted_bugs;
 mod reader;
 mod report;
 mod run;
@@ -22,8 +22,10 @@ mod slow_links;
 mod stalls;
 mod testbed;
 mod worker;
+mod worker_process;
+mod worker_state;
 mod writer;
 
 pub use report::Report;
 pub use run::{SoakOptions, run};
-pub use worker::run_worker;
+pub use worker_process::run_worker;

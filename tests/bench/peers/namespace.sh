@@ -1,30 +1,30 @@
-# What the scripts of peers that live in a network namespace share; sourced by them, with `action`,
-# `peer`, `address` and `folder` set.
+# Shared functions for the peers that run in a network namespace. The sourcing script sets `action`, `peer`, `address`
+# and `directory`.
 #
-# These peers refuse a loopback address, so their daemons live in a network namespace of their own, on one end of a veth
-# pair that never leaves it. The mount is made from inside the namespace and seen outside, because only the network is
-# separate. Whatever runs in the namespace is theirs, so it is also how they are found and ended.
+# These peers reject loopback addresses, so their daemons run in a private network namespace and listen on a veth pair
+# inside it. The mount is created inside the namespace but is visible outside, because only the network is separate.
+# Every process in the namespace belongs to the peer, so the namespace is also used to find and kill its processes.
 
 namespace=cairn-bench-$peer
 wait_limit_s=60
 
 in_namespace() { nsenter --net="/run/netns/$namespace" -- "$@"; }
 
-# wait_for MESSAGE COMMAND...: until the command succeeds, or the limit passes.
+# wait_for MESSAGE COMMAND...: retries the command until it succeeds, or fails after `wait_limit_s` seconds.
 wait_for() {
   local message=$1 end=$((SECONDS + wait_limit_s))
   shift
   until "$@" > /dev/null 2>&1; do
     if ((SECONDS >= end)); then
-      echo "$peer.sh: waited $wait_limit_s s in vain: $message" >&2
+      echo "$peer.sh: timed out after $wait_limit_s s waiting until $message" >&2
       return 1
     fi
     sleep 0.2
   done
 }
 
-# install_packages SERVICE PROGRAM... -- PACKAGE...: unless all the programs are there. A package may start its service at
-# once; ours belongs into the namespace.
+# install_packages SERVICE PROGRAM... -- PACKAGE...: installs the packages unless all programs are present. Disables
+# SERVICE afterwards, because the daemons must run only inside the namespace.
 install_packages() {
   local service=$1 missing=""
   shift
@@ -35,7 +35,7 @@ install_packages() {
   shift
   [ -z "$missing" ] && return
   if ! command -v apt-get > /dev/null; then
-    echo "$peer.sh: $missing is missing, and this is no Debian or Ubuntu: install it and try again" >&2
+    echo "$peer.sh: $missing is missing and apt-get is not available; install it manually and try again" >&2
     return 1
   fi
   apt-get update -q
@@ -44,10 +44,10 @@ install_packages() {
 }
 
 make_network() {
-  # A name without a namespace is left where a whole mount namespace went away.
+  # Remove the stale namespace file that remains if its mount namespace was destroyed.
   in_namespace true 2> /dev/null || rm -f "/run/netns/$namespace"
   [ -e "/run/netns/$namespace" ] || ip netns add "$namespace"
-  stat -L -c %i "/run/netns/$namespace" > "$folder/namespace"
+  stat -L -c %i "/run/netns/$namespace" > "$directory/namespace"
   in_namespace ip link set lo up
   in_namespace ip link show cairn-a > /dev/null 2>&1 || in_namespace ip link add cairn-a type veth peer name cairn-b
   in_namespace ip addr replace "$address/24" dev cairn-a
@@ -55,69 +55,69 @@ make_network() {
   in_namespace ip link set cairn-b up
 }
 
-# All processes in the namespace. Where its name went away with a mount namespace, they are known by its number; since a
-# number may be another's by then, they must also name the folder, or the volume, in their command lines.
+# Prints the ids of all processes in the namespace. If the namespace file is stale, finds them by the recorded inode
+# number. That number may have been reused, so their command line must also contain the directory or the volume name.
 namespace_processes() {
   local number task
   if in_namespace true 2> /dev/null; then
     ip netns pids "$namespace"
     return
   fi
-  number=$(cat "$folder/namespace" 2> /dev/null) || return 0
+  number=$(cat "$directory/namespace" 2> /dev/null) || return 0
   for task in /proc/[0-9]*; do
     [ "$(readlink "$task/ns/net" 2> /dev/null)" = "net:[$number]" ] || continue
-    if tr '\0' ' ' 2> /dev/null < "$task/cmdline" | grep -qF -e "$folder/" -e cairn-bench; then echo "${task#/proc/}"; fi
+    if tr '\0' ' ' 2> /dev/null < "$task/cmdline" | grep -qF -e "$directory/" -e cairn-bench; then echo "${task#/proc/}"; fi
   done
 }
 
 no_processes() { [ -z "$(namespace_processes)" ]; }
 
-# end_processes [TEXT]: kills every process in the namespace, or those with the text in their command line.
+# end_processes [TEXT]: kills all processes in the namespace, or only those whose command line contains TEXT.
 end_processes() {
   local text=${1:-} pid pids=()
   for pid in $(namespace_processes); do
     if [ -z "$text" ] || tr '\0' ' ' < "/proc/$pid/cmdline" | grep -qF -- "$text"; then pids+=("$pid"); fi
   done
   [ ${#pids[@]} -eq 0 ] && return
-  # Some may end between the list and the signal.
+  # A process may exit before the signal is sent.
   kill -9 "${pids[@]}" 2> /dev/null || true
-  for pid in "${pids[@]}"; do wait_for "process $pid ends" gone "$pid"; done
+  for pid in "${pids[@]}"; do wait_for "process $pid exits" gone "$pid"; done
 }
 
 gone() { [ ! -e "/proc/$1" ] || grep -q '^State:.*Z' "/proc/$1/status"; }
 
-# record_action: so that `down` can end what is under way when nobody waits for it any more.
+# record_action: records this script's pid, so that `down` can kill an action whose caller has died.
 record_action() {
-  mkdir -p "$folder"
-  echo $$ > "$folder/action.pid"
-  trap 'rm -f "$folder/action.pid"' EXIT
+  mkdir -p "$directory"
+  echo $$ > "$directory/action.pid"
+  trap 'rm -f "$directory/action.pid"' EXIT
 }
 
-# end_action: ends an action of this script on this folder that is under way, by the number that it recorded.
+# end_action: kills the action that is still running for this directory, if any, using its recorded pid.
 end_action() {
   local pid
-  pid=$(cat "$folder/action.pid" 2> /dev/null) || return 0
-  if [ "$pid" != $$ ] && tr '\0' ' ' < "/proc/$pid/cmdline" 2> /dev/null | grep -qF -- " $folder"; then
+  pid=$(cat "$directory/action.pid" 2> /dev/null) || return 0
+  if [ "$pid" != $$ ] && tr '\0' ' ' < "/proc/$pid/cmdline" 2> /dev/null | grep -qF -- " $directory"; then
     kill -9 "$pid" 2> /dev/null || true
-    wait_for "process $pid ends" gone "$pid"
+    wait_for "process $pid exits" gone "$pid"
   fi
-  rm -f "$folder/action.pid"
+  rm -f "$directory/action.pid"
 }
 
 unmount() {
-  mountpoint -q "$folder/mnt" || return 0
-  umount "$folder/mnt" || umount -l "$folder/mnt"
+  mountpoint -q "$directory/mnt" || return 0
+  umount "$directory/mnt" || umount -l "$directory/mnt"
 }
 
-# The mount is there and takes files.
+# Waits until the file system is mounted and writable.
 wait_for_mount() {
-  wait_for "the mount is there" mountpoint -q "$folder/mnt"
-  wait_for "the mount takes files" touch "$folder/mnt/.ready"
-  rm -f "$folder/mnt/.ready"
+  wait_for "the file system is mounted" mountpoint -q "$directory/mnt"
+  wait_for "the mount is writable" touch "$directory/mnt/.ready"
+  rm -f "$directory/mnt/.ready"
 }
 
-# print_processes: a line `name pid` for each process in the namespace. `name_of COMMAND_LINE` prints its name: master-N and
-# node-N are those that keep metadata and bytes.
+# print_processes: prints `name pid` for each process in the namespace. The peer's `name_of COMMAND_LINE` supplies the
+# name: master-N for a metadata server and node-N for a data server.
 print_processes() {
   local pid line
   for pid in $(namespace_processes); do
@@ -129,10 +129,10 @@ print_processes() {
 delete_network() {
   end_processes
   if [ -e "/run/netns/$namespace" ]; then ip netns del "$namespace" 2> /dev/null || rm -f "/run/netns/$namespace"; fi
-  rm -f "$folder/namespace"
+  rm -f "$directory/namespace"
 }
 
-# run_action: does what the script was called for, by the function of that name.
+# run_action: calls the function for the action given on the command line.
 run_action() {
   case $action in
     install | version | down) "$action" ;;
@@ -141,6 +141,6 @@ run_action() {
       "$action"
       ;;
     processes) print_processes ;;
-    *) echo "$peer.sh: $action is none of its actions" >&2; exit 2 ;;
+    *) echo "$peer.sh: unknown action $action; use install, version, up, restart, lose, processes or down" >&2; exit 2 ;;
   esac
 }

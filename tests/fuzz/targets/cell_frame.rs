@@ -1,4 +1,4 @@
-//! Parses a cell frame.
+//! Fuzz target for the cell frame parser.
 
 #![no_main]
 
@@ -10,6 +10,6 @@ use cairn_codec::Frame;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     if let Ok(frame) = Frame::parse(Bytes::copy_from_slice(input)) {
-        assert_eq!(Frame::from_payload(&frame.id(), &frame.payload()).bytes(), input, "a cell has one encoding");
+        assert_eq!(Frame::from_payload(&frame.id(), &frame.payload()).bytes(), input, "the encoding differs");
     }
 });

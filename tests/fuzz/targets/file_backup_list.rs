@@ -1,4 +1,4 @@
-//! Reads the list of a file backup.
+//! Fuzz target for the parser of a file backup's list.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Scans a damaged segment of a master's journal.
+//! Fuzz target for the scanner of a master's journal segments.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Compiles a key pattern, which is the first line of the input, and matches the rest against it.
+//! Fuzz target for key patterns. The first input line is the pattern, and the rest is the key to match.
 
 #![no_main]
 
@@ -11,6 +11,6 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let text = String::from_utf8_lossy(input);
     let (pattern, key) = text.split_once('\n').unwrap_or((&text, "key"));
     if let Ok(pattern) = Pattern::new(pattern) {
-        assert!(!pattern.matches(key) || key.starts_with(pattern.literal_prefix()), "a listing would miss this key");
+        assert!(!pattern.matches(key) || key.starts_with(pattern.literal_prefix()), "a match lacks the prefix");
     }
 });

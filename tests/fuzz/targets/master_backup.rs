@@ -1,4 +1,4 @@
-//! Verifies a backup of the masters, as `cairn master verify` does.
+//! Fuzz target for the verification of master backups (`cairn master verify`).
 
 #![no_main]
 
@@ -10,13 +10,13 @@ use cairn_proto::storage::BackupReader;
 use tokio_util::sync::CancellationToken;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    let scratch = tempfile::tempdir().expect("the temporary directory is writable");
+    let scratch = tempfile::tempdir().expect("cannot create a temporary directory");
     let path = scratch.path().join("backup");
-    std::fs::write(&path, input).expect("the temporary directory is writable");
+    std::fs::write(&path, input).expect("cannot write the backup file");
     if let Ok(backup) = BackupReader::open(&path) {
-        // Either result is right; only a panic is a finding.
+        // Both success and failure are acceptable; only a panic is a bug.
         drop(verify_backup(backup, scratch.path(), &CancellationToken::new()));
-        let entries = std::fs::read_dir(scratch.path()).expect("the temporary directory is readable");
-        assert_eq!(entries.count(), 1, "verification leaves files behind");
+        let entries = std::fs::read_dir(scratch.path()).expect("cannot list the temporary directory");
+        assert_eq!(entries.count(), 1, "verification left temporary files behind");
     }
 });

@@ -1,4 +1,4 @@
-//! Decodes a gRPC stream that arrives in pieces.
+//! Fuzz target for the decoder of fragmented gRPC streams.
 
 #![no_main]
 

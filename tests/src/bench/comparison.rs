@@ -1,68 +1,69 @@
-//! Several rounds of the same work on several systems, in turn.
+//! The mount benchmark, which runs the same workload on several file systems in turn.
 
-mod amount;
 mod big_file;
 mod cairn_cluster;
-mod cold_cache;
 mod costs;
 mod deadline;
 mod figures;
 mod machine;
-mod memory_folder;
+mod memory_baseline;
+mod page_cache;
 mod peer;
-mod pieces;
 mod plan;
 mod report;
 mod round;
+mod round_error;
 mod row;
-mod scene;
+mod rsync_workload;
 mod small_files;
-mod subject;
 mod sync_proof;
 mod sync_trace;
 mod system;
+mod system_error;
+mod system_under_test;
 mod table_text;
 mod targets;
-mod tree_copy;
+mod test_data;
 mod verdicts;
-mod work_error;
+mod work_directory;
+mod workload_size;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-pub use amount::Amount;
 use cairn_cluster::CairnCluster;
-pub use costs::Costs;
-pub use figures::{Figure, Figures};
+pub use costs::ResourceUsage;
+pub use figures::{RowResult, RowResults};
 pub use machine::Machine;
-use memory_folder::MemoryFolder;
+use memory_baseline::MemoryBaseline;
 use peer::{Peer, PeerScript};
-use pieces::Pieces;
 pub use report::Report;
 use round::Round;
+pub use round_error::RoundError;
 pub use row::{Row, Unit};
-use scene::Scene;
-pub use scene::clear_at_end_of_input;
-pub use subject::SubjectError;
-use subject::{DiskFolder, Subject};
 pub use sync_proof::{SyncProof, SyncProofs};
 use sync_trace::trace_syncs;
 pub use system::System;
+pub use system_error::SystemError;
+use system_under_test::{DiskBaseline, SystemUnderTest};
 pub use targets::Verdict;
-pub use work_error::WorkError;
+use test_data::TestData;
+use work_directory::WorkDirectory;
+pub use work_directory::clean_up_when_stdin_closes;
+pub use workload_size::WorkloadSize;
 
-/// What to compare.
+/// Options of the mount benchmark.
 #[derive(Debug, Clone)]
 pub struct ComparisonOptions {
-    /// What to compare Cairn and the disk with.
+    /// Other distributed file systems to measure in addition to Cairn, the disk and the memory mount.
     pub peers: Vec<System>,
-    /// Rounds of each.
+    /// Number of rounds per system.
     pub rounds: usize,
-    /// What to measure.
+    /// Rows to measure.
     pub rows: Vec<Row>,
-    /// Work of a row.
-    pub amount: Amount,
-    /// No round is begun that can be expected to end later.
+    /// Workload size of each row.
+    pub amount: WorkloadSize,
+    /// Time limit for the benchmark. A round is skipped if it is expected to exceed the limit.
     pub time_limit: Duration,
 }
 
@@ -72,32 +73,37 @@ impl ComparisonOptions {
     }
 }
 
-/// Runs all rounds, and further ones of rows that differ too much. Each round of a system begins with nothing in it, and no
-/// other one runs beside it. `tell` gets each figure at once.
-pub fn compare(options: &ComparisonOptions, tell: &mut dyn FnMut(&Figure)) -> Result<Report, WorkError> {
+/// Runs all rounds, then repeats the rows whose results vary too much.
+///
+/// Systems run one at a time and start each round empty. Calls `on_result` with each result as soon as it is measured.
+pub fn compare(options: &ComparisonOptions, on_result: &mut dyn FnMut(&RowResult)) -> Result<Report, RoundError> {
     let mut comparison = Comparison::start(options)?;
     comparison.trace()?;
     for round in 0..options.rounds {
-        comparison.round(round, &options.rows, tell)?;
+        comparison.round(round, &options.rows, on_result)?;
     }
-    for further in 0..plan::FURTHER_ROUNDS_LIMIT {
-        let unsteady = plan::unsteady(&options.rows, &comparison.systems, &comparison.figures);
-        if unsteady.is_empty() {
+    for further in 0..plan::MAX_EXTRA_ROUNDS {
+        let noisy_rows = plan::noisy_rows(&options.rows, &comparison.systems, &comparison.figures);
+        if noisy_rows.is_empty() {
             break;
         }
-        comparison.round(options.rounds + further, &unsteady, tell)?;
+        comparison.round(options.rounds + further, &noisy_rows, on_result)?;
     }
     let Comparison { systems, figures, proofs, machine, .. } = comparison;
     let (rows, amount) = (options.rows.clone(), options.amount);
     Ok(Report { figures, systems, rows, amount, proofs, machine })
 }
 
-/// One round on a folder that exists, which keeps nothing of it. Cold is there what the page cache does not have.
-pub fn work(folder: &Path, amount: Amount, tell: &mut dyn FnMut(&Figure)) -> Result<Vec<Figure>, WorkError> {
-    let (mut subject, pieces, mut figures) = (DiskFolder::new(folder), Pieces::new(), Vec::new());
-    let mut round = Round::new(&mut subject, 0, amount, &pieces);
+/// Runs one round in an existing directory, then removes the files that it created. Cold rows only drop the page cache.
+pub fn run_in_directory(
+    directory: &Path,
+    amount: WorkloadSize,
+    on_result: &mut dyn FnMut(&RowResult),
+) -> Result<Vec<RowResult>, RoundError> {
+    let (mut subject, data, mut figures) = (DiskBaseline::new(directory), TestData::new(), Vec::new());
+    let mut round = Round::new(&mut subject, 0, amount, &data);
     let done = round.run(Row::all(), &mut |figure| {
-        tell(&figure);
+        on_result(&figure);
         figures.push(figure);
     });
     round.clear()?;
@@ -109,53 +115,54 @@ struct Comparison<'options> {
     systems: Vec<System>,
     begun: Instant,
     longest_round: Duration,
-    pieces: Pieces,
-    figures: Figures,
+    data: TestData,
+    figures: RowResults,
     proofs: SyncProofs,
     machine: Machine,
-    scene: Scene,
+    work_directory: WorkDirectory,
 }
 
 impl<'options> Comparison<'options> {
-    fn start(options: &'options ComparisonOptions) -> Result<Self, WorkError> {
-        let (begun, systems, scene) = (Instant::now(), options.systems(), Scene::make(options.amount.free_gib)?);
-        let scripts = machine::scripts(&systems, scene.folder());
+    fn start(options: &'options ComparisonOptions) -> Result<Self, RoundError> {
+        let (begun, systems, work_directory) =
+            (Instant::now(), options.systems(), WorkDirectory::create(options.amount.free_gib)?);
+        let scripts = machine::scripts(&systems, work_directory.directory());
         for script in &scripts {
             script.run("install")?;
         }
-        let machine = Machine::look(&scripts)?;
-        let (figures, proofs) = (Figures::default(), SyncProofs::default());
-        let (longest_round, pieces) = (Duration::ZERO, Pieces::new());
-        Ok(Self { options, systems, begun, longest_round, pieces, figures, proofs, machine, scene })
+        let machine = Machine::detect(&scripts)?;
+        let (figures, proofs) = (RowResults::default(), SyncProofs::default());
+        let (longest_round, data) = (Duration::ZERO, TestData::new());
+        Ok(Self { options, systems, begun, longest_round, data, figures, proofs, machine, work_directory })
     }
 
-    /// Who syncs before an answer, if any row depends on it.
-    fn trace(&mut self) -> Result<(), WorkError> {
+    /// Traces which daemons sync before `fsync` returns. Does nothing unless a synced row is selected.
+    fn trace(&mut self) -> Result<(), RoundError> {
         if self.options.rows.iter().all(|row| row.synced_file_bytes().is_none()) {
             return Ok(());
         }
         for system in self.systems.clone().into_iter().filter(|system| *system != System::Memory) {
             let subject = self.start_system(system)?;
-            for proof in trace_syncs(subject.as_ref(), self.scene.folder())? {
+            for proof in trace_syncs(subject.as_ref(), self.work_directory.directory())? {
                 self.proofs.add(proof);
             }
         }
         Ok(())
     }
 
-    /// One round of the rows on every system, unless it is not the first and would end too late.
-    fn round(&mut self, round: usize, rows: &[Row], tell: &mut dyn FnMut(&Figure)) -> Result<(), WorkError> {
-        let rows: Vec<Row> = rows.iter().copied().filter(|row| round == 0 || !row.is_once()).collect();
+    /// Runs one round of `rows` on every system. Skips any round but the first if it would exceed the time limit.
+    fn round(&mut self, round: usize, rows: &[Row], on_result: &mut dyn FnMut(&RowResult)) -> Result<(), RoundError> {
+        let rows: Vec<Row> = rows.iter().copied().filter(|row| round == 0 || !row.runs_once()).collect();
         let (steps, begun) = (plan::steps(&rows), Instant::now());
         let left = self.options.time_limit.saturating_sub(self.begun.elapsed());
-        if round > 0 && !plan::fits(steps.len(), self.longest_round, left) {
+        if round > 0 && !plan::fits_in_time(steps.len(), self.longest_round, left) {
             return Ok(());
         }
         for system in plan::order(&self.systems, round) {
             let mut subject = self.start_system(system)?;
             let figures = &mut self.figures;
-            Round::new(subject.as_mut(), round, self.options.amount, &self.pieces).run(&steps, &mut |figure| {
-                tell(&figure);
+            Round::new(subject.as_mut(), round, self.options.amount, &self.data).run(&steps, &mut |figure| {
+                on_result(&figure);
                 figures.add(figure);
             })?;
         }
@@ -163,13 +170,13 @@ impl<'options> Comparison<'options> {
         Ok(())
     }
 
-    fn start_system(&self, system: System) -> Result<Box<dyn Subject>, SubjectError> {
-        let scene = self.scene.folder();
+    fn start_system(&self, system: System) -> Result<Box<dyn SystemUnderTest>, SystemError> {
+        let work_directory = self.work_directory.directory();
         Ok(match system {
-            System::Disk => Box::new(DiskFolder::new_in(scene)?),
-            System::Memory => Box::new(MemoryFolder::mount(scene)?),
-            System::Cairn => Box::new(CairnCluster::start(scene)),
-            System::Gluster | System::MooseFs => Box::new(Peer::start(PeerScript::new(system, scene))?),
+            System::Disk => Box::new(DiskBaseline::new_in(work_directory)?),
+            System::Memory => Box::new(MemoryBaseline::mount(work_directory)?),
+            System::Cairn => Box::new(CairnCluster::start(work_directory)),
+            System::Gluster | System::MooseFs => Box::new(Peer::start(PeerScript::new(system, work_directory))?),
         })
     }
 }

@@ -1,7 +1,7 @@
-//! What very many keys cost: making them, and listing them through a mount.
+//! The key-count benchmark, which creates many keys and lists them through a mount.
 
-mod at_once;
-mod making;
+mod concurrent;
+mod create;
 mod report;
 mod requests;
 
@@ -14,113 +14,113 @@ use cairn_fs::client::ClientError;
 use crate::binary::profile_directory;
 use crate::resident::{current_bytes, peak_bytes};
 use crate::{ClusterOptions, DevCluster, Mount};
-pub use making::make_keys;
+pub use create::make_keys;
 pub use report::KeysReport;
-pub use requests::RequestFigures;
+pub use requests::RequestResults;
 use requests::Requests;
 
-/// Most keys of which the attributes are listed too.
-const ATTRIBUTES_LIMIT_KEYS: u32 = 100_000;
+/// Maximum number of keys for which `ls -l` is measured too.
+const MAX_KEYS_FOR_LONG_LISTING: u32 = 100_000;
 
-/// What is measured.
+/// Options of the key-count benchmark.
 #[derive(Debug, Clone)]
 pub struct KeysOptions {
-    /// Numbers of keys; the cluster grows from one to the next.
+    /// Key counts to measure. One cluster grows from each count to the next.
     pub keys: Vec<u32>,
-    /// Rounds of requests with each number of keys.
+    /// Number of request rounds per key count.
     pub rounds: u32,
-    /// Commits of further files of each round; four times as many keys are looked up.
+    /// Number of commits per round. Each round also makes four times as many lookups.
     pub requests: u32,
 }
 
-/// Figures with so many keys in the cluster.
+/// The results of the key-count benchmark for one key count.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
-pub struct KeysFigures {
-    /// So many keys.
+pub struct KeysResult {
+    /// Number of keys in the cluster.
     pub keys: u32,
-    /// Those that were missing, made by the client library, each acknowledged by a majority of masters.
+    /// Keys created per second through the client library, each acknowledged by a majority of masters.
     pub made_a_second: f64,
-    /// `ls -U | wc -l` on a new mount.
+    /// Duration of `ls -U | wc -l` on a new mount.
     pub first_listing_s: f64,
-    /// The same once more.
+    /// Duration of a second `ls -U | wc -l` on the same mount.
     pub second_listing_s: f64,
-    /// `ls -l` on a new mount, up to a limit.
+    /// Duration of `ls -l` on a new mount. `None` above 100,000 keys.
     pub attributes_s: Option<f64>,
-    /// The same once more.
+    /// Duration of a second `ls -l` on the same mount.
     pub attributes_again_s: Option<f64>,
-    /// Memory of the mounts at their peak.
+    /// Highest peak memory of the mount processes.
     pub mount_peak_mib: u64,
-    /// Memory of the elected master at its peak.
+    /// Peak memory of the elected master.
     pub master_peak_mib: u64,
-    /// Memory of the mount after the first listings.
+    /// Memory of the mount after the `ls -U` listings.
     pub mount_mib: u64,
     /// Memory of the elected master after all listings.
     pub master_mib: u64,
-    /// What single requests took then; `None` without rounds of them.
-    pub requests: Option<RequestFigures>,
+    /// Request performance at this key count. `None` if no request rounds ran.
+    pub requests: Option<RequestResults>,
 }
 
-/// Why there are no figures.
+/// A failure of the key-count benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
-    /// A key could not be made.
-    #[error("cannot make a key: {0}")]
+    /// A client request failed.
+    #[error("a client request failed: {0}")]
     Make(#[from] ClientError),
-    /// A program did not start, or a file could not be written.
+    /// A command could not be started, or a file could not be written.
     #[error(transparent)]
     System(#[from] io::Error),
-    /// A listing was wrong.
-    #[error("WRONG LISTING: {listed} lines for {keys} keys")]
+    /// A listing had the wrong number of entries.
+    #[error("WRONG LISTING: expected {keys} entries, but counted {listed}")]
     Wrong {
-        /// Lines of `ls`.
+        /// The number of lines that `ls` printed.
         listed: String,
-        /// Keys there are.
+        /// The number of keys in the cluster.
         keys: u32,
     },
 }
 
-/// Measures a new dev cluster with each number of keys, the smallest first.
-pub fn measure_keys(options: &KeysOptions, tell: &mut dyn FnMut(&KeysFigures)) -> Result<KeysReport, KeysError> {
+/// Measures a new dev cluster at each key count in ascending order, and calls `on_result` with each result.
+pub fn measure_keys(options: &KeysOptions, on_result: &mut dyn FnMut(&KeysResult)) -> Result<KeysReport, KeysError> {
     let parent = profile_directory().join("clusters");
     std::fs::create_dir_all(&parent)?;
     let cluster = DevCluster::start_in(&parent, ClusterOptions::default().nodes(1).layout("1+0"));
     let mut sizes = options.keys.clone();
     sizes.sort_unstable();
     let mut figures = Vec::new();
-    let mut there = 0;
+    let mut existing = 0;
     for keys in sizes {
         let started = Instant::now();
-        make_keys(&cluster.addresses(), there..keys)?;
-        let made_a_second = f64::from(keys.saturating_sub(there)) / started.elapsed().as_secs_f64();
-        there = there.max(keys);
-        let listings = measure_listings(&cluster, there, made_a_second)?;
+        make_keys(&cluster.addresses(), existing..keys)?;
+        let made_a_second = f64::from(keys.saturating_sub(existing)) / started.elapsed().as_secs_f64();
+        existing = existing.max(keys);
+        let listings = measure_listings(&cluster, existing, made_a_second)?;
         let mut requests = Requests::default();
         for _ in 0..options.rounds {
-            requests.round(&cluster.addresses(), there..there + options.requests)?;
-            there += options.requests;
+            requests.round(&cluster.addresses(), existing..existing + options.requests)?;
+            existing += options.requests;
         }
-        let measured = KeysFigures { requests: requests.figures(), ..listings };
-        tell(&measured);
+        let measured = KeysResult { requests: requests.figures(), ..listings };
+        on_result(&measured);
         figures.push(measured);
     }
     Ok(KeysReport::new(figures))
 }
 
-fn measure_listings(cluster: &DevCluster, keys: u32, made_a_second: f64) -> Result<KeysFigures, KeysError> {
+fn measure_listings(cluster: &DevCluster, keys: u32, made_a_second: f64) -> Result<KeysResult, KeysError> {
     let mount = cluster.mount(&format!("names-{keys}"));
     let first = list(&mount, "ls -U | wc -l", keys)?;
     let second = list(&mount, "ls -U | wc -l", keys)?;
     let (mount_bytes, mut mount_peak_bytes) = (current_bytes(mount.process()), peak_bytes(mount.process()));
     drop(mount);
     let (mut attributes, mut attributes_again) = (None, None);
-    if keys <= ATTRIBUTES_LIMIT_KEYS {
+    if keys <= MAX_KEYS_FOR_LONG_LISTING {
         let mount = cluster.mount(&format!("attributes-{keys}"));
         attributes = Some(list(&mount, "ls -l | grep -c ^-", keys)?);
         attributes_again = Some(list(&mount, "ls -l | grep -c ^-", keys)?);
         mount_peak_bytes = mount_peak_bytes.max(peak_bytes(mount.process()));
     }
     let master = cluster.process(&cluster.elected());
-    Ok(KeysFigures {
+    Ok(KeysResult {
         keys,
         made_a_second,
         first_listing_s: first.as_secs_f64(),
@@ -135,7 +135,7 @@ fn measure_listings(cluster: &DevCluster, keys: u32, made_a_second: f64) -> Resu
     })
 }
 
-/// Runs a command that counts the keys, in the mount; answers how long it took.
+/// Runs a shell command that counts the keys in the mount, checks the count, and returns the elapsed time.
 fn list(mount: &Mount, command: &str, keys: u32) -> Result<Duration, KeysError> {
     let started = Instant::now();
     let output = Command::new("sh").args(["-c", command]).current_dir(mount.path()).output()?;

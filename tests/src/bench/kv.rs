@@ -1,20 +1,23 @@
-//! The key-value service beside etcd's: the same requests by the same clients to a cluster of each.
+//! The key-value benchmark, which runs the same workload against Cairn and etcd.
 
 mod cairn_client;
+mod cluster;
 mod comparison;
-mod contestant;
+mod entry;
 mod error;
 mod etcd_client;
 mod etcd_codec;
 mod etcd_members;
 mod load;
 mod measurement;
+mod options;
 mod report;
 mod service_client;
 mod tokens;
 mod worker;
 
-pub use comparison::{KvOptions, compare_kv};
+pub use comparison::compare_kv;
 pub use error::KvError;
 pub use measurement::Measurement;
+pub use options::KvOptions;
 pub use report::KvReport;

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-/// How long each request took.
+/// A collection of request latencies.
 #[derive(Debug, Default)]
 pub(super) struct Latencies(Vec<Duration>);
 
@@ -17,19 +17,19 @@ impl Latencies {
         self.0.len()
     }
 
-    /// Sorted, so that percentiles can be told.
+    /// Sorts the latencies for percentile queries.
     pub(super) fn sorted(mut self) -> SortedLatencies {
         self.0.sort_unstable();
         SortedLatencies(self.0)
     }
 }
 
-/// How long each request took, the shortest first.
+/// Request latencies in ascending order.
 #[derive(Debug)]
 pub(super) struct SortedLatencies(Vec<Duration>);
 
 impl SortedLatencies {
-    /// The shortest time in which `percent` of all requests were answered; zero if there was none.
+    /// Returns the nearest-rank percentile, or zero if there are no samples.
     pub(super) fn percentile(&self, percent: usize) -> Duration {
         let rank = (self.0.len() * percent).div_ceil(100);
         self.0.get(rank.saturating_sub(1)).copied().unwrap_or_default()
@@ -42,7 +42,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_percentile_is_the_time_in_which_so_many_were_answered() {
+    fn percentile_uses_nearest_rank() {
         let mut latencies = Latencies::default();
         for milliseconds in (1..=200).rev() {
             latencies.add(Duration::from_millis(milliseconds));

@@ -1,5 +1,4 @@
-//! A directory of files in memory, mounted by FUSE, with nothing behind it: what the kernel's way to such a file system
-//! allows on a machine.
+//! An in-memory FUSE file system with a single directory. It shows the best performance that FUSE allows on a machine.
 
 mod adapter;
 mod files;
@@ -11,12 +10,12 @@ use fuser::{Config, MountOption, Session};
 
 use adapter::Adapter;
 
-/// Threads that read requests, as in a mount of Cairn.
+/// Number of threads that read FUSE requests, the same as in a Cairn mount.
 const LOOP_THREADS: usize = 2;
-/// What is said once it is mounted.
+/// The line printed once the file system is mounted.
 pub(super) const READY: &str = "mounted";
 
-/// Mounts it, says so on standard output, and unmounts it when standard input ends.
+/// Mounts the file system, prints `READY` to standard output, and unmounts when standard input closes.
 pub fn serve_memory_mount(path: &Path) -> io::Result<()> {
     let mut config = Config::default();
     config.mount_options = vec![MountOption::FSName("memory".to_owned()), MountOption::DefaultPermissions];

@@ -1,4 +1,4 @@
-//! What it takes to rebuild what a node kept: how fast it goes, and what is read and written for each byte.
+//! The repair benchmark, which measures throughput and I/O amplification after a node loses its data.
 
 mod report;
 
@@ -8,56 +8,56 @@ use std::{fs, io};
 
 use serde::Deserialize;
 
-use super::processor_time;
+use super::cpu_time;
 use crate::process::Process;
 use crate::{ClusterOptions, DevCluster, wait, workload};
 pub use report::RepairReport;
 
-/// Nodes; one more than a segment of 4+2 takes.
+/// Number of nodes: one more than layout 4+2 needs.
 const NODES: usize = 7;
-/// Nodes whose data is deleted, one after the other.
-const LOST: [&str; 3] = ["node-2", "node-5", "node-7"];
-/// Bytes of the small files, above what masters keep.
+/// The nodes whose data is deleted, one at a time.
+const LOST_NODES: [&str; 3] = ["node-2", "node-5", "node-7"];
+/// Size of the small files, which is above the limit for inline data.
 const SMALL_FILE_BYTES: u64 = 300 << 10;
-/// From a loss until all is whole again.
-const HEAL_DEADLINE: Duration = Duration::from_mins(30);
+/// Timeout for restoring full redundancy after a loss.
+const REPAIR_TIMEOUT: Duration = Duration::from_mins(30);
 
-/// What is stored before nodes are lost.
+/// Options of the repair benchmark: the data to store before nodes are wiped.
 #[derive(Debug, Clone, Copy)]
 pub struct RepairOptions {
-    /// Files of 1 GiB.
+    /// Number of 1 GiB files.
     pub big_files: u32,
-    /// Files of 300 KiB.
+    /// Number of 300 KiB files.
     pub small_files: u32,
 }
 
-/// Figures of one lost node.
+/// The results of repairing one wiped node.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
-pub struct RepairFigures {
-    /// The node.
+pub struct RepairResult {
+    /// Name of the wiped node.
     pub node: String,
-    /// From its return without data to the first chunk under way.
+    /// Time from the restart of the wiped node to the start of the first rebuild.
     pub begun_s: f64,
-    /// From then until every blob was whole.
+    /// Time from the first rebuild until every blob had full redundancy.
     pub healed_s: f64,
-    /// Chunks made.
+    /// Number of chunks rebuilt.
     pub chunks: u64,
-    /// Bytes made.
+    /// Amount of data rebuilt.
     pub rebuilt_mib: f64,
-    /// Bytes made a second.
+    /// Repair throughput in MiB per second.
     pub mib_a_second: f64,
-    /// Bytes read from nodes for each byte made.
+    /// Bytes read from nodes per rebuilt byte.
     pub read_per_byte: f64,
-    /// Bytes that all nodes wrote to disk for each byte made.
+    /// Bytes written to disk by all nodes per rebuilt byte.
     pub written_per_byte: f64,
-    /// Processor time of all daemons for each GiB made, whatever else the machine did.
+    /// CPU time of all daemons per rebuilt GiB, excluding other processes.
     pub processor_s_per_gib: f64,
 }
 
-/// Why there are no figures.
+/// A failure of the repair benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
-    /// A file could not be made or removed, or `/proc` not be read.
+    /// A file could not be created or removed, or `/proc` could not be read.
     #[error(transparent)]
     System(#[from] io::Error),
 }
@@ -81,17 +81,17 @@ struct Redundancy {
     redundancy: BTreeMap<String, u64>,
 }
 
-/// Measures a new dev cluster that loses the data of three of its nodes in turn.
+/// Starts a dev cluster, wipes three of its nodes in turn, and calls `on_result` with the results of each repair.
 pub fn measure_repairs(
     options: RepairOptions,
-    tell: &mut dyn FnMut(&RepairFigures),
+    on_result: &mut dyn FnMut(&RepairResult),
 ) -> Result<RepairReport, RepairError> {
     let cluster = DevCluster::start(ClusterOptions::default().nodes(NODES));
     store_files(&cluster, options)?;
     let mut figures = Vec::new();
-    for node in LOST {
+    for node in LOST_NODES {
         let measured = measure_loss(&cluster, node)?;
-        tell(&measured);
+        on_result(&measured);
         figures.push(measured);
     }
     Ok(RepairReport::new(figures))
@@ -109,25 +109,25 @@ fn store_files(cluster: &DevCluster, options: RepairOptions) -> Result<(), Repai
     Ok(())
 }
 
-fn measure_loss(cluster: &DevCluster, node: &str) -> Result<RepairFigures, RepairError> {
+fn measure_loss(cluster: &DevCluster, node: &str) -> Result<RepairResult, RepairError> {
     cluster.kill(node);
     fs::remove_dir_all(cluster.data(node))?;
     let (before, written_before) = (heal_status(cluster), written_bytes(cluster, Some(node))?);
     cluster.dev_start(node).expect_success();
     let returned = Instant::now();
-    wait::until_true_at_leisure("the repair has begun", HEAL_DEADLINE, || {
+    wait::until_true_at_leisure("the repair has started", REPAIR_TIMEOUT, || {
         let now = heal_status(cluster);
-        // A chunk may be under way to even nodes out.
+        // Chunks in flight for rebalancing do not count as repair.
         now.items.iter().any(|item| item.reason == "missing") || now.rebuilt_chunks > before.rebuilt_chunks
     });
     let begun = Instant::now();
-    let processor_before = processor_time::of(&daemons(cluster));
-    wait::until_true_at_leisure("every blob is whole", HEAL_DEADLINE, || is_whole(cluster));
+    let processor_before = cpu_time::of(&daemons(cluster));
+    wait::until_true_at_leisure("every blob has full redundancy", REPAIR_TIMEOUT, || has_full_redundancy(cluster));
     let healed = begun.elapsed();
-    let processor_s = processor_time::of(&daemons(cluster)).saturating_sub(processor_before).as_secs_f64();
+    let processor_s = cpu_time::of(&daemons(cluster)).saturating_sub(processor_before).as_secs_f64();
     let (after, written_after) = (heal_status(cluster), written_bytes(cluster, None)?);
     let made = mib(after.rebuilt_bytes - before.rebuilt_bytes);
-    Ok(RepairFigures {
+    Ok(RepairResult {
         node: node.to_owned(),
         begun_s: begun.duration_since(returned).as_secs_f64(),
         healed_s: healed.as_secs_f64(),
@@ -145,7 +145,7 @@ fn daemons(cluster: &DevCluster) -> Vec<Process> {
     names.map(|name| cluster.process(&name)).collect()
 }
 
-/// For figures: exact to a KiB.
+/// Converts bytes to MiB, rounding down to a whole KiB.
 fn mib(bytes: u64) -> f64 {
     f64::from(u32::try_from(bytes >> 10).expect("less than 4 TiB are rebuilt")) / 1024.0
 }
@@ -154,7 +154,7 @@ fn heal_status(cluster: &DevCluster) -> HealStatus {
     cluster.run(&["heal", "status", "--json"]).expect_success().json()
 }
 
-fn is_whole(cluster: &DevCluster) -> bool {
+fn has_full_redundancy(cluster: &DevCluster) -> bool {
     let heal = heal_status(cluster);
     if heal.pending > 0 || heal.items.iter().any(|item| item.reason == "missing") {
         return false;
@@ -163,14 +163,14 @@ fn is_whole(cluster: &DevCluster) -> bool {
     status.redundancy.iter().all(|(spare, count)| (spare == "2") == (*count > 0))
 }
 
-/// Bytes that the processes of the nodes had written to disk so far, but for one that does not run.
+/// Returns the total bytes that the node processes have written to disk, skipping the stopped node `absent`.
 fn written_bytes(cluster: &DevCluster, absent: Option<&str>) -> Result<u64, io::Error> {
     let mut sum = 0;
     for node in cluster.node_names().iter().filter(|node| absent != Some(node.as_str())) {
         let io = fs::read_to_string(format!("/proc/{}/io", cluster.process(node).id()))?;
         let line = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
         let written: Option<u64> = line.and_then(|number| number.parse().ok());
-        sum += written.ok_or_else(|| io::Error::other("no write_bytes in /proc"))?;
+        sum += written.ok_or_else(|| io::Error::other("/proc/<pid>/io has no write_bytes field"))?;
     }
     Ok(sum)
 }

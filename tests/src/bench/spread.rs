@@ -1,18 +1,18 @@
 use serde::Serialize;
 
-/// The middle of some figures, with the lowest and the highest.
+/// The median, minimum and maximum of a set of values.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
     /// The median.
     pub median: f64,
-    /// The lowest.
+    /// The minimum.
     pub low: f64,
-    /// The highest.
+    /// The maximum.
     pub high: f64,
 }
 
 impl Spread {
-    /// `None` of no figures.
+    /// Summarizes `values`. Returns `None` if there are none.
     pub(super) fn of(values: &[f64]) -> Option<Self> {
         let median = median(values.to_vec())?;
         let low = values.iter().copied().fold(f64::INFINITY, f64::min);
@@ -20,13 +20,13 @@ impl Spread {
         Some(Self { median, low, high })
     }
 
-    /// How many times the lowest the highest is.
+    /// Returns the ratio of the maximum to the minimum.
     pub(super) fn factor(self) -> f64 {
         if self.low > 0.0 { self.high / self.low } else { f64::INFINITY }
     }
 }
 
-/// The middle of some figures; `None` of none.
+/// Returns the median, or `None` if `values` is empty.
 pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = values.get(values.len() / 2)?;
@@ -39,14 +39,14 @@ mod tests {
     use super::{Spread, median};
 
     #[test]
-    fn the_median_ignores_one_round_that_went_wrong() {
+    fn median_ignores_an_outlier() {
         assert_eq!(median(vec![3.0, 1000.0, 2.0]), Some(3.0));
         assert_eq!(median(vec![1.0, 2.0]), Some(1.5));
         assert_eq!(median(Vec::new()), None);
     }
 
     #[test]
-    fn a_spread_goes_from_the_lowest_to_the_highest() {
+    fn spread_has_median_minimum_and_maximum() {
         let spread = Spread::of(&[4.0, 2.0, 3.0]).unwrap();
         assert_eq!(spread, Spread { median: 3.0, low: 2.0, high: 4.0 });
         assert!((spread.factor() - 2.0).abs() < 1e-9);

@@ -1,4 +1,4 @@
-//! What very many tables cost a node's store: ingesting one more, opening it again, and memory.
+//! The table-count benchmark, which measures seal latency, reopen time and memory of a node store with many tables.
 
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -16,54 +16,54 @@ use crate::bare_cluster::folder_on_disk;
 use crate::process::Process;
 use crate::resident::{current_bytes, peak_bytes};
 
-/// Payload of the only cell of each table.
+/// Payload size of the single cell in each table.
 const CELL_BYTES: usize = 16 << 10;
-/// What a node is given by default.
+/// The default memory budget of a node.
 const NODE_MEMORY_BYTES: u64 = 256 << 20;
 
-/// What is measured.
+/// Options of the table-count benchmark.
 #[derive(Debug, Clone, Copy)]
 pub struct TablesOptions {
-    /// Tables, each of one chunk.
+    /// Number of tables to create, each with one chunk.
     pub tables: u32,
 }
 
-/// Figures of one store.
+/// The results of the table-count benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
-pub struct TablesFigures {
-    /// Tables in it.
+pub struct TablesResult {
+    /// Number of tables in the store.
     pub tables: u32,
-    /// From the first cell of a chunk until it was sealed, its table written, synced and ingested.
+    /// Median time from writing a chunk's first cell until its table was written, synced and ingested.
     pub seal_p50_ms: f64,
-    /// The same.
+    /// 99th percentile of the seal latency.
     pub seal_p99_ms: f64,
-    /// Of the last tenth of the tables.
+    /// 99th percentile of the seal latency for the last tenth of the tables.
     pub last_seal_p99_ms: f64,
-    /// Opening the store again.
+    /// Time to reopen the store.
     pub reopen_s: f64,
-    /// Memory of this process at its peak, until the store was closed.
+    /// Peak memory of this process before the store was closed.
     pub peak_mib: u64,
-    /// Memory of this process after the store was opened again.
+    /// Memory of this process after the store was reopened.
     pub reopened_mib: u64,
 }
 
-/// Why there are no figures.
+/// A failure of the table-count benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum TablesError {
-    /// The store failed.
+    /// A store operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The folder or the runtime could not be made.
+    /// The directory or the Tokio runtime could not be created.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
-/// Fills a new store with tables, each synced as a node does, and opens it again.
-pub fn measure_tables(options: TablesOptions) -> Result<TablesFigures, TablesError> {
-    let folder = folder_on_disk();
+/// Fills a new store with synced tables, then closes and reopens it.
+pub fn measure_tables(options: TablesOptions) -> Result<TablesResult, TablesError> {
+    let directory = folder_on_disk();
     let store_options = StoreOptions {
-        database: folder.path().join("db"),
-        staging: folder.path().join("staging"),
+        database: directory.path().join("db"),
+        staging: directory.path().join("staging"),
         owner: "bench".to_owned(),
         limit_bytes: None,
         shares: MemoryShares::of(NODE_MEMORY_BYTES),
@@ -92,7 +92,7 @@ pub fn measure_tables(options: TablesOptions) -> Result<TablesFigures, TablesErr
     drop(reopened);
     let (all, last) = (all.sorted(), last.sorted());
     let ms = |took: Duration| took.as_secs_f64() * 1000.0;
-    Ok(TablesFigures {
+    Ok(TablesResult {
         tables: options.tables,
         seal_p50_ms: ms(all.percentile(50)),
         seal_p99_ms: ms(all.percentile(99)),

@@ -8,12 +8,12 @@ use std::time::Duration;
 use cairn_tests::soak::{self, SoakOptions};
 use clap::Parser;
 
-/// Check a cluster and two mounts under faults. Exits with 1 if there are findings.
+/// Check a cluster and two mounts under injected faults. Exits with 1 if any check fails.
 ///
-/// Tests the `cairn` beside this program, or the one that `CAIRN_PROGRAM` names.
+/// Tests the `cairn` binary next to this executable, or the one in `CAIRN_PROGRAM`.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Duration of the load; the final checks take about half a minute more
+    /// Duration of the load, in minutes; the final checks take about half a minute more
     #[arg(long, default_value = "6", value_parser = minutes)]
     minutes: Duration,
 
@@ -25,7 +25,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "KINDS")]
     faults: Option<Vec<String>>,
 
-    /// Tamper with some files without recording it, to show that the checks can fail
+    /// Corrupt some files on purpose, to verify that the checks detect it
     #[arg(long)]
     plant: bool,
 

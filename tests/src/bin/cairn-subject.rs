@@ -1,4 +1,4 @@
-//! `cairn master` and `cairn node` in an environment that no configuration can ask for: for tests alone.
+//! `cairn-subject`: a test-only master and node binary with failpoints, disabled syncs and a shifted clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,16 +12,16 @@ use cairn_tests::moved_clock::MovedClock;
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
 
-/// As that of the daemons of `cairn`.
+/// The same log filter as in the `cairn` daemons.
 const LOG_FILTER: &str = "info,openraft=warn";
 
-/// A daemon in an environment that no configuration can ask for.
+/// Run a master or node with test-only options that the configuration file does not offer
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Abort the process at this point of its code, as soon as the file of `--crash-when` is there
+    /// Abort the process at this failpoint once the --crash-when file exists
     #[arg(long, requires = "crash_when")]
     crash_at: Option<String>,
-    /// File that arms the crash
+    /// File whose existence enables the failpoint
     #[arg(long)]
     crash_when: Option<PathBuf>,
     #[command(subcommand)]
@@ -30,45 +30,45 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Daemon {
-    /// A master
+    /// Run a master
     Master(MasterArguments),
-    /// A storage node
+    /// Run a storage node
     Node(NodeArguments),
 }
 
 #[derive(Debug, Args)]
 struct MasterArguments {
-    /// Configuration file, as of `cairn master`
+    /// Configuration file, in the format of `cairn master`
     #[arg(long)]
     config: PathBuf,
-    /// Make nothing durable
+    /// Never sync writes to disk
     #[arg(long)]
     unsynced: bool,
-    /// File with the milliseconds by which the wall clock is off
+    /// File that holds the wall clock offset in milliseconds
     #[arg(long)]
     clock_offset: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct NodeArguments {
-    /// Configuration file, as of `cairn node`
+    /// Configuration file, in the format of `cairn node`
     #[arg(long)]
     config: PathBuf,
-    /// Make nothing durable
+    /// Never sync writes to disk
     #[arg(long)]
     unsynced: bool,
 }
 
-/// Why the daemon does not run.
+/// A failure to start or run the daemon.
 #[derive(Debug, thiserror::Error)]
-enum SubjectError {
+enum DaemonError {
     #[error("cannot read {}: {source}", path.display())]
     File { path: PathBuf, source: std::io::Error },
     #[error("{} is not valid: {source}", path.display())]
     Config { path: PathBuf, source: toml::de::Error },
     #[error("--crash-at {point}: {why}")]
     CrashPoint { point: String, why: String },
-    #[error("no runtime: {0}")]
+    #[error("cannot create a Tokio runtime: {0}")]
     Runtime(std::io::Error),
     #[error(transparent)]
     Master(#[from] cairn_master::RunError),
@@ -81,8 +81,8 @@ fn main() -> ExitCode {
     lines.with_ansi(false).init();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let arguments = Arguments::parse();
-    let armed = arguments.arm();
-    let runtime = armed.and_then(|()| runtime.map_err(SubjectError::Runtime));
+    let armed = arguments.configure_failpoint();
+    let runtime = armed.and_then(|()| runtime.map_err(DaemonError::Runtime));
     let ended = runtime.and_then(|runtime| runtime.block_on(arguments.daemon.run()));
     match ended {
         Ok(()) => ExitCode::SUCCESS,
@@ -94,12 +94,12 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
-    /// Sets the crash up that was asked for.
-    fn arm(&self) -> Result<(), SubjectError> {
+    /// Configures the failpoint given by `--crash-at`, if any.
+    fn configure_failpoint(&self) -> Result<(), DaemonError> {
         let (Some(point), Some(file)) = (self.crash_at.clone(), self.crash_when.clone()) else { return Ok(()) };
-        let failed = |why: String| SubjectError::CrashPoint { point: point.clone(), why };
+        let failed = |why: String| DaemonError::CrashPoint { point: point.clone(), why };
         if !fail::has_failpoints() {
-            return Err(failed("this program was built without them; `cargo test` builds it with them".to_owned()));
+            return Err(failed("this binary was built without failpoints; build it with `make test`".to_owned()));
         }
         let crash = move || {
             if file.exists() {
@@ -111,8 +111,8 @@ impl Arguments {
 }
 
 impl Daemon {
-    /// Until it is killed.
-    async fn run(self) -> Result<(), SubjectError> {
+    /// Runs the daemon until it fails or is killed.
+    async fn run(self) -> Result<(), DaemonError> {
         match self {
             Self::Master(arguments) => {
                 let environment = arguments.environment();
@@ -139,7 +139,7 @@ impl MasterArguments {
     }
 }
 
-fn load<T: DeserializeOwned>(path: &Path) -> Result<T, SubjectError> {
-    let text = fs::read_to_string(path).map_err(|source| SubjectError::File { path: path.to_owned(), source })?;
-    toml::from_str(&text).map_err(|source| SubjectError::Config { path: path.to_owned(), source })
+fn load<T: DeserializeOwned>(path: &Path) -> Result<T, DaemonError> {
+    let text = fs::read_to_string(path).map_err(|source| DaemonError::File { path: path.to_owned(), source })?;
+    toml::from_str(&text).map_err(|source| DaemonError::Config { path: path.to_owned(), source })
 }

@@ -1,4 +1,4 @@
-//! Calls on mounts and the command line that record their results in the history.
+//! A client for mounts and the command line that records each result in the history.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,25 +14,25 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::{Clock, Time};
 use super::content::{self, Content};
-use super::event::{Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Outcome, Place, Read, Seen};
+use super::event::{Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Observation, Outcome, Place, Read};
 use super::history::Recorder;
 use crate::binary::cairn_program;
 use crate::finished::Finished;
 use crate::status::ListedKey;
 
-/// Longer than any outage of a run plus a command's own deadlines.
-const COMMAND_LIMIT: Duration = Duration::from_mins(4);
-/// The write ids of a process begin at its number times this.
+/// Timeout for a `cairn` command. It exceeds the longest injected outage plus the command's own timeouts.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(4);
+/// Size of the range of write ids that each process owns.
 const IDS_PER_PROCESS: usize = 10_000_000;
 const EXIT_NOT_FOUND: i32 = 3;
 
-/// The result of a call. An error is already in the history, so the caller only has to give up.
+/// The result of a recorded call. Errors are already in the history, so the caller only needs to abort its operation.
 pub(super) type Recorded<T = ()> = Result<T, ErrorCode>;
 
-/// What a process needs to take part in a run.
+/// The settings shared by all processes of a soak run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Environment {
-    /// Holds the mount points and the histories.
+    /// The directory that holds the mount points and the history files.
     pub(super) directory: PathBuf,
     pub(super) masters: String,
     pub(super) clock: Clock,
@@ -64,12 +64,12 @@ impl Client {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns bytes that no other write of the run has.
+    /// Returns `length` bytes that are unique to this write.
     pub(super) fn new_bytes(&self, length: usize) -> Vec<u8> {
         content::generate(self.new_id(), length)
     }
 
-    /// Binds a key to a place. Fails if the place is a mount that is down.
+    /// Creates a `Target` for accessing `key` through `place`. Fails if `place` is a mount that is down.
     pub(super) fn target(&self, place: Place, key: &str, access: Access) -> Recorded<Target> {
         let opened = self.clock().now();
         let mut target = Target { client: self.clone(), place, key: key.to_owned(), access, opened, mount: None };
@@ -79,12 +79,13 @@ impl Client {
         Ok(target)
     }
 
-    /// Records the length of a file on a mount.
+    /// Calls `stat` on a file and records its length.
     pub(super) fn stat(&self, mount: Place, key: &str) -> Recorded {
         let target = self.target(mount, key, Access::Read)?;
-        let metadata = target.call("stat", || unless(libc::ENOENT, fs::metadata(target.path())))?;
-        target
-            .record_seen(Seen::Length(metadata.map(|metadata| usize::try_from(metadata.len()).unwrap_or(usize::MAX))));
+        let metadata = target.call("stat", || ignore_errno(libc::ENOENT, fs::metadata(target.path())))?;
+        target.record_observation(Observation::Length(
+            metadata.map(|metadata| usize::try_from(metadata.len()).unwrap_or(usize::MAX)),
+        ));
         Ok(())
     }
 
@@ -104,7 +105,7 @@ impl Client {
     pub(super) fn cat(&self, key: &str) -> Recorded {
         let target = self.target(Place::CommandLine, key, Access::Read)?;
         let output = target.command(&["cat", key], &[EXIT_NOT_FOUND])?;
-        target.record_seen(Seen::Content(output.succeeded().then(|| Content::describe(&output.stdout))));
+        target.record_observation(Observation::Content(output.succeeded().then(|| Content::describe(&output.stdout))));
         Ok(())
     }
 
@@ -118,10 +119,10 @@ impl Client {
 
     /// Calls `use_file` with the path of a temporary file that holds `bytes`.
     pub(super) fn with_file<T>(&self, bytes: &[u8], use_file: impl FnOnce(&str) -> T) -> T {
-        let file =
-            tempfile::NamedTempFile::new_in(&self.environment.directory).expect("the run's directory is writable");
-        fs::write(&file, bytes).expect("the run's directory is writable");
-        use_file(file.path().to_str().expect("the harness makes UTF-8 paths"))
+        let file = tempfile::NamedTempFile::new_in(&self.environment.directory)
+            .expect("cannot create a file in the run directory");
+        fs::write(&file, bytes).expect("cannot write to the run directory");
+        use_file(file.path().to_str().expect("the path is valid UTF-8"))
     }
 
     /// Renames a file that holds `bytes`. With `contended`, returns false if another client renamed it first.
@@ -131,7 +132,7 @@ impl Client {
             source.command(&["mv", from, to], &[]).map(|_| true)
         } else {
             source.call("rename", || match fs::rename(source.path(), destination.path()) {
-                result if contended => Ok(unless(libc::ENOENT, result)?.is_some()),
+                result if contended => Ok(ignore_errno(libc::ENOENT, result)?.is_some()),
                 result => result.map(|()| true),
             })
         };
@@ -149,9 +150,9 @@ impl Client {
             (Place::CommandLine, true) => (ChangeKind::Replace, target.command(&["rm", "-f", key], &[]).map(drop)),
             (_, false) => (ChangeKind::Unlink, target.call("unlink", || fs::remove_file(target.path()))),
             (_, true) => {
-                let result = target.call("unlink", || unless(libc::ENOENT, fs::remove_file(target.path())));
+                let result = target.call("unlink", || ignore_errno(libc::ENOENT, fs::remove_file(target.path())));
                 if result == Ok(None) {
-                    target.record_seen(Seen::Length(None));
+                    target.record_observation(Observation::Length(None));
                     return Ok(());
                 }
                 (ChangeKind::ContendedUnlink, result.map(drop))
@@ -171,12 +172,12 @@ impl Client {
     /// Runs `cairn` without recording anything.
     pub(super) fn run(&self, arguments: &[&str]) -> Finished {
         let mut command = Command::new(cairn_program());
-        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_LIMIT)
+        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_TIMEOUT)
     }
 }
 
-/// Opens the root of a mount. While a mount restarts, its path leads to the plain directory below it; calls go through
-/// this descriptor so that they never reach that directory.
+/// Opens the root directory of a mount. During a restart the mount point is a plain directory, so all calls go through
+/// this descriptor to avoid accessing it.
 fn open_mount(directory: &Path, mount: Place) -> io::Result<File> {
     let root = File::options().read(true).custom_flags(libc::O_PATH).open(directory.join(mount.name()))?;
     if root.metadata()?.dev() == fs::metadata(directory)?.dev() {
@@ -185,15 +186,15 @@ fn open_mount(directory: &Path, mount: Place) -> io::Result<File> {
     Ok(root)
 }
 
-/// Turns one expected error into `None`.
-pub(super) fn unless<T>(errno: i32, result: io::Result<T>) -> io::Result<Option<T>> {
+/// Maps the expected error `errno` to `Ok(None)`.
+pub(super) fn ignore_errno<T>(errno: i32, result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.raw_os_error() == Some(errno) => Ok(None),
         result => result.map(Some),
     }
 }
 
-/// A key at a place, for the duration of an operation or the lifetime of a handle.
+/// A key accessed through one mount or the command line, for one operation or the lifetime of a handle.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) client: Client,
@@ -214,7 +215,7 @@ impl Target {
         self.client.clock().now()
     }
 
-    /// Makes a system call, and records its failure.
+    /// Runs a system call, and records a failure in the history.
     pub(super) fn call<T>(&self, name: &str, call: impl FnOnce() -> io::Result<T>) -> Recorded<T> {
         let start = self.now();
         call().map_err(|error| {
@@ -251,13 +252,13 @@ impl Target {
         self.client.record(&Event::Barrier { place: self.place, span: self.client.clock().since(start) });
     }
 
-    /// Records the result of a single call.
-    pub(super) fn record_seen(&self, seen: Seen) {
+    /// Records the observation made by a single call.
+    pub(super) fn record_observation(&self, seen: Observation) {
         self.record_read(self.opened, self.now(), seen);
     }
 
     /// Records a read that ends now, and whose version was selected between `start` and `opened`.
-    pub(super) fn record_read(&self, start: Time, opened: Time, seen: Seen) {
+    pub(super) fn record_read(&self, start: Time, opened: Time, seen: Observation) {
         let (key, place, span) = (self.key.clone(), self.place, self.client.clock().since(start));
         self.client.record(&Event::Read(Read { key, place, span, opened, seen }));
     }

@@ -86,6 +86,6 @@ fn monotonic() -> Duration {
     #[allow(unsafe_code)]
     // SAFETY: the call writes only to `time`, which outlives it.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
-    assert_eq!(result, 0, "Linux has a monotonic clock");
+    assert_eq!(result, 0, "clock_gettime(CLOCK_MONOTONIC) failed");
     Duration::from_secs(time.tv_sec.unsigned_abs()) + Duration::from_nanos(time.tv_nsec.unsigned_abs())
 }

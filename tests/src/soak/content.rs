@@ -1,7 +1,8 @@
 //! Self-describing file contents.
 //!
-//! Every write has a unique id. Its bytes are lines of 512 bytes that begin with `#ID@OFFSET`, followed by letters that
-//! depend on both numbers. So any bytes can be reduced to a short list of the writes that they came from.
+//! Every write has a unique id. Its data consists of 512-byte lines that begin with `#ID@OFFSET`, followed by letters
+//! derived from both numbers. Any file contents can therefore be summarized as a short list of the writes that produced
+//! them.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -14,10 +15,10 @@ const LINE_BYTES: usize = 512;
 /// Length of `#ID@OFFSET`. Shorter writes cannot be identified.
 pub(super) const HEADER_BYTES: usize = 20;
 const ID_DIGITS: usize = 10;
-/// Number of positions in [`LETTERS`] at which a line can begin; a prime.
+/// Number of offsets in [`LETTERS`] at which a line can begin. The number is prime.
 const LETTER_POSITIONS: usize = 8191;
-/// Runs that a finding shows.
-const SHOWN_RUNS: usize = 8;
+/// Maximum number of byte runs printed in a finding.
+const MAX_PRINTED_RUNS: usize = 8;
 
 static LETTERS: LazyLock<Vec<u8>> =
     LazyLock::new(|| random_bytes(0, LETTER_POSITIONS + LINE_BYTES).iter().map(|byte| b'a' + byte % 26).collect());
@@ -55,13 +56,13 @@ pub(super) enum Source {
         offset: usize,
     },
     Zeros,
-    /// Bytes without a header: damage, or the rest of a line whose start was overwritten.
+    /// Bytes without a header: either corruption, or the rest of a line whose start was overwritten.
     Unlabelled {
         checksum: [u8; 4],
     },
 }
 
-/// Consecutive bytes of one origin.
+/// A range of consecutive bytes from the same source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Run {
     pub(super) source: Source,
@@ -106,7 +107,7 @@ impl fmt::Display for Run {
     }
 }
 
-/// A description of a file's bytes. Two files are equal if their descriptions are.
+/// A compact description of a file's contents. Equal descriptions imply equal contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Content(Vec<Run>);
 
@@ -134,7 +135,8 @@ impl Content {
         self.0.iter().map(|run| run.length).sum()
     }
 
-    /// Returns true if `other` begins with these bytes. Ignores the last few, since a cut header identifies no write.
+    /// Returns true if these contents are a prefix of `other`. Ignores the last `HEADER_BYTES`, because a truncated
+    /// header cannot be identified.
     pub(super) fn is_prefix_of(&self, other: &Self) -> bool {
         let mut remaining = self.length().saturating_sub(HEADER_BYTES);
         for (ours, theirs) in self.0.iter().zip(&other.0) {
@@ -155,8 +157,8 @@ impl Content {
 
 impl fmt::Display for Content {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown: Vec<String> = self.0.iter().take(SHOWN_RUNS).map(Run::to_string).collect();
-        let more = if self.0.len() > SHOWN_RUNS { ", ..." } else { "" };
+        let shown: Vec<String> = self.0.iter().take(MAX_PRINTED_RUNS).map(Run::to_string).collect();
+        let more = if self.0.len() > MAX_PRINTED_RUNS { ", ..." } else { "" };
         write!(formatter, "{} bytes ({}{more})", self.length(), shown.join(", "))
     }
 }
@@ -166,7 +168,7 @@ mod tests {
     use super::{Content, generate};
 
     #[test]
-    fn a_description_names_each_write_and_its_range() {
+    fn description_lists_each_write_and_range() {
         let bytes = [generate(7, 1024), generate(8, 515), vec![0; 9], generate(9, 2000)[1024..].to_vec()].concat();
         let text = Content::describe(&bytes).to_string();
         assert_eq!(text, "2524 bytes (w7[0..1024], w8[0..515], 9 zeros, w9[1024..2000])");
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_a_prefix_of_the_whole_and_not_of_another_write() {
+    fn truncated_content_is_a_prefix_only_of_its_original() {
         let mut bytes = [generate(7, 512), generate(8, 1100), vec![0; 30]].concat();
         bytes[600..700].copy_from_slice(&generate(9, 100));
         let (whole, other) = (Content::describe(&bytes), Content::describe(&generate(6, 2000)));

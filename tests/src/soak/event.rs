@@ -1,4 +1,4 @@
-//! The events of a history: everything that the judge knows about a run.
+//! The events that a soak run records in its history, which are the checker's only input.
 
 use std::fmt;
 
@@ -64,7 +64,7 @@ pub(super) struct Change {
     pub(super) place: Place,
     pub(super) span: Span,
     pub(super) kind: ChangeKind,
-    /// The whole file afterwards, or `None` if the key is removed.
+    /// The contents of the file after the change, or `None` if the key is removed.
     pub(super) content: Option<Content>,
     pub(super) outcome: Outcome,
 }
@@ -83,9 +83,9 @@ pub(super) enum ChangeKind {
     Replace,
     /// Extends the previous version. Open readers may follow (S9).
     Append,
-    /// Adds records to a log with several writers. The content of the change is only these records.
+    /// Appends records to a log with several writers. The change's `content` holds only these records.
     Records,
-    /// Removes the key, durably only at the next barrier (S65).
+    /// Removes the key. The removal becomes durable at the next barrier (S65).
     Unlink,
     /// Like `Unlink`, but has no effect if another client replaced the file first (S65).
     ContendedUnlink,
@@ -94,9 +94,9 @@ pub(super) enum ChangeKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Outcome {
     Done,
-    /// Must never take effect.
+    /// The change failed and must never take effect.
     Failed,
-    /// May take effect at any later time, or never (S22).
+    /// The change may take effect at any later time, or never (S22).
     Unknown,
 }
 
@@ -119,22 +119,22 @@ pub(super) struct Read {
     pub(super) key: String,
     pub(super) place: Place,
     pub(super) span: Span,
-    /// When the call that selects the version returned: `open`, or taking a lock.
+    /// The time at which the call that selects the version (`open` or a lock call) returned.
     pub(super) opened: Time,
-    pub(super) seen: Seen,
+    pub(super) seen: Observation,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Seen {
+pub(super) enum Observation {
     /// The result of opening the file and reading to its end; `None` if it does not exist.
     Content(Option<Content>),
     /// The result of `stat`.
     Length(Option<usize>),
-    /// Whether a listing had the key.
+    /// Whether a listing contained the key.
     Listed(bool),
 }
 
-impl Seen {
+impl Observation {
     pub(super) fn exists(&self) -> bool {
         matches!(self, Self::Content(Some(_)) | Self::Length(Some(_)) | Self::Listed(true))
     }
@@ -148,7 +148,7 @@ impl Seen {
     }
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for Observation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Content(Some(content)) => content.fmt(formatter),
@@ -183,14 +183,14 @@ pub(super) struct Race {
     pub(super) key: String,
     pub(super) span: Span,
     pub(super) winners: usize,
-    /// Attempts that failed for another reason than losing.
+    /// Number of attempts that failed for a reason other than losing the race.
     pub(super) errors: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ErrorCode {
     Errno(i32),
-    /// The exit code of a command, or -1 if a signal ended it.
+    /// The exit code of a command, or -1 if it was killed by a signal.
     Exit(i32),
 }
 
@@ -215,7 +215,7 @@ pub(super) struct Failure {
     pub(super) key: String,
     pub(super) place: Place,
     pub(super) span: Span,
-    /// When the worker began to use the file; minutes before `span` for a long-lived handle.
+    /// The time at which the worker opened the file. For a long-lived handle this is minutes before `span`.
     pub(super) opened: Time,
     pub(super) access: Access,
     pub(super) call: String,
@@ -230,7 +230,7 @@ impl Failure {
     }
 }
 
-/// A fault, from before its injection until the cluster has recovered.
+/// An injected fault. Its span lasts from just before the injection until the cluster has recovered.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Fault {
     pub(super) kind: FaultKind,

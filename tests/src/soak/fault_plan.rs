@@ -1,4 +1,4 @@
-//! The kinds of faults, and the sequence that a seed draws.
+//! Fault kinds, and the generation of a fault sequence from a seed.
 
 use std::time::Duration;
 
@@ -25,12 +25,12 @@ pub(super) enum FaultKind {
     KillMount,
     StopMount,
     RestartMount,
-    /// Observed, not injected: the machine's scheduler or disk made no progress for seconds.
+    /// The machine's scheduler or disk made no progress for seconds. This fault is only observed, never injected.
     MachineStall,
 }
 
-/// Each injected kind, with the durations in seconds from which one is drawn. In a dev cluster a session expires after
-/// 10 s and repair begins after 15 s. The longest deadline of a client is 30 s.
+/// The possible durations of each injected fault kind, in seconds. In a dev cluster, a session expires after 10 s and
+/// repair begins after 15 s. The longest client timeout is 30 s.
 const DURATIONS: [(FaultKind, &[u64]); 16] = [
     (FaultKind::KillNode, &[1, 8, 25]),
     (FaultKind::StopNode, &[2, 8, 25]),
@@ -81,11 +81,11 @@ impl FaultKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PlannedFault {
     pub(super) kind: FaultKind,
-    /// Time without faults before this one.
+    /// Fault-free time before the injection.
     pub(super) pause: Duration,
     /// Time between injection and the start of recovery.
     pub(super) duration: Duration,
-    /// Selects the affected daemons.
+    /// Seed for choosing the affected daemons.
     pub(super) seed: u64,
 }
 
@@ -110,7 +110,7 @@ mod tests {
     use super::{FaultKind, plan};
 
     #[test]
-    fn a_seed_fixes_the_faults_and_the_first_round_has_every_kind() {
+    fn plan_is_deterministic_and_covers_every_kind() {
         let kinds: Vec<_> = FaultKind::injected().collect();
         let round = |seed| plan(seed, &kinds).take(kinds.len()).collect::<Vec<_>>();
         assert_eq!(round(3), round(3));

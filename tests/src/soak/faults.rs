@@ -1,4 +1,4 @@
-//! Injects one fault at a time, and waits until the cluster has recovered. Panics if it does not.
+//! Fault injection for the soak test. Faults run one at a time, and a failure to recover causes a panic.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::event::Place;
 use super::fault_plan::{FaultKind, PlannedFault};
-use super::testbed::{RECOVERY_LIMIT, Testbed, await_recovery};
+use super::testbed::{RECOVERY_TIMEOUT, Testbed, await_recovery};
 use super::worker::ROW_BYTES;
 use crate::status::{ClusterStatus, ListedNode};
 use crate::wait;
@@ -32,7 +32,7 @@ pub(super) struct Injection {
 }
 
 impl Injection {
-    /// Waits until the fault is within the promise, and chooses its targets.
+    /// Chooses the targets of a fault. Before killing two nodes, waits for full redundancy so that no data is lost.
     pub(super) fn prepare(testbed: &Testbed, fault: PlannedFault) -> Self {
         let PlannedFault { kind, duration, seed, .. } = fault;
         let mut random = StdRng::seed_from_u64(seed);
@@ -87,13 +87,13 @@ impl Injection {
             (FaultKind::FlipBytes, _) => flip_bytes(testbed, &daemons[0], &mut self.random),
             (FaultKind::SlowLinks, _) => {
                 let addresses: Vec<String> = daemons.iter().map(|name| testbed.cluster.address(name)).collect();
-                let links = testbed.links.expect("slow links are planned only where they are possible");
+                let links = testbed.links.expect("slow-links is planned only if traffic shaping is available");
                 links.limit(&addresses, || wait::pause(self.duration));
             }
             _ => kill(testbed, &daemons, self.duration),
         }
         testbed.command(&["ready", "--wait"]);
-        testbed.cluster.wait_nodes(RECOVERY_LIMIT, "active", &testbed.cluster.node_names());
+        testbed.cluster.wait_nodes(RECOVERY_TIMEOUT, "active", &testbed.cluster.node_names());
     }
 
     fn disturb_mount(&self, testbed: &mut Testbed, mount: Place) {
@@ -105,7 +105,7 @@ impl Injection {
             return;
         }
         process.signal(if self.kind == FaultKind::KillMount { Signal::SIGKILL } else { Signal::SIGTERM });
-        process.wait_gone(RECOVERY_LIMIT);
+        process.wait_gone(RECOVERY_TIMEOUT);
         wait::pause(self.duration);
         testbed.remount(mount);
     }
@@ -116,7 +116,7 @@ fn kill(testbed: &Testbed, daemons: &[String], duration: Duration) {
         testbed.cluster.kill(name);
     }
     wait::pause(duration);
-    // Masters come last in the list, and a node is ready only when they are.
+    // Start in reverse order: masters are last in the list, and nodes need them to become ready.
     for name in daemons.iter().rev() {
         testbed.start_daemon(name);
     }
@@ -132,12 +132,12 @@ fn stop(testbed: &Testbed, daemons: &[String], duration: Duration) {
     }
 }
 
-/// Follows the upgrade procedure of `master/OPERATING.md`.
+/// Restarts the daemons one at a time, following the upgrade procedure in `master/OPERATING.md`.
 fn restart_in_turn(testbed: &Testbed, daemons: &[String]) {
     for name in daemons {
         let process = testbed.cluster.process(name);
         process.signal(Signal::SIGTERM);
-        process.wait_gone(RECOVERY_LIMIT);
+        process.wait_gone(RECOVERY_TIMEOUT);
         testbed.start_daemon(name);
         testbed.command(&["ready", "--wait"]);
     }
@@ -150,7 +150,7 @@ fn node_id(testbed: &Testbed, name: &str) -> String {
 fn wipe(testbed: &Testbed, name: &str) {
     let old_id = node_id(testbed, name);
     testbed.cluster.kill(name);
-    fs::remove_dir_all(testbed.cluster.data(name)).expect("the node's directory can be removed");
+    fs::remove_dir_all(testbed.cluster.data(name)).expect("cannot remove the node's directory");
     testbed.start_daemon(name);
     // The removal is refused until the node's chunks are rebuilt.
     await_recovery(|| {
@@ -182,25 +182,25 @@ struct NodeScrub {
     damaged_records: String,
 }
 
-/// Damages the tables of a node, and then acts as an operator would until a scrub finds nothing left to repair.
+/// Corrupts a node's tables, then follows the operator's procedure until a scrub finds nothing left to repair.
 fn flip_bytes(testbed: &Testbed, name: &str, random: &mut StdRng) {
     let (cluster, database) = (&testbed.cluster, testbed.cluster.data(name).join("db"));
     // The name may also belong to a node that was wiped and removed.
     let id = node_id(testbed, name);
-    // A start moves the chunks from the write-ahead log into tables.
+    // A restart flushes the chunks from the write-ahead log into tables.
     kill(testbed, &[name.to_owned()], Duration::ZERO);
-    for table in fs::read_dir(&database).expect("the node has a database").flatten() {
+    for table in fs::read_dir(&database).expect("cannot list the node's database").flatten() {
         if table.path().extension().is_some_and(|extension| extension == "sst")
             && let Err(error) = flip_in_table(&table.path(), random)
         {
-            assert!(error.kind() == io::ErrorKind::NotFound, "only a compaction may prevent the damage: {error}");
+            assert!(error.kind() == io::ErrorKind::NotFound, "cannot corrupt the table: {error}");
         }
     }
     let mut passes_before = None;
     await_recovery(|| {
-        if testbed.ended_daemons().iter().any(|ended| ended == name) {
+        if testbed.exited_daemons().iter().any(|ended| ended == name) {
             passes_before = None;
-            if !cluster.dev_start(name).succeeded() && testbed.ended_daemons().iter().any(|ended| ended == name) {
+            if !cluster.dev_start(name).succeeded() && testbed.exited_daemons().iter().any(|ended| ended == name) {
                 replace_database(testbed, name, &database);
             }
         }
@@ -225,7 +225,7 @@ fn flip_bytes(testbed: &Testbed, name: &str, random: &mut StdRng) {
 fn flip_in_table(path: &Path, random: &mut StdRng) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let length = file.metadata()?.len();
-    // In small tables a flip mostly hits the node's own records, which amounts to a wiped node.
+    // In a small table a flip would probably hit the node's own records, which is equivalent to wiping the node.
     if length < ROW_BYTES as u64 {
         return Ok(());
     }
@@ -237,19 +237,19 @@ fn flip_in_table(path: &Path, random: &mut StdRng) -> io::Result<()> {
     Ok(())
 }
 
-/// Follows the advice of a node whose own records are damaged.
+/// Deletes a node's database and restarts the node, as its error message advises when its own records are damaged.
 fn replace_database(testbed: &Testbed, name: &str, database: &Path) {
-    fs::remove_dir_all(database).expect("the node's database can be removed");
+    fs::remove_dir_all(database).expect("cannot remove the node's database");
     testbed.start_daemon(name);
 }
 
-/// Waits until every blob can lose two nodes again.
+/// Waits until every blob again tolerates the loss of two nodes.
 fn await_full_redundancy(testbed: &Testbed) {
     await_recovery(|| {
         let ClusterStatus { redundancy, pending_repairs, .. } = testbed.query(&["status"]);
         let is_degraded = ["lost", "0", "1"].iter().any(|level| redundancy.get(*level).is_some_and(|blobs| *blobs > 0));
         if is_degraded || pending_repairs > 0 {
-            return Err(format!("{pending_repairs} repairs are pending; blobs by redundancy: {redundancy:?}"));
+            return Err(format!("pending repairs: {pending_repairs}; blobs by redundancy: {redundancy:?}"));
         }
         Ok(())
     });

@@ -1,23 +1,23 @@
-//! The checks after the load: the final state of every key, `fsck --deep`, and the return of all space.
+//! The checks that run after the load: the final state of every key, `fsck --deep`, and space reclamation.
 
 use serde::Deserialize;
 
+use super::checker::CATCH_UP_LIMIT;
 use super::client::{Client, Recorded};
 use super::event::Place;
 use super::finding::{Finding, FindingKind};
-use super::judge::CATCH_UP_LIMIT;
 use super::reader;
-use super::testbed::{RECOVERY_LIMIT, Testbed, poll};
+use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
 use crate::{Finished, wait};
 
-/// Disk space that a node without chunks may use.
+/// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
-/// Problems of `fsck` that a finding shows.
-const SHOWN_PROBLEMS: usize = 5;
+/// Maximum number of `fsck` problems printed in a finding.
+const MAX_PRINTED_PROBLEMS: usize = 5;
 
-/// The part of `cairn fsck --json` that is checked.
+/// The checked fields of the output of `cairn fsck --json`.
 #[derive(Debug, Deserialize)]
 struct Fsck {
     problems: Vec<serde_json::Value>,
@@ -27,7 +27,7 @@ struct Fsck {
     pending_repairs: u64,
 }
 
-/// Records the final reads for the judge, and returns the findings of the other checks.
+/// Records the final reads in the history, and returns the findings of the other checks.
 pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut check = |kind, expected: &str, probe: &dyn Fn() -> Result<(), String>| {
@@ -36,16 +36,16 @@ pub(super) fn run(testbed: &Testbed, client: &Client) -> Vec<Finding> {
             findings.push(Finding::new(kind, "cluster", client.clock().since(start), expected, seen));
         }
     };
-    // The history has the errors of calls. The checks continue, so that one error does not hide others.
+    // Errors are already in the history. Continue, so that one error does not hide others.
     let _: Recorded = read_everything(client);
     check(FindingKind::FsckProblem, "no problem and no pending repair in `fsck --deep`", &|| {
-        poll(RECOVERY_LIMIT, || consistent(testbed, &[]))?;
-        consistent(testbed, &["--deep"]).map(drop)
+        poll(RECOVERY_TIMEOUT, || check_fsck(testbed, &[]))?;
+        check_fsck(testbed, &["--deep"]).map(drop)
     });
     let _: Recorded = delete_everything(client);
-    // The mounts still run, since they must not need to end for space to return.
+    // Keep the mounts running: space must be reclaimed without unmounting.
     check(FindingKind::LeakedSpace, "empty nodes after all keys were deleted", &|| {
-        poll(RECOVERY_LIMIT, || empty(testbed))
+        poll(RECOVERY_TIMEOUT, || check_empty(testbed))
     });
     findings
 }
@@ -58,13 +58,13 @@ fn sync_directories(client: &Client) {
 
 fn read_everything(client: &Client) -> Recorded {
     sync_directories(client);
-    let caught_up = client.clock().now() + CATCH_UP_LIMIT;
+    let catch_up_deadline = client.clock().now() + CATCH_UP_LIMIT;
     for place in [Place::CommandLine, Place::MountA, Place::MountB] {
         for key in client.list(place)? {
             let _: Recorded = reader::read(client, place, &key);
         }
-        // From then on, the mounts may return only the final versions.
-        wait::pause(client.clock().now().until(caught_up));
+        // After this pause, the mounts must return only the final versions.
+        wait::pause(client.clock().now().until(catch_up_deadline));
     }
     Ok(())
 }
@@ -77,30 +77,34 @@ fn delete_everything(client: &Client) -> Recorded {
     client.list(Place::CommandLine).map(drop)
 }
 
-fn consistent(testbed: &Testbed, options: &[&str]) -> Result<Fsck, String> {
-    let finished = Finished::of(&mut testbed.cluster.cairn(&[&["fsck", "--json"], options].concat()), RECOVERY_LIMIT);
+fn check_fsck(testbed: &Testbed, options: &[&str]) -> Result<Fsck, String> {
+    let finished = Finished::of(&mut testbed.cluster.cairn(&[&["fsck", "--json"], options].concat()), RECOVERY_TIMEOUT);
     let mut report: Fsck = serde_json::from_slice(&finished.stdout).map_err(|_| finished.to_string())?;
     if finished.succeeded() && report.pending_repairs == 0 {
         return Ok(report);
     }
     let count = report.problems.len();
-    report.problems.truncate(SHOWN_PROBLEMS);
+    report.problems.truncate(MAX_PRINTED_PROBLEMS);
     let problems = serde_json::Value::from(report.problems);
-    Err(format!("{} pending repairs and {count} problems: {problems}", report.pending_repairs))
+    Err(format!("pending repairs: {}, problems: {count}: {problems}", report.pending_repairs))
 }
 
-fn empty(testbed: &Testbed) -> Result<(), String> {
+fn check_empty(testbed: &Testbed) -> Result<(), String> {
     let nodes: Vec<ListedNode> = testbed.query(&["node", "list"]);
     let usage = |node: &ListedNode| {
         let (name, chunks) = (&node.name, node.stored_chunks);
         let disk_bytes = allocated_bytes(&testbed.cluster.data(name));
         (chunks > 0 || disk_bytes > EMPTY_NODE_BYTES)
-            .then(|| format!("{name} has {chunks} chunks and {disk_bytes} bytes on disk"))
+            .then(|| format!("{name} is not empty (chunks: {chunks}, bytes on disk: {disk_bytes})"))
     };
     let used: Vec<String> = nodes.iter().filter_map(usage).collect();
     if !used.is_empty() {
         return Err(used.join("; "));
     }
-    let report = consistent(testbed, &[])?;
-    if report.blobs + report.segments + report.garbage_chunks == 0 { Ok(()) } else { Err(format!("{report:?}")) }
+    let report = check_fsck(testbed, &[])?;
+    let Fsck { blobs, segments, garbage_chunks, .. } = report;
+    if blobs + segments + garbage_chunks == 0 {
+        return Ok(());
+    }
+    Err(format!("metadata remains (blobs: {blobs}, segments: {segments}, garbage chunks: {garbage_chunks})"))
 }

@@ -1,4 +1,4 @@
-//! A broken promise, with the details that are needed to debug it.
+//! Violations that the soak test detects, with the details needed to debug them.
 
 use super::clock::Span;
 use super::event::Place;
@@ -22,7 +22,7 @@ pub(super) enum FindingKind {
     WrongListing,
     LockNotExclusive,
     RaceWithoutSingleWinner,
-    /// A call failed although the faults were within the promise.
+    /// A call failed although the cluster must tolerate the active faults.
     FailedOperation,
     /// A worker crashed or did not finish.
     StuckWorker,
@@ -36,7 +36,7 @@ pub(super) enum FindingKind {
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
     pub(super) kind: FindingKind,
-    /// The key or process concerned.
+    /// The affected key or process.
     pub(super) subject: String,
     pub(super) place: Option<Place>,
     pub(super) span: Span,

@@ -1,7 +1,7 @@
-//! The operations that workers draw from.
+//! The operations that soak workers choose from at random.
 //!
 //! To add one, write a function and list it in [`OPERATIONS`]. Calls through `Client`, `Reader` and `Writer` are
-//! recorded and judged without further code. Two workers must not write one key on the same mount, except for logs and
+//! recorded and checked automatically. Two workers must not write the same key on the same mount, except for logs and
 //! under locks: they would share a write session, and neither could predict the content.
 
 mod locks;
@@ -11,7 +11,6 @@ mod races;
 mod readers;
 mod shared;
 
-use std::collections::VecDeque;
 use std::thread;
 
 use super::client::{Client, Recorded};
@@ -64,27 +63,6 @@ pub(super) const OPERATIONS: &[Operation] = &[
     on_both_mounts("create-race", 3, races::create_exclusively),
 ];
 
-/// What a worker keeps between operations.
-#[derive(Default)]
-pub(super) struct State {
-    /// Private files that are changed in place.
-    edited: Vec<private::OwnFile>,
-    /// Private files that are renamed. They are never appended to, since a reader of the old name would follow.
-    renamed: Vec<private::OwnFile>,
-    /// Keys that this worker writes on the other mount and reads on its own, least recently written first.
-    remote: VecDeque<String>,
-    /// The latest listing.
-    listed: Vec<String>,
-    handles: long_lived::Handles,
-}
-
-impl State {
-    /// Reads and commits the files that are still open.
-    pub(super) fn finish(self) {
-        self.handles.finish();
-    }
-}
-
 /// Creates the keys that operations expect to exist.
 pub(super) fn prepare(client: &Client) -> Recorded {
     shared::prepare(client)?;
@@ -92,7 +70,7 @@ pub(super) fn prepare(client: &Client) -> Recorded {
 }
 
 /// Runs `task` for each input in a thread of its own, starting all at the same moment.
-fn simultaneously<I: Sync, T: Send>(inputs: &[I], task: impl Fn(&I) -> T + Sync) -> Vec<T> {
+fn run_simultaneously<I: Sync, T: Send>(inputs: &[I], task: impl Fn(&I) -> T + Sync) -> Vec<T> {
     let barrier = std::sync::Barrier::new(inputs.len());
     let run = |input| {
         barrier.wait();
@@ -100,6 +78,6 @@ fn simultaneously<I: Sync, T: Send>(inputs: &[I], task: impl Fn(&I) -> T + Sync)
     };
     thread::scope(|scope| {
         let threads: Vec<_> = inputs.iter().map(|input| scope.spawn(move || run(input))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("the task does not panic")).collect()
+        threads.into_iter().map(|thread| thread.join().expect("a task panicked")).collect()
     })
 }

@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::io::Read;
 
-use super::client::{Client, Recorded, Target, unless};
+use super::client::{Client, Recorded, Target, ignore_errno};
 use super::clock::Time;
 use super::content::Content;
-use super::event::{Access, Place, Seen};
+use super::event::{Access, Observation, Place};
 
 const READ_BYTES: usize = 128 << 10;
 
@@ -19,11 +19,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Opens a file. Records a missing file and returns `None` for it.
+    /// Opens a file. If the file does not exist, records that and returns `None`.
     pub(super) fn open(client: &Client, mount: Place, key: &str) -> Recorded<Option<Self>> {
         let target = client.target(mount, key, Access::Read)?;
-        let Some(file) = target.call("open", || unless(libc::ENOENT, File::open(target.path())))? else {
-            target.record_seen(Seen::Content(None));
+        let Some(file) = target.call("open", || ignore_errno(libc::ENOENT, File::open(target.path())))? else {
+            target.record_observation(Observation::Content(None));
             return Ok(None);
         };
         Ok(Some(Self { opened: target.now(), target, file, bytes: Vec::new() }))
@@ -44,12 +44,16 @@ impl Reader {
     /// Reads the rest of the file, and records all bytes that this handle returned.
     pub(super) fn finish(mut self) -> Recorded {
         while self.read(READ_BYTES)? {}
-        self.target.record_read(self.target.opened, self.opened, Seen::Content(Some(Content::describe(&self.bytes))));
+        self.target.record_read(
+            self.target.opened,
+            self.opened,
+            Observation::Content(Some(Content::describe(&self.bytes))),
+        );
         Ok(())
     }
 }
 
-/// Reads a whole file at any place.
+/// Reads a whole file through a mount or the command line.
 pub(super) fn read(client: &Client, place: Place, key: &str) -> Recorded {
     if place == Place::CommandLine {
         return client.cat(key);

@@ -1,19 +1,19 @@
-//! The result of a run, and its text.
+//! The report of a soak run.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::checker::{Verdict, check_history};
 use super::clock::Span;
 use super::event::{Event, Fault};
 use super::finding::Finding;
-use super::judge::{Verdict, judge};
 
-/// Findings of one kind that are printed. The alternate format prints all.
-const SHOWN_PER_KIND: usize = 5;
-/// A finding lists the faults from this long before it.
-const RECENT: Duration = Duration::from_secs(20);
+/// Maximum number of findings printed per kind. The alternate format (`{:#}`) prints all.
+const MAX_PRINTED_PER_KIND: usize = 5;
+/// A finding lists the faults that ended at most this long before it.
+const RECENT_FAULT_WINDOW: Duration = Duration::from_secs(20);
 
 /// The operations, faults and findings of a run.
 #[derive(Debug)]
@@ -26,10 +26,10 @@ pub struct Report {
 }
 
 impl Report {
-    /// Judges a history, and adds the findings that were made outside it.
+    /// Checks a history, and combines the result with `findings` from other checks.
     pub(super) fn new(title: String, events: &[Event], findings: Vec<Finding>, directory: PathBuf) -> Self {
         let mut report =
-            Self { title, operations: BTreeMap::new(), faults: Vec::new(), verdict: judge(events), directory };
+            Self { title, operations: BTreeMap::new(), faults: Vec::new(), verdict: check_history(events), directory };
         for event in events {
             match event {
                 Event::Operation { name, .. } => *report.operations.entry(name.clone()).or_default() += 1,
@@ -50,7 +50,8 @@ impl Report {
 
     fn write_finding(&self, out: &mut fmt::Formatter<'_>, finding: &Finding) -> fmt::Result {
         let Finding { kind, subject, place, span, expected, seen } = finding;
-        let is_recent = |fault: &&Fault| Span { end: fault.span.end + RECENT, ..fault.span }.overlaps(*span);
+        let is_recent =
+            |fault: &&Fault| Span { end: fault.span.end + RECENT_FAULT_WINDOW, ..fault.span }.overlaps(*span);
         let faults: Vec<String> = self.faults.iter().filter(is_recent).map(Fault::to_string).collect();
         let place = place.map(|place| format!(" on {place}")).unwrap_or_default();
         writeln!(out, "\nFINDING {kind:?}: {subject}{place} at {span}")?;
@@ -58,7 +59,7 @@ impl Report {
     }
 }
 
-/// Formats counts by name, with their total in front.
+/// Formats a total followed by the count for each name.
 fn counts<Name: fmt::Display>(counts: &BTreeMap<Name, usize>) -> String {
     let parts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     if parts.is_empty() { "0".to_owned() } else { format!("{} ({})", counts.values().sum::<usize>(), parts.join(", ")) }
@@ -66,7 +67,7 @@ fn counts<Name: fmt::Display>(counts: &BTreeMap<Name, usize>) -> String {
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Verdict { findings, checked_reads, unchecked_reads, excused_failures } = &self.verdict;
+        let Verdict { findings, checked_reads, unchecked_reads, permitted_failures } = &self.verdict;
         writeln!(out, "{}", self.title)?;
         let (mut faults, mut kinds) = (BTreeMap::new(), BTreeMap::new());
         for fault in &self.faults {
@@ -76,7 +77,7 @@ impl fmt::Display for Report {
         for finding in findings {
             let count = kinds.entry(format!("{:?}", finding.kind)).or_default();
             *count += 1;
-            if *count <= SHOWN_PER_KIND || out.alternate() {
+            if *count <= MAX_PRINTED_PER_KIND || out.alternate() {
                 self.write_finding(out, finding)?;
             }
         }
@@ -85,7 +86,7 @@ impl fmt::Display for Report {
             out,
             "reads: {checked_reads} checked, {unchecked_reads} exempt because the handle follows a changing file"
         )?;
-        writeln!(out, "failed calls that a fault permits: {}", counts(excused_failures))?;
+        writeln!(out, "call failures permitted by a fault: {}", counts(permitted_failures))?;
         write!(out, "findings: {}", counts(&kinds))?;
         if !self.passed() {
             write!(out, "\nall findings, histories and logs are in {}", self.directory.display())?;

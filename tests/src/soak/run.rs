@@ -1,4 +1,4 @@
-//! One run: starts the cluster and the workers, injects faults, and judges the history.
+//! The main process of a soak run, which starts the cluster and the workers, injects faults and checks the history.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
@@ -17,14 +17,15 @@ use super::faults::Injection;
 use super::finding::{Finding, FindingKind};
 use super::report::Report;
 use super::slow_links::SlowLinks;
-use super::testbed::{self, RECOVERY_LIMIT, Testbed};
-use super::worker::{WORKERS, WorkerConfiguration};
-use super::{final_checks, history, operations, planted, stalls};
+use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
+use super::worker::WORKERS;
+use super::worker_process::WorkerConfiguration;
+use super::{final_checks, history, operations, planted_bugs, stalls};
 use crate::binary::{cairn_program, profile_directory};
 use crate::{COMMAND_DEADLINE, Finished, StopAtDrop, wait};
 
-/// No fault begins this close to the end of the load, so that the recovery from the last one is under load too.
-const QUIET_END: Duration = Duration::from_secs(10);
+/// Fault-free time at the end of the load, so that recovery from the last fault also happens under load.
+const FAULT_FREE_TAIL: Duration = Duration::from_secs(10);
 const EXIT_INTERRUPTED: i32 = 130;
 
 /// The parameters of a run.
@@ -36,7 +37,7 @@ pub struct SoakOptions {
     pub seed: u64,
     /// Names of the fault kinds to inject; all if `None`.
     pub faults: Option<Vec<String>>,
-    /// Whether to plant faults that must be found.
+    /// Whether to corrupt files on purpose, to verify that the checks detect it.
     pub plant: bool,
 }
 
@@ -47,17 +48,17 @@ pub struct SoakOptions {
 pub fn run(options: &SoakOptions) -> Report {
     let kinds = fault_kinds(options.faults.as_deref());
     let parent = profile_directory().join("soak");
-    fs::create_dir_all(&parent).expect("the target directory is writable");
+    fs::create_dir_all(&parent).expect("cannot write to the target directory");
     let directory = tempfile::Builder::new().prefix(&format!("seed-{}-", options.seed)).tempdir_in(parent);
-    let directory = directory.expect("the target directory is writable").keep();
+    let directory = directory.expect("cannot create the run directory").keep();
     clean_up_on_signal(directory.clone());
     let mut report = None;
     SlowLinks::with(|links| report = Some(run_in(&directory, options, kinds, links)));
     let report = report.expect("the run has finished");
     if report.passed() {
-        fs::remove_dir_all(&directory).expect("the run's directory can be removed");
+        fs::remove_dir_all(&directory).expect("cannot remove the run directory");
     } else {
-        fs::write(directory.join("report.txt"), format!("{report:#}\n")).expect("the run's directory is writable");
+        fs::write(directory.join("report.txt"), format!("{report:#}\n")).expect("cannot write the report");
     }
     report
 }
@@ -72,20 +73,20 @@ fn fault_kinds(names: Option<&[String]>) -> Vec<FaultKind> {
     names.iter().filter(|name| *name != "none").map(find).collect()
 }
 
-/// The daemons of a dev cluster would outlive an interrupted run.
+/// Installs a SIGINT and SIGTERM handler that stops the cluster, whose daemons would otherwise outlive the run.
 fn clean_up_on_signal(directory: PathBuf) {
     thread::spawn(move || {
         let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("cannot create a Tokio runtime");
         runtime.block_on(async {
             let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
-                .map(|kind| signal(kind).expect("a signal handler can be installed"));
+                .map(|kind| signal(kind).expect("cannot install a signal handler"));
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
         });
-        testbed::abandon(&directory);
+        testbed::kill_interrupted_run(&directory);
         process::exit(EXIT_INTERRUPTED);
     });
 }
@@ -93,9 +94,10 @@ fn clean_up_on_signal(directory: PathBuf) {
 fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, links: Option<SlowLinks>) -> Report {
     kinds.retain(|kind| *kind != FaultKind::SlowLinks || links.is_some());
     let mut testbed = Testbed::start(directory, options.duration, links);
-    // The daemons' logs have wall clock times.
+    // Record the start time, because the daemons' logs use wall clock time.
     let date = Finished::of(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
-    let title = format!("seed {}, {}, time 0 is {}", options.seed, cairn_program().display(), date.trim());
+    let title =
+        format!("seed {}, binary {}, started at {} (time 0)", options.seed, cairn_program().display(), date.trim());
     let masters = testbed.cluster.masters().to_owned();
     let environment = Environment { directory: directory.to_owned(), masters, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
@@ -103,10 +105,10 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
     thread::scope(|scope| {
         let _stop = StopAtDrop(&stop);
         scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
-        operations::prepare(&client).expect("a new cluster accepts writes");
+        operations::prepare(&client).expect("cannot create the initial files");
         if options.plant {
-            // The history has the error.
-            let _: Recorded = planted::plant(&client);
+            // Any error is already recorded in the history.
+            let _: Recorded = planted_bugs::plant(&client);
         }
         let workers: Vec<Child> =
             (1..=WORKERS).map(|number| start_worker(&environment, number, options.seed)).collect();
@@ -115,13 +117,13 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
         findings.extend(recovery.err());
         findings.extend(stop_workers(workers, &environment));
         if findings.is_empty() {
-            match attempt(&client, "final checks", || final_checks::run(&testbed, &client)) {
+            match catch_panic(&client, "final checks", || final_checks::run(&testbed, &client)) {
                 Ok(more) => findings.extend(more),
                 Err(finding) => findings.push(finding),
             }
         }
     });
-    for (log, line) in testbed.keep_logs() {
+    for (log, line) in testbed.save_logs() {
         findings.push(Finding::new(
             FindingKind::DaemonCrash,
             &log,
@@ -135,8 +137,8 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
     Report::new(title, &events, findings, directory.to_owned())
 }
 
-/// Turns a panic of the harness, which means that the cluster did not respond as it must, into a finding.
-fn attempt<T>(client: &Client, subject: &str, step: impl FnOnce() -> T) -> Result<T, Finding> {
+/// Runs `step` and converts a panic into a finding. The harness panics when the cluster does not respond as expected.
+fn catch_panic<T>(client: &Client, subject: &str, step: impl FnOnce() -> T) -> Result<T, Finding> {
     let start = client.clock().now();
     panic::catch_unwind(AssertUnwindSafe(step)).map_err(|panic| {
         let message = panic.downcast_ref::<String>().cloned().unwrap_or_else(|| "see standard error".to_owned());
@@ -144,7 +146,7 @@ fn attempt<T>(client: &Client, subject: &str, step: impl FnOnce() -> T) -> Resul
     })
 }
 
-/// Injects faults until `end`. Stops early if the cluster does not recover or a daemon ends by itself.
+/// Injects faults until `end`. Stops early if the cluster does not recover or a daemon exits unexpectedly.
 fn inject_faults(
     testbed: &mut Testbed,
     client: &Client,
@@ -153,10 +155,10 @@ fn inject_faults(
     end: Time,
 ) -> Result<(), Finding> {
     let clock = client.clock();
-    // A round has each kind once, so nothing fits any more after two rounds' worth of faults that were too long.
+    // Each round has every kind once. After two rounds of faults that are too long, assume that none fits any more.
     let mut skipped = 0;
     for fault in plan(seed, kinds) {
-        if clock.now() + fault.pause + fault.duration + QUIET_END > end {
+        if clock.now() + fault.pause + fault.duration + FAULT_FREE_TAIL > end {
             skipped += 1;
             if skipped > 2 * kinds.len() {
                 break;
@@ -165,9 +167,9 @@ fn inject_faults(
         }
         wait::pause(fault.pause);
         check_daemons(testbed, clock)?;
-        let injection = attempt(client, fault.kind.name(), || Injection::prepare(testbed, fault))?;
+        let injection = catch_panic(client, fault.kind.name(), || Injection::prepare(testbed, fault))?;
         let (target, start) = (injection.target(), clock.now());
-        let recovery = attempt(client, fault.kind.name(), || injection.run(testbed));
+        let recovery = catch_panic(client, fault.kind.name(), || injection.run(testbed));
         client.record(&Event::Fault(Fault { kind: fault.kind, target, span: clock.since(start) }));
         recovery?;
     }
@@ -176,20 +178,26 @@ fn inject_faults(
 }
 
 fn check_daemons(testbed: &Testbed, clock: Clock) -> Result<(), Finding> {
-    let ended = testbed.ended_daemons();
+    let ended = testbed.exited_daemons();
     if ended.is_empty() {
         return Ok(());
     }
     let span = clock.since(clock.now());
-    Err(Finding::new(FindingKind::DaemonCrash, &ended.join(","), span, "a running process", "none".to_owned()))
+    Err(Finding::new(
+        FindingKind::DaemonCrash,
+        &ended.join(","),
+        span,
+        "a running process",
+        "the process exited".to_owned(),
+    ))
 }
 
 fn start_worker(environment: &Environment, number: usize, seed: u64) -> Child {
     let configuration = serde_json::to_string(&WorkerConfiguration { environment: environment.clone(), number, seed });
     // Unlike the program's path, this still works after a rebuild has replaced the file.
     let mut command = Command::new("/proc/self/exe");
-    command.arg("--worker").arg(configuration.expect("the configuration can be serialised"));
-    command.stdin(Stdio::piped()).spawn().expect("a worker can be started")
+    command.arg("--worker").arg(configuration.expect("the configuration serializes to JSON"));
+    command.stdin(Stdio::piped()).spawn().expect("cannot start a worker")
 }
 
 fn stop_workers(mut workers: Vec<Child>, environment: &Environment) -> Vec<Finding> {
@@ -197,16 +205,16 @@ fn stop_workers(mut workers: Vec<Child>, environment: &Environment) -> Vec<Findi
         worker.stdin = None;
     }
     let (clock, mut findings) = (environment.clock, Vec::new());
-    let deadline = clock.now() + RECOVERY_LIMIT;
+    let deadline = clock.now() + RECOVERY_TIMEOUT;
     for (number, mut worker) in (1..).zip(workers) {
-        let status = wait::within(clock.now().until(deadline), || worker.try_wait().expect("the worker is a child"));
+        let status = wait::within(clock.now().until(deadline), || worker.try_wait().expect("cannot poll the worker"));
         let seen = match status {
             Some(status) if status.success() => continue,
             Some(status) => status.to_string(),
             None => {
                 let stack = fs::read_to_string(format!("/proc/{}/stack", worker.id())).unwrap_or_default();
-                worker.kill().expect("a running child can be killed");
-                format!("it still runs; kernel stack:\n{stack}")
+                worker.kill().expect("cannot kill the worker");
+                format!("the worker is still running; kernel stack:\n{stack}")
             }
         };
         let last_operation =

@@ -1,4 +1,4 @@
-//! Limits the bandwidth of ports on the loopback device of a private network namespace.
+//! Bandwidth limits for ports on the loopback device of a private network namespace.
 
 use std::process::Command;
 
@@ -11,7 +11,8 @@ const RATE: &str = "4mbit";
 const ADD_ROOT: &str = "qdisc add dev lo root handle 1: htb";
 const DELETE_ROOT: &str = "qdisc del dev lo root";
 
-/// Exists only inside a private namespace, so the machine's own traffic is never slowed.
+/// A handle for limiting bandwidth. It exists only inside a private network namespace, so the host's traffic is never
+/// affected.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SlowLinks(());
 
@@ -19,19 +20,19 @@ impl SlowLinks {
     /// Calls `run` in a private network namespace if possible, and passes `None` if links cannot be slowed.
     pub(super) fn with(run: impl FnOnce(Option<Self>) + Send) {
         if !Uid::effective().is_root() {
-            fuse::notice("no slow links: a network namespace needs root");
+            fuse::notice("skipping the slow-links fault: creating a network namespace requires root");
             return run(None);
         }
         in_own_network(|| {
             let is_supported = tc(ADD_ROOT).succeeded() && tc(DELETE_ROOT).succeeded();
             if !is_supported {
-                fuse::notice("no slow links: the kernel has no HTB queue");
+                fuse::notice("skipping the slow-links fault: the kernel does not support the HTB qdisc");
             }
             run(is_supported.then_some(Self(())));
         });
     }
 
-    /// Limits each direction of each address while `during` runs.
+    /// Limits the bandwidth to and from each address while `during` runs.
     #[expect(clippy::unused_self, reason = "the value proves that the namespace is private")]
     pub(super) fn limit(self, addresses: &[String], during: impl FnOnce()) {
         tc(ADD_ROOT).expect_success();

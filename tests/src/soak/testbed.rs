@@ -11,15 +11,15 @@ use super::slow_links::SlowLinks;
 use crate::watchdog::named_processes_of;
 use crate::{ClusterOptions, DevCluster, Finished, Mount, Process, fuse, wait};
 
-/// One more than the layout 4+2 needs, so that a node can be drained or replaced.
+/// Number of nodes: one more than layout 4+2 needs, so that a node can be drained or replaced.
 const NODES: usize = 7;
-/// Limit for each step of a recovery. Steps take seconds on an idle machine.
-pub(super) const RECOVERY_LIMIT: Duration = Duration::from_mins(3);
-/// The pause between polls that start a command.
+/// Timeout for each recovery step. A step takes seconds on an idle machine.
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_mins(3);
+/// Pause between polls, each of which runs a command.
 const POLL_PAUSE: Duration = Duration::from_millis(400);
 
 pub(super) struct Testbed {
-    /// Indexed by [`Place`]. Dropped before the cluster.
+    /// The mounts, indexed by [`Place`]. Declared first so that they are dropped before the cluster.
     mounts: [Option<Mount>; 2],
     pub(super) cluster: DevCluster,
     pub(super) links: Option<SlowLinks>,
@@ -36,7 +36,7 @@ impl Testbed {
         testbed
     }
 
-    /// Starts a mount, in place of its previous process.
+    /// Starts a mount process, replacing the previous one.
     pub(super) fn remount(&mut self, mount: Place) {
         let (path, log) = (self.directory.join(mount.name()), self.directory.join(format!("{mount}.log")));
         self.mounts[mount as usize] = None;
@@ -47,8 +47,8 @@ impl Testbed {
         self.mounts[mount as usize].as_ref().expect("the mount was started").process()
     }
 
-    /// Returns the names of the daemons and mounts that do not run.
-    pub(super) fn ended_daemons(&self) -> Vec<String> {
+    /// Returns the names of the daemons and mounts that are not running.
+    pub(super) fn exited_daemons(&self) -> Vec<String> {
         let running = named_processes_of(&self.cluster.dir());
         let mut names = [self.cluster.master_names(), self.cluster.node_names()].concat();
         names.retain(|name| !running.iter().any(|(other, _)| other == name));
@@ -58,30 +58,31 @@ impl Testbed {
         names
     }
 
-    /// Starts a master or node. `cairn dev start` stops waiting after 30 s, so it is repeated.
+    /// Starts a master or node. Retries, because `cairn dev start` times out after 30 s.
     pub(super) fn start_daemon(&self, name: &str) {
         retry(|| self.cluster.dev_start(name));
     }
 
-    /// Repeats a command until it succeeds.
+    /// Retries a `cairn` command until it succeeds.
     pub(super) fn command(&self, arguments: &[&str]) -> Finished {
         retry(|| self.cluster.run(arguments))
     }
 
-    /// Repeats a command with `--json` until it succeeds.
+    /// Retries a `cairn` command with `--json` until it succeeds, and parses its output.
     pub(super) fn query<T: DeserializeOwned>(&self, arguments: &[&str]) -> T {
         self.command(&[arguments, &["--json"]].concat()).json()
     }
 
-    /// Copies the daemons' logs next to the histories, and returns the lines of all logs that report a panic.
-    pub(super) fn keep_logs(&self) -> Vec<(String, String)> {
-        for log in fs::read_dir(self.cluster.dir().join("log")).expect("the cluster has logs").flatten() {
-            fs::copy(log.path(), self.directory.join(log.file_name())).expect("the run's directory is writable");
+    /// Copies the daemons' logs to the run directory. Returns the name and first panic line of each log that reports a
+    /// panic.
+    pub(super) fn save_logs(&self) -> Vec<(String, String)> {
+        for log in fs::read_dir(self.cluster.dir().join("log")).expect("cannot list the cluster's logs").flatten() {
+            fs::copy(log.path(), self.directory.join(log.file_name())).expect("cannot copy a log");
         }
-        let files = fs::read_dir(&self.directory).expect("the run's directory exists").flatten();
+        let files = fs::read_dir(&self.directory).expect("cannot list the run directory").flatten();
         let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
         let panic_in = |log: fs::DirEntry| {
-            let bytes = fs::read(log.path()).expect("a log can be read");
+            let bytes = fs::read(log.path()).expect("cannot read a log");
             let line = String::from_utf8_lossy(&bytes).lines().find(|line| line.contains("panicked"))?.to_owned();
             Some((log.file_name().to_string_lossy().into_owned(), line))
         };
@@ -89,8 +90,8 @@ impl Testbed {
     }
 }
 
-/// Ends the daemons and mounts of a run that is interrupted.
-pub(super) fn abandon(directory: &Path) {
+/// Kills the daemons and detaches the mounts of an interrupted run.
+pub(super) fn kill_interrupted_run(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("cluster-") {
             crate::watchdog::end(&entry.path().join("dev"), &entry.path().join("mount"));
@@ -101,7 +102,7 @@ pub(super) fn abandon(directory: &Path) {
     }
 }
 
-/// Calls `probe` until it succeeds, and returns its last error if it has not after `limit`.
+/// Calls `probe` until it succeeds. Returns its last error after `limit`.
 pub(super) fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let mut last_error = String::new();
     let found = wait::within(limit, || {
@@ -111,9 +112,10 @@ pub(super) fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Result<T, Stri
     found.ok_or(last_error)
 }
 
-/// Calls `probe` until it succeeds, and panics with its last error after [`RECOVERY_LIMIT`].
+/// Calls `probe` until it succeeds, and panics with its last error after [`RECOVERY_TIMEOUT`].
 pub(super) fn await_recovery<T>(probe: impl FnMut() -> Result<T, String>) -> T {
-    poll(RECOVERY_LIMIT, probe).unwrap_or_else(|error| panic!("after {RECOVERY_LIMIT:?}: {error}"))
+    poll(RECOVERY_TIMEOUT, probe)
+        .unwrap_or_else(|error| panic!("the cluster did not recover within {RECOVERY_TIMEOUT:?}: {error}"))
 }
 
 fn retry(mut run: impl FnMut() -> Finished) -> Finished {

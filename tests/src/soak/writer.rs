@@ -8,14 +8,15 @@ use super::client::{Client, Recorded, Target};
 use super::clock::Time;
 use super::event::{Access, ChangeKind, Outcome, Place};
 
-/// Tracks the bytes that the file must have. The first error ends it. Dropping it closes the file.
+/// A write handle that tracks the expected file contents. It is unusable after the first error, and closes the file on
+/// drop.
 #[derive(Debug)]
 pub(super) struct Writer {
     target: Target,
-    /// `None` after an error or `close`.
+    /// The open file, or `None` after an error or `close`.
     file: Option<File>,
     bytes: Vec<u8>,
-    /// The start and kind of the change that the next commit completes.
+    /// The start time of the change that the next commit completes.
     start: Time,
     kind: ChangeKind,
     is_dirty: bool,
@@ -118,7 +119,7 @@ impl Writer {
     }
 
     fn file(&self) -> &File {
-        self.file.as_ref().expect("callers give up after the first error")
+        self.file.as_ref().expect("the writer was used after an error")
     }
 
     fn modify(&mut self, name: &str, call: impl FnOnce(&File) -> io::Result<()>) -> Recorded {
@@ -153,12 +154,12 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // The history has the error.
+        // Any error is already recorded in the history.
         let _: Recorded = self.close_file();
     }
 }
 
-/// Creates or replaces a whole file at any place, with one commit.
+/// Creates or replaces a whole file in one commit, through a mount or the command line.
 pub(super) fn write(client: &Client, place: Place, key: &str, bytes: &[u8], piece_bytes: usize) -> Recorded {
     if place == Place::CommandLine {
         return client.put(key, bytes);

@@ -1,4 +1,4 @@
-//! One big file: written in pieces, read whole or at random.
+//! Sequential and random I/O on one large file.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -10,28 +10,28 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::deadline::Deadline;
-use super::pieces::{PIECE_BYTES, Pieces};
-use super::work_error::WorkError;
+use super::round_error::RoundError;
+use super::test_data::{PIECE_BYTES, TestData};
 
-/// Random reads start at multiples of a page.
+/// Alignment of random reads.
 const PAGE_BYTES: u64 = 4096;
-/// As many programs write.
+/// Size of a small write, typical of many applications.
 const SMALL_WRITE_BYTES: usize = 4096;
 const SEED: u64 = 11;
 
-/// When files are on stable storage.
+/// The way in which a written file is made durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sync {
-    /// When the directory thinks fit after `close`.
-    AtClose,
-    /// Before `close`, by `fsync`.
-    Before,
+pub(super) enum Durability {
+    /// Only call `close`, and leave durability to the file system.
+    CloseOnly,
+    /// Call `fsync` before `close`.
+    Fsync,
 }
 
 #[derive(Debug)]
 pub(super) struct BigFile(pub(super) PathBuf);
 
-/// What random reads gave, to be compared once the clock stands.
+/// The data returned by random reads, kept for verification after the timed part.
 #[derive(Debug)]
 pub(super) struct RandomReads {
     length: usize,
@@ -40,28 +40,34 @@ pub(super) struct RandomReads {
 }
 
 impl BigFile {
-    /// Writes so many MiB, less if the deadline passes; returns the bytes.
-    pub(super) fn write(&self, pieces: &Pieces, mib: u32, sync: Sync, deadline: Deadline) -> Result<u64, WorkError> {
-        self.write_by(PIECE_BYTES, pieces, mib, sync, deadline)
+    /// Writes `mib` MiB, or less if the deadline passes. Returns the number of bytes written.
+    pub(super) fn write(
+        &self,
+        data: &TestData,
+        mib: u32,
+        sync: Durability,
+        deadline: Deadline,
+    ) -> Result<u64, RoundError> {
+        self.write_in_calls_of(PIECE_BYTES, data, mib, sync, deadline)
     }
 
-    /// The same, in small writes.
-    pub(super) fn write_pages(&self, pieces: &Pieces, mib: u32, deadline: Deadline) -> Result<u64, WorkError> {
-        self.write_by(SMALL_WRITE_BYTES, pieces, mib, Sync::Before, deadline)
+    /// Writes `mib` MiB in 4 KiB calls and syncs the file. Returns the number of bytes written.
+    pub(super) fn write_pages(&self, data: &TestData, mib: u32, deadline: Deadline) -> Result<u64, RoundError> {
+        self.write_in_calls_of(SMALL_WRITE_BYTES, data, mib, Durability::Fsync, deadline)
     }
 
-    fn write_by(
+    fn write_in_calls_of(
         &self,
         write_bytes: usize,
-        pieces: &Pieces,
+        data: &TestData,
         mib: u32,
-        sync: Sync,
+        sync: Durability,
         deadline: Deadline,
-    ) -> Result<u64, WorkError> {
+    ) -> Result<u64, RoundError> {
         let write = || {
             let mut file = File::create(&self.0)?;
             let mut written = 0;
-            for piece in pieces.in_order().take(mib as usize) {
+            for piece in data.sequential_pieces().take(mib as usize) {
                 if deadline.has_passed() {
                     break;
                 }
@@ -71,11 +77,11 @@ impl BigFile {
             close(file, sync)?;
             Ok(written)
         };
-        write().map_err(WorkError::at(&self.0))
+        write().map_err(RoundError::at(&self.0))
     }
 
-    /// Reads from the start, at most `limit_bytes`, less if the deadline passes; returns the bytes.
-    pub(super) fn read(&self, limit_bytes: u64, deadline: Deadline) -> Result<u64, WorkError> {
+    /// Reads sequentially until `limit_bytes`, the end of the file or the deadline. Returns the number of bytes read.
+    pub(super) fn read(&self, limit_bytes: u64, deadline: Deadline) -> Result<u64, RoundError> {
         let read = || {
             let mut file = File::open(&self.0)?;
             let mut buffer = vec![0; PIECE_BYTES];
@@ -88,37 +94,37 @@ impl BigFile {
             }
             Ok(done)
         };
-        read().map_err(WorkError::at(&self.0))
+        read().map_err(RoundError::at(&self.0))
     }
 
-    /// Reads so many bytes once more and compares them.
-    pub(super) fn check(&self, pieces: &Pieces, bytes: u64) -> Result<(), WorkError> {
-        let mut file = File::open(&self.0).map_err(WorkError::at(&self.0))?;
+    /// Reads the first `bytes` bytes again and verifies them.
+    pub(super) fn check(&self, data: &TestData, bytes: u64) -> Result<(), RoundError> {
+        let mut file = File::open(&self.0).map_err(RoundError::at(&self.0))?;
         let (mut buffer, mut done) = (vec![0; PIECE_BYTES], 0);
         while done < bytes {
-            let length = file.read(&mut buffer).map_err(WorkError::at(&self.0))?;
-            if length == 0 || !pieces.has(done, &buffer[..length]) {
-                return Err(WorkError::WrongBytes(self.0.clone()));
+            let length = file.read(&mut buffer).map_err(RoundError::at(&self.0))?;
+            if length == 0 || !data.matches_at(done, &buffer[..length]) {
+                return Err(RoundError::WrongBytes(self.0.clone()));
             }
             done += length as u64;
         }
         Ok(())
     }
 
-    /// One half of what is in it, so that two kinds of random reads do not meet.
-    pub(super) fn half(&self, second: bool) -> Result<Range<u64>, WorkError> {
-        let length = std::fs::metadata(&self.0).map_err(WorkError::at(&self.0))?.len();
+    /// Returns the byte range of the first or second half of the file, so that the two random-read rows do not overlap.
+    pub(super) fn half(&self, second: bool) -> Result<Range<u64>, RoundError> {
+        let length = std::fs::metadata(&self.0).map_err(RoundError::at(&self.0))?.len();
         let middle = length / 2 / PAGE_BYTES * PAGE_BYTES;
         Ok(if second { middle..length } else { 0..middle })
     }
 
-    /// Fills `reads` from random pages of a range, until the deadline passes.
+    /// Fills `reads` from random page-aligned offsets in `range`. Stops early at the deadline.
     pub(super) fn read_randomly(
         &self,
         range: Range<u64>,
         mut reads: RandomReads,
         deadline: Deadline,
-    ) -> Result<RandomReads, WorkError> {
+    ) -> Result<RandomReads, RoundError> {
         let mut generator = SmallRng::seed_from_u64(SEED);
         let length = reads.length;
         let last = range.end.saturating_sub(length as u64).max(range.start);
@@ -134,18 +140,19 @@ impl BigFile {
             }
             Ok(reads)
         };
-        read().map_err(WorkError::at(&self.0))
+        read().map_err(RoundError::at(&self.0))
     }
 
-    pub(super) fn check_reads(&self, pieces: &Pieces, reads: &RandomReads) -> Result<(), WorkError> {
+    pub(super) fn check_reads(&self, data: &TestData, reads: &RandomReads) -> Result<(), RoundError> {
         let mut found = reads.offsets.iter().zip(reads.bytes.chunks_exact(reads.length));
-        let right = found.all(|(offset, bytes)| pieces.has(*offset, bytes));
-        if right { Ok(()) } else { Err(WorkError::WrongBytes(self.0.clone())) }
+        let right = found.all(|(offset, bytes)| data.matches_at(*offset, bytes));
+        if right { Ok(()) } else { Err(RoundError::WrongBytes(self.0.clone())) }
     }
 }
 
 impl RandomReads {
-    /// Room for `count` reads of `length` bytes. It is not zeroed memory, whose page faults would count as reading.
+    /// Allocates a buffer for `count` reads of `length` bytes. Fills it with non-zero bytes, so that page faults happen
+    /// before the timed part.
     pub(super) fn prepare(length: usize, count: u32) -> Self {
         Self { length, offsets: Vec::new(), bytes: vec![u8::MAX; length * count as usize] }
     }
@@ -155,9 +162,9 @@ impl RandomReads {
     }
 }
 
-/// Dropping a file hides what `close` says, and a distributed file system says it there.
-pub(super) fn close(file: File, sync: Sync) -> io::Result<()> {
-    if sync == Sync::Before {
+/// Closes a file and returns any error. Distributed file systems report write errors on `close`, which `drop` ignores.
+pub(super) fn close(file: File, sync: Durability) -> io::Result<()> {
+    if sync == Durability::Fsync {
         file.sync_all()?;
     }
     Ok(nix::unistd::close(file)?)

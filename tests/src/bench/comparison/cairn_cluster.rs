@@ -1,51 +1,52 @@
 use std::path::{Path, PathBuf};
 
-use super::cold_cache::drop_page_cache;
-use super::subject::{Daemon, Subject, SubjectError};
+use super::page_cache::drop_page_cache;
 use super::system::System;
+use super::system_error::SystemError;
+use super::system_under_test::{Daemon, SystemUnderTest};
 use crate::disk_usage::allocated_bytes;
 use crate::watchdog;
 use crate::{ClusterOptions, DevCluster};
 
-/// What dies in `lose_two_nodes`.
-const LOST: [&str; 2] = ["node-2", "node-5"];
+/// The nodes that `kill_two_nodes` kills.
+const LOST_NODES: [&str; 2] = ["node-2", "node-5"];
 
-/// A dev cluster with a mount: six nodes, three masters, layout 4+2.
+/// A mounted dev cluster with six nodes, three masters and layout 4+2.
 #[derive(Debug)]
 pub(super) struct CairnCluster(DevCluster);
 
 impl CairnCluster {
-    /// Starts a new one with its data below `folder`.
-    pub(super) fn start(folder: &Path) -> Self {
-        Self(DevCluster::start_in(folder, ClusterOptions::default().mounted()))
+    /// Starts a new cluster with its data under `directory`.
+    pub(super) fn start(directory: &Path) -> Self {
+        Self(DevCluster::start_in(directory, ClusterOptions::default().mounted()))
     }
 }
 
-impl Subject for CairnCluster {
+impl SystemUnderTest for CairnCluster {
     fn system(&self) -> System {
         System::Cairn
     }
 
-    fn folder(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.0.mount_path()
     }
 
-    fn daemons(&self) -> Result<Vec<Daemon>, SubjectError> {
+    fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
         let processes = watchdog::named_processes_of(&self.0.dir()).into_iter();
         Ok(processes.map(|(name, process)| Daemon { name, process }).collect())
     }
 
-    fn make_cold(&mut self) -> Result<(), SubjectError> {
+    fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
         let stopped = self.0.dev_stop();
         if !stopped.succeeded() {
-            return Err(SubjectError::failed("cairn dev stop", &stopped));
+            return Err(SystemError::failed("cairn dev stop", &stopped));
         }
         self.0.start_again();
         drop_page_cache()
     }
 
-    fn lose_two_nodes(&mut self) -> Result<bool, SubjectError> {
-        for node in LOST {
+    fn kill_two_nodes(&mut self) -> Result<bool, SystemError> {
+        for node in LOST_NODES {
             self.0.kill(node);
         }
         Ok(true)

@@ -1,55 +1,58 @@
-//! What a row costs: processor time, memory and bytes to disk, as the kernel counts them for each process.
+//! Resource usage of a benchmark row: CPU time, memory and disk writes, read from `/proc`.
 
 use std::fs;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::figures::count;
-use super::subject::Daemon;
-use crate::bench::processor_time;
+use super::system_under_test::Daemon;
+use crate::bench::cpu_time;
 use crate::process::Process;
 
-/// What `/proc/<pid>/clear_refs` takes to forget the peak of resident memory.
-const FORGET_PEAK: &str = "5";
+/// The value for `/proc/<pid>/clear_refs` that resets the peak resident set size.
+const RESET_PEAK_RSS: &str = "5";
 
-/// Costs of one row.
+/// Resource usage of one benchmark row.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub struct Costs {
-    /// Processor time of the daemons and of the program that uses the mount.
+pub struct ResourceUsage {
+    /// CPU time of the daemons and of the benchmark process.
     pub processor_s: f64,
-    /// Sum of the peaks of the daemons' resident memory. Zero where there are no daemons.
+    /// Sum of the daemons' peak resident memory, or zero for a system without daemons.
     pub peak_mib: f64,
-    /// Bytes that were sent to the disk for each byte of the user, in rows that write.
+    /// Bytes written to disk per user byte. `None` for rows that do not write.
     pub written_per_byte: Option<f64>,
 }
 
-/// Counts from the start of a row to its end.
-pub(super) struct Meter {
+/// A measurement of resource usage from the start of a row to its end.
+pub(super) struct UsageMeter {
     daemons: Vec<(Process, Duration, u64)>,
     own_time: Duration,
     own_written_bytes: u64,
 }
 
-impl Meter {
+impl UsageMeter {
     pub(super) fn start(daemons: &[Daemon]) -> Self {
         let processes = daemons.iter().map(|daemon| daemon.process);
         for process in processes.clone() {
-            // Where it fails the peak is that of the process so far, which is never too little.
-            fs::write(format!("/proc/{}/clear_refs", process.id()), FORGET_PEAK).ok();
+            // If the reset fails, the peak covers the process's whole lifetime, which can only overestimate.
+            fs::write(format!("/proc/{}/clear_refs", process.id()), RESET_PEAK_RSS).ok();
         }
-        let counted =
-            processes.map(|process| (process, processor_time::of(&[process]), written_bytes(process).unwrap_or(0)));
-        Self { daemons: counted.collect(), own_time: processor_time::own(), own_written_bytes: own_written_bytes() }
+        let counted = processes.map(|process| (process, cpu_time::of(&[process]), written_bytes(process).unwrap_or(0)));
+        Self {
+            daemons: counted.collect(),
+            own_time: cpu_time::of_current_process(),
+            own_written_bytes: own_written_bytes(),
+        }
     }
 
-    /// The costs of a row that wrote `user_bytes`, if it wrote any. What the program itself wrote counts only where there
-    /// are no daemons: below a mount the same bytes are written by them.
-    pub(super) fn stop(self, user_bytes: Option<u64>) -> Costs {
-        let mut time = processor_time::own().saturating_sub(self.own_time);
+    /// Returns the resource usage since `start`. `user_bytes` is the amount that the row wrote, if any.
+    ///
+    /// The benchmark's own writes count only for a system without daemons, because daemons write the same bytes again.
+    pub(super) fn stop(self, user_bytes: Option<u64>) -> ResourceUsage {
+        let mut time = cpu_time::of_current_process().saturating_sub(self.own_time);
         let (mut written, mut peak_kib) = (0, 0);
         for (process, time_before, written_before) in &self.daemons {
-            time += processor_time::of(&[*process]).saturating_sub(*time_before);
+            time += cpu_time::of(&[*process]).saturating_sub(*time_before);
             written += written_bytes(*process).unwrap_or(0).saturating_sub(*written_before);
             peak_kib += peak_kib_of(*process).unwrap_or(0);
         }
@@ -57,15 +60,21 @@ impl Meter {
             written = own_written_bytes().saturating_sub(self.own_written_bytes);
         }
         let written_per_byte = user_bytes.filter(|bytes| *bytes > 0).map(|bytes| count(written) / count(bytes));
-        Costs { processor_s: time.as_secs_f64(), peak_mib: count(peak_kib) / 1024.0, written_per_byte }
+        ResourceUsage { processor_s: time.as_secs_f64(), peak_mib: count(peak_kib) / 1024.0, written_per_byte }
     }
+}
+
+/// Converts a count to `f64`. The conversion is exact for the counts in a benchmark.
+#[allow(clippy::cast_precision_loss, reason = "the byte and file counts of a row are far below 2^52")]
+pub(super) fn count(number: u64) -> f64 {
+    number as f64
 }
 
 fn own_written_bytes() -> u64 {
     written_bytes(Process::new(std::process::id())).unwrap_or(0)
 }
 
-/// Bytes that a process has caused to be sent to disks; pages count when they are made dirty.
+/// Returns the bytes that `process` has written to storage. The kernel counts a page when it becomes dirty.
 fn written_bytes(process: Process) -> Option<u64> {
     let io = fs::read_to_string(format!("/proc/{}/io", process.id())).ok()?;
     io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
@@ -77,25 +86,25 @@ fn peak_kib_of(process: Process) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Daemon, Meter};
+    use super::{Daemon, UsageMeter};
     use crate::process::Process;
     use std::io::{BufRead, BufReader, Write};
     use std::process::{Command, Stdio};
 
     #[test]
-    fn a_daemon_that_works_is_counted() {
-        let folder = tempfile::tempdir().unwrap();
+    fn usage_includes_daemons() {
+        let directory = tempfile::tempdir().unwrap();
         let work = "read go; dd if=/dev/zero of=$0/file bs=1M count=8 conv=fsync; i=0; \
                     while [ $i -lt 20000 ]; do i=$((i+1)); done; echo done; read end";
         let mut child = Command::new("bash")
-            .args(["-c", work, folder.path().to_str().unwrap()])
+            .args(["-c", work, directory.path().to_str().unwrap()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
         let daemon = Daemon { name: "node-1".to_owned(), process: Process::new(child.id()) };
-        let meter = Meter::start(&[daemon]);
+        let meter = UsageMeter::start(&[daemon]);
         let mut input = child.stdin.take().unwrap();
         input.write_all(b"go\n").unwrap();
         let mut line = String::new();
@@ -108,15 +117,15 @@ mod tests {
     }
 
     #[test]
-    fn without_daemons_the_program_itself_is_counted() {
+    fn own_writes_count_if_there_are_no_daemons() {
         let mut file = tempfile::tempfile_in(crate::binary::profile_directory()).unwrap();
-        let meter = Meter::start(&[]);
+        let meter = UsageMeter::start(&[]);
         file.write_all(&vec![7; 8 << 20]).unwrap();
         file.sync_all().unwrap();
         let costs = meter.stop(Some(8 << 20));
         let written = costs.written_per_byte.unwrap();
         assert!(written >= 1.0, "{costs:?}");
         assert!(costs.peak_mib < f64::EPSILON, "{costs:?}");
-        assert_eq!(Meter::start(&[]).stop(None).written_per_byte, None);
+        assert_eq!(UsageMeter::start(&[]).stop(None).written_per_byte, None);
     }
 }

@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-/// When a row ends with what it has done.
+/// The time at which a benchmark row stops and reports the work done so far.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Deadline(Instant);
 

@@ -1,37 +1,37 @@
-//! What was measured.
+//! Results of the mount benchmark.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::costs::Costs;
+use super::costs::{ResourceUsage, count};
 use super::row::{Row, Unit};
 use super::sync_proof::SyncProofs;
 use super::system::System;
 use crate::bench::spread::Spread;
 
-/// One row of one system and round.
+/// The result of one row on one system in one round.
 #[derive(Debug, Clone, Serialize)]
-pub struct Figure {
-    /// What was measured.
+pub struct RowResult {
+    /// The measured row.
     pub row: Row,
-    /// Of which system.
+    /// The measured system.
     pub system: System,
-    /// In which round, counted from 0.
+    /// The round number, starting at 0.
     pub round: usize,
-    /// In the unit of the row.
+    /// The result, in the row's unit.
     pub value: f64,
-    /// How long it took.
+    /// Elapsed time.
     pub seconds: f64,
-    /// GiB of the user, or thousands of files.
+    /// Work done, in GiB of user data or thousands of files.
     pub amount: f64,
-    /// What it cost.
-    pub costs: Costs,
+    /// Resource usage during the row.
+    pub costs: ResourceUsage,
 }
 
-impl Figure {
-    /// The figure of so many bytes or files done in `took`.
-    pub(super) fn new(row: Row, system: System, round: usize, done: u64, took: Duration, costs: Costs) -> Self {
+impl RowResult {
+    /// Creates the result of a row that processed `done` bytes or files in the time `took`.
+    pub(super) fn new(row: Row, system: System, round: usize, done: u64, took: Duration, costs: ResourceUsage) -> Self {
         let (done, seconds) = (count(done), took.as_secs_f64());
         let (value, amount) = match row.unit() {
             Unit::Mib => (mib(done) / seconds, mib(done) / 1024.0),
@@ -42,59 +42,59 @@ impl Figure {
 
     #[cfg(test)]
     pub(super) fn of_value(row: Row, system: System, round: usize, value: f64) -> Self {
-        Self { row, system, round, value, seconds: 1.0, amount: 1.0, costs: Costs::default() }
+        Self { row, system, round, value, seconds: 1.0, amount: 1.0, costs: ResourceUsage::default() }
     }
 
-    /// Processor seconds for each GiB, or for each thousand files; of nothing, none.
+    /// Returns the CPU seconds per GiB or per 1,000 files, or `None` if no work was done.
     pub(super) fn processor(&self) -> Option<f64> {
         (self.amount > 0.0).then(|| self.costs.processor_s / self.amount)
     }
 }
 
-/// One that was measured beside a row's own value.
+/// A kind of resource usage that is reported with each row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cost {
-    /// Processor seconds of all processes, for each GiB or thousand files.
+pub(super) enum Resource {
+    /// CPU seconds of all processes, per GiB or per 1,000 files.
     Processor,
-    /// Memory of all daemons at its peak, in MiB.
+    /// Peak memory of all daemons, in MiB.
     Memory,
-    /// Bytes written to disk for each byte of the user.
+    /// Bytes written to disk per user byte.
     Written,
-    /// Processors that were at work throughout.
+    /// Average number of busy CPUs.
     Busy,
 }
 
-/// All rounds of all systems.
+/// The results of all rounds on all systems.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(transparent)]
-pub struct Figures(Vec<Figure>);
+pub struct RowResults(Vec<RowResult>);
 
-impl Figures {
-    pub(super) fn add(&mut self, figure: Figure) {
+impl RowResults {
+    pub(super) fn add(&mut self, figure: RowResult) {
         self.0.push(figure);
     }
 
-    fn of(&self, system: System, row: Row) -> impl Iterator<Item = &Figure> {
+    fn of(&self, system: System, row: Row) -> impl Iterator<Item = &RowResult> {
         self.0.iter().filter(move |figure| figure.system == system && figure.row == row)
     }
 
-    /// A row of a system over its rounds.
+    /// Returns the median and range of a row's results on `system` across rounds.
     pub fn spread(&self, system: System, row: Row) -> Option<Spread> {
         Spread::of(&self.of(system, row).map(|figure| figure.value).collect::<Vec<_>>())
     }
 
-    /// A cost of a row of a system over its rounds.
-    pub(super) fn cost(&self, system: System, row: Row, cost: Cost) -> Option<Spread> {
+    /// Returns the median and range of a row's resource usage on `system` across rounds.
+    pub(super) fn cost(&self, system: System, row: Row, cost: Resource) -> Option<Spread> {
         let values = self.of(system, row).filter_map(|figure| match cost {
-            Cost::Processor => figure.processor(),
-            Cost::Memory => Some(figure.costs.peak_mib).filter(|mib| *mib > 0.0),
-            Cost::Written => figure.costs.written_per_byte,
-            Cost::Busy => Some(figure.costs.processor_s / figure.seconds).filter(|busy| busy.is_finite()),
+            Resource::Processor => figure.processor(),
+            Resource::Memory => Some(figure.costs.peak_mib).filter(|mib| *mib > 0.0),
+            Resource::Written => figure.costs.written_per_byte,
+            Resource::Busy => Some(figure.costs.processor_s / figure.seconds).filter(|busy| busy.is_finite()),
         });
         Spread::of(&values.collect::<Vec<_>>())
     }
 
-    /// How many times as much one row of a system is as another of another, in the rounds that have both.
+    /// Returns the median and range of the ratio `over / under`, using the rounds that measured both.
     pub(super) fn ratio(&self, over: (System, Row), under: (System, Row)) -> Option<Spread> {
         let pairs = self.of(over.0, over.1).flat_map(|one| {
             let same_round = self.of(under.0, under.1).filter(|other| other.round == one.round && other.value > 0.0);
@@ -103,9 +103,9 @@ impl Figures {
         Spread::of(&pairs.collect::<Vec<_>>())
     }
 
-    /// The peer that does best in a row. A row that promises syncs is void for a peer whose trace does not show them.
+    /// Returns the peer with the best median in `row`. For a synced row, excludes peers whose trace shows no syncs.
     pub(super) fn better_peer(&self, systems: &[System], row: Row, proofs: &SyncProofs) -> Option<System> {
-        let counts = |peer: &System| row.synced_file_bytes().is_none_or(|bytes| proofs.hold(*peer, bytes));
+        let counts = |peer: &System| row.synced_file_bytes().is_none_or(|bytes| proofs.holds_for(*peer, bytes));
         let peers = systems.iter().copied().filter(|system| system.is_peer()).filter(counts);
         let measured = peers.filter_map(|peer| Some((peer, self.spread(peer, row)?.median)));
         let better = |one: &f64, other: &f64| match row.unit() {
@@ -116,20 +116,14 @@ impl Figures {
     }
 }
 
-/// Exact for what is measured here.
-#[allow(clippy::cast_precision_loss, reason = "bytes and files of one row are far below 2^52")]
-pub(super) fn count(number: u64) -> f64 {
-    number as f64
-}
-
 fn mib(bytes: f64) -> f64 {
     bytes / f64::from(1 << 20)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Cost, Figure, Figures};
-    use crate::bench::comparison::costs::Costs;
+    use super::{Resource, RowResult, RowResults};
+    use crate::bench::comparison::costs::ResourceUsage;
     use crate::bench::comparison::row::Row;
     use crate::bench::comparison::sync_proof::{SyncProof, SyncProofs};
     use crate::bench::comparison::system::System;
@@ -140,45 +134,49 @@ mod tests {
     }
 
     #[test]
-    fn bytes_count_in_mib_and_costs_by_the_gib() {
-        let costs = Costs { processor_s: 3.0, peak_mib: 7.0, written_per_byte: Some(1.5) };
-        let figure = Figure::new(Row::WriteSynced, System::Cairn, 0, 512 << 20, Duration::from_secs(2), costs);
+    fn throughput_is_in_mib_and_cpu_time_per_gib() {
+        let costs = ResourceUsage { processor_s: 3.0, peak_mib: 7.0, written_per_byte: Some(1.5) };
+        let figure = RowResult::new(Row::WriteSynced, System::Cairn, 0, 512 << 20, Duration::from_secs(2), costs);
         assert!(close(figure.value, 256.0) && close(figure.amount, 0.5), "{figure:?}");
-        let mut figures = Figures::default();
+        let mut figures = RowResults::default();
         figures.add(figure);
         let cost = |cost| figures.cost(System::Cairn, Row::WriteSynced, cost).unwrap().median;
-        assert!(close(cost(Cost::Processor), 6.0) && close(cost(Cost::Memory), 7.0) && close(cost(Cost::Written), 1.5));
+        assert!(
+            close(cost(Resource::Processor), 6.0)
+                && close(cost(Resource::Memory), 7.0)
+                && close(cost(Resource::Written), 1.5)
+        );
     }
 
     #[test]
-    fn files_count_by_the_thousand() {
-        let costs = Costs { processor_s: 3.0, peak_mib: 0.0, written_per_byte: None };
-        let figure = Figure::new(Row::ListStat, System::Disk, 0, 3000, Duration::from_secs(2), costs);
+    fn cpu_time_is_per_thousand_files() {
+        let costs = ResourceUsage { processor_s: 3.0, peak_mib: 0.0, written_per_byte: None };
+        let figure = RowResult::new(Row::ListStat, System::Disk, 0, 3000, Duration::from_secs(2), costs);
         assert!(close(figure.value, 1500.0) && close(figure.processor().unwrap(), 1.0), "{figure:?}");
-        let mut figures = Figures::default();
+        let mut figures = RowResults::default();
         figures.add(figure);
-        assert_eq!(figures.cost(System::Disk, Row::ListStat, Cost::Memory), None);
+        assert_eq!(figures.cost(System::Disk, Row::ListStat, Resource::Memory), None);
     }
 
     #[test]
-    fn ratios_are_of_rounds_that_both_have() {
-        let mut figures = Figures::default();
+    fn ratio_uses_only_common_rounds() {
+        let mut figures = RowResults::default();
         for (round, ours, theirs) in [(0, 10.0, 5.0), (1, 30.0, 10.0), (2, 40.0, 10.0)] {
-            figures.add(Figure::of_value(Row::ReadCold, System::Cairn, round, ours));
-            figures.add(Figure::of_value(Row::ReadCold, System::Disk, round, theirs));
+            figures.add(RowResult::of_value(Row::ReadCold, System::Cairn, round, ours));
+            figures.add(RowResult::of_value(Row::ReadCold, System::Disk, round, theirs));
         }
-        figures.add(Figure::of_value(Row::ReadCold, System::Cairn, 3, 1000.0));
+        figures.add(RowResult::of_value(Row::ReadCold, System::Cairn, 3, 1000.0));
         let ratio = figures.ratio((System::Cairn, Row::ReadCold), (System::Disk, Row::ReadCold)).unwrap();
         assert!(close(ratio.median, 3.0) && close(ratio.low, 2.0) && close(ratio.high, 4.0), "{ratio:?}");
         assert_eq!(figures.ratio((System::Cairn, Row::ReadCold), (System::Gluster, Row::ReadCold)), None);
     }
 
     #[test]
-    fn the_better_peer_is_the_faster_one_or_the_one_that_takes_less_space() {
-        let (systems, mut figures) = ([System::Disk, System::Gluster, System::MooseFs], Figures::default());
+    fn better_peer_is_faster_or_uses_less_space() {
+        let (systems, mut figures) = ([System::Disk, System::Gluster, System::MooseFs], RowResults::default());
         for (system, value) in [(System::Disk, 99.0), (System::Gluster, 1.6), (System::MooseFs, 3.2)] {
-            figures.add(Figure::of_value(Row::ReadCold, system, 0, value));
-            figures.add(Figure::of_value(Row::MediumStored, system, 0, value));
+            figures.add(RowResult::of_value(Row::ReadCold, system, 0, value));
+            figures.add(RowResult::of_value(Row::MediumStored, system, 0, value));
         }
         let proofs = SyncProofs::default();
         assert_eq!(figures.better_peer(&systems, Row::ReadCold, &proofs), Some(System::MooseFs));
@@ -187,11 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_not_seen_to_sync_is_not_the_better_one_of_a_synced_row() {
-        let (systems, mut figures) = ([System::Gluster, System::MooseFs], Figures::default());
+    fn synced_rows_exclude_peers_without_sync_proof() {
+        let (systems, mut figures) = ([System::Gluster, System::MooseFs], RowResults::default());
         for (system, value) in [(System::Gluster, 1.6), (System::MooseFs, 3.2)] {
-            figures.add(Figure::of_value(Row::WriteSynced, system, 0, value));
-            figures.add(Figure::of_value(Row::Write, system, 0, value));
+            figures.add(RowResult::of_value(Row::WriteSynced, system, 0, value));
+            figures.add(RowResult::of_value(Row::Write, system, 0, value));
         }
         let proof = |system, nodes| SyncProof { system, bytes: 8 << 20, masters: (1, 1), nodes, writer: true };
         let mut proofs = SyncProofs::default();

@@ -4,50 +4,50 @@ use std::process::Command;
 use serde::Serialize;
 
 use super::peer::PeerScript;
-use super::subject::SubjectError;
 use super::system::System;
+use super::system_error::SystemError;
 use crate::binary::cairn_program;
 
-/// Where and with what was measured: for people, since figures of another machine say little of these.
+/// The hardware and software of a benchmark run. Results from different machines are not comparable.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Machine {
-    /// The day.
+    /// Date of the run, in UTC.
     pub date: String,
-    /// Processors.
+    /// Number and model of the CPUs.
     pub processors: String,
     /// Memory in GiB.
     pub memory_gib: u64,
-    /// The kernel.
+    /// Kernel release.
     pub kernel: String,
-    /// What each system calls itself.
+    /// Version string of each measured system.
     pub versions: Vec<String>,
 }
 
 impl Machine {
-    /// This one. The systems have to be installed.
-    pub(super) fn look(scripts: &[PeerScript]) -> Result<Self, SubjectError> {
-        let mut versions = vec![said(Command::new(cairn_program()).arg("--version"))];
+    /// Describes the local machine. The peers must already be installed.
+    pub(super) fn detect(scripts: &[PeerScript]) -> Result<Self, SystemError> {
+        let mut versions = vec![command_output(Command::new(cairn_program()).arg("--version"))];
         for script in scripts {
             versions.push(script.run("version")?.trim().to_owned());
         }
         let processor_file = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         Ok(Self {
-            date: said(Command::new("date").args(["--utc", "+%Y-%m-%d"])),
+            date: command_output(Command::new("date").args(["--utc", "+%Y-%m-%d"])),
             processors: processors(&processor_file),
             memory_gib: memory_gib(&fs::read_to_string("/proc/meminfo").unwrap_or_default()),
-            kernel: said(Command::new("uname").arg("-r")),
+            kernel: command_output(Command::new("uname").arg("-r")),
             versions,
         })
     }
 
-    /// A line for people.
+    /// Returns a one-line description for the report.
     pub fn line(&self) -> String {
         let Self { date, processors, memory_gib, kernel, versions } = self;
         format!("{date}; {processors}, {memory_gib} GiB, Linux {kernel}; {}", versions.join(", "))
     }
 }
 
-fn said(command: &mut Command) -> String {
+fn command_output(command: &mut Command) -> String {
     let output = command.output().map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     output.unwrap_or_else(|error| error.to_string())
 }
@@ -58,7 +58,7 @@ fn processors(file: &str) -> String {
         .filter_map(|line| line.strip_prefix("model name")?.split_once(": "))
         .map(|(_, name)| name)
         .collect();
-    format!("{} processors ({})", names.len(), names.first().unwrap_or(&"of no name"))
+    format!("{} x {}", names.len(), names.first().unwrap_or(&"unknown CPU"))
 }
 
 fn memory_gib(file: &str) -> u64 {
@@ -67,9 +67,9 @@ fn memory_gib(file: &str) -> u64 {
     kib.unwrap_or(0) >> 20
 }
 
-/// The systems that are compared beside Cairn and the disk, by their scripts.
-pub(super) fn scripts(systems: &[System], scene: &std::path::Path) -> Vec<PeerScript> {
-    systems.iter().filter(|system| system.is_peer()).map(|system| PeerScript::new(*system, scene)).collect()
+/// Returns the control scripts of the peers among `systems`.
+pub(super) fn scripts(systems: &[System], work_directory: &std::path::Path) -> Vec<PeerScript> {
+    systems.iter().filter(|system| system.is_peer()).map(|system| PeerScript::new(*system, work_directory)).collect()
 }
 
 #[cfg(test)]
@@ -77,14 +77,14 @@ mod tests {
     use super::{memory_gib, processors};
 
     #[test]
-    fn processors_are_counted_and_named() {
-        let file = "processor\t: 0\nmodel name\t: A fine one\nprocessor\t: 1\nmodel name\t: A fine one\n";
-        assert_eq!(processors(file), "2 processors (A fine one)");
-        assert_eq!(processors(""), "0 processors (of no name)");
+    fn parses_cpu_count_and_model() {
+        let file = "processor\t: 0\nmodel name\t: Test CPU\nprocessor\t: 1\nmodel name\t: Test CPU\n";
+        assert_eq!(processors(file), "2 x Test CPU");
+        assert_eq!(processors(""), "0 x unknown CPU");
     }
 
     #[test]
-    fn memory_is_told_in_gib() {
+    fn parses_total_memory_in_gib() {
         assert_eq!(memory_gib("MemTotal:       24621312 kB\nMemFree: 1 kB\n"), 23);
         assert_eq!(memory_gib(""), 0);
     }

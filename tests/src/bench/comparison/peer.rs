@@ -1,101 +1,108 @@
-//! Another system on this machine, by its script in `bench/peers/`.
+//! Control of a local `GlusterFS` or `MooseFS` cluster through its script in `bench/peers/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::cold_cache::drop_page_cache;
-use super::subject::{Daemon, Subject, SubjectError};
+use super::page_cache::drop_page_cache;
 use super::system::System;
+use super::system_error::SystemError;
+use super::system_under_test::{Daemon, SystemUnderTest};
 use crate::disk_usage::allocated_bytes;
 use crate::finished::Finished;
 use crate::fuse;
 use crate::process::Process;
 
-/// Packages may have to be installed.
-const SCRIPT_DEADLINE: Duration = Duration::from_mins(10);
+/// Timeout for a script, long enough to install packages.
+const SCRIPT_TIMEOUT: Duration = Duration::from_mins(10);
 
-// In the program, so that they run wherever the program was copied to.
+// The scripts are embedded so that the binary also works outside the checkout.
 const NAMESPACE: &str = include_str!("../../../bench/peers/namespace.sh");
 const GLUSTER: &str = include_str!("../../../bench/peers/gluster.sh");
 const MOOSEFS: &str = include_str!("../../../bench/peers/moosefs.sh");
 
-/// The script of a peer, and the folder that all it keeps is in.
+/// A peer's control script and data directory.
 #[derive(Debug, Clone)]
 pub(super) struct PeerScript {
     system: System,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl PeerScript {
-    /// For a peer whose data is, or will be, in a folder named for it in `scene`.
-    pub(super) fn new(system: System, scene: &Path) -> Self {
-        Self { system, folder: scene.join(system.to_string()) }
+    /// Creates the script handle for `system`, whose data directory is under `work_directory`.
+    pub(super) fn new(system: System, work_directory: &Path) -> Self {
+        Self { system, directory: work_directory.join(system.to_string()) }
     }
 
-    /// Runs one action of the script and returns what it printed.
-    pub(super) fn run(&self, action: &str) -> Result<String, SubjectError> {
+    /// Runs one action of the script and returns its output.
+    pub(super) fn run(&self, action: &str) -> Result<String, SystemError> {
         let text = if self.system == System::Gluster { GLUSTER } else { MOOSEFS };
-        let scripts = self.folder.with_extension("scripts");
+        let scripts = self.directory.with_extension("scripts");
         let (script, namespace) = (scripts.join(format!("{}.sh", self.system)), scripts.join("namespace.sh"));
         let write = || {
             fs::create_dir_all(&scripts)?;
             fs::write(&namespace, NAMESPACE)?;
             fs::write(&script, text)
         };
-        write().map_err(|error| SubjectError::failed(format!("cannot write {}", scripts.display()), &error))?;
-        let finished = Finished::of(Command::new("bash").arg(&script).arg(action).arg(&self.folder), SCRIPT_DEADLINE);
-        if finished.succeeded() { Ok(finished.text()) } else { Err(SubjectError::failed("a peer's script", &finished)) }
+        write().map_err(|error| SystemError::failed(format!("cannot write {}", scripts.display()), &error))?;
+        let finished = Finished::of(Command::new("bash").arg(&script).arg(action).arg(&self.directory), SCRIPT_TIMEOUT);
+        if finished.succeeded() {
+            Ok(finished.text())
+        } else {
+            Err(SystemError::failed("the peer's script failed", &finished))
+        }
     }
 }
 
-/// A peer that runs; taken down when dropped.
+/// A running peer cluster, which is shut down on drop.
 #[derive(Debug)]
 pub(super) struct Peer(PeerScript);
 
 impl Peer {
-    /// Starts it with nothing in it.
-    pub(super) fn start(script: PeerScript) -> Result<Self, SubjectError> {
+    /// Starts an empty cluster.
+    pub(super) fn start(script: PeerScript) -> Result<Self, SystemError> {
         let peer = Self(script);
         peer.0.run("up")?;
         Ok(peer)
     }
 }
 
-impl Subject for Peer {
+impl SystemUnderTest for Peer {
     fn system(&self) -> System {
         self.0.system
     }
 
-    fn folder(&self) -> PathBuf {
-        self.0.folder.join("mnt")
+    fn directory(&self) -> PathBuf {
+        self.0.directory.join("mnt")
     }
 
-    fn daemons(&self) -> Result<Vec<Daemon>, SubjectError> {
+    fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
         let text = self.0.run("processes")?;
-        text.lines().map(|line| daemon(line).ok_or_else(|| SubjectError::failed("no process", &line))).collect()
+        text.lines()
+            .map(|line| daemon(line).ok_or_else(|| SystemError::failed("invalid line in the process list", &line)))
+            .collect()
     }
 
-    fn make_cold(&mut self) -> Result<(), SubjectError> {
+    fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
         self.0.run("restart")?;
         drop_page_cache()
     }
 
-    fn lose_two_nodes(&mut self) -> Result<bool, SubjectError> {
+    fn kill_two_nodes(&mut self) -> Result<bool, SystemError> {
         self.0.run("lose")?;
         Ok(true)
     }
 
-    /// Its mount is in the folder too, and is not walked.
+    /// Returns the disk usage of the data directory, excluding the mount point inside it.
     fn stored_bytes(&self) -> u64 {
-        let entries = fs::read_dir(&self.0.folder).into_iter().flatten().flatten();
-        let kept = entries.map(|entry| entry.path()).filter(|path| *path != self.folder());
+        let entries = fs::read_dir(&self.0.directory).into_iter().flatten().flatten();
+        let kept = entries.map(|entry| entry.path()).filter(|path| *path != self.directory());
         kept.map(|path| allocated_bytes(&path)).sum()
     }
 }
 
-/// A line `name pid`.
+/// Parses a line of the form `name pid`.
 fn daemon(line: &str) -> Option<Daemon> {
     let (name, pid) = line.split_once(' ')?;
     let pid = pid.parse::<u32>().ok().filter(|pid| (2..=i32::MAX.unsigned_abs()).contains(pid))?;
@@ -105,7 +112,7 @@ fn daemon(line: &str) -> Option<Daemon> {
 impl Drop for Peer {
     fn drop(&mut self) {
         if let Err(error) = self.0.run("down") {
-            fuse::notice(&format!("{} is still there: {error}", self.0.system));
+            fuse::notice(&format!("cannot shut down {}: {error}", self.0.system));
         }
     }
 }
@@ -115,7 +122,7 @@ mod tests {
     use super::daemon;
 
     #[test]
-    fn a_process_is_told_by_name_and_number() {
+    fn parses_process_name_and_pid() {
         let found = daemon("node-3 1234").unwrap();
         assert_eq!((found.name.as_str(), found.process.id()), ("node-3", 1234));
         for line in ["node-3", "node-3 x", "node-3 1", "node-3 99999999999", ""] {

@@ -1,29 +1,29 @@
-//! Which rows, in which order, and whether again.
+//! Scheduling of the mount benchmark: row dependencies, system order and extra rounds.
 
 use std::time::Duration;
 
-use super::figures::Figures;
+use super::figures::RowResults;
 use super::row::Row;
 use super::system::System;
 
-/// Rounds of a row that differ by more are not enough.
-const STEADY_FACTOR: f64 = 1.3;
-/// Rounds of a row beyond those that were asked for.
-pub(super) const FURTHER_ROUNDS_LIMIT: usize = 2;
+/// Ratio of the highest to the lowest result above which a row gets extra rounds.
+const MAX_SPREAD_FACTOR: f64 = 1.3;
+/// Maximum number of extra rounds for a row with noisy results.
+pub(super) const MAX_EXTRA_ROUNDS: usize = 2;
 
-/// All rows of a round that has to have `wanted`, with those whose files they need, in order.
+/// Returns the `wanted` rows and the rows that create their files, in execution order.
 pub(super) fn steps(wanted: &[Row]) -> Vec<Row> {
     let mut needed = wanted.to_vec();
-    // What is needed lies before, so one way back through the order finds all of it.
+    // Dependencies precede their dependents, so one reverse pass finds all of them.
     for row in Row::all().iter().rev() {
         if needed.contains(row) {
-            needed.extend(row.needs());
+            needed.extend(row.dependencies());
         }
     }
     Row::all().iter().copied().filter(|row| needed.contains(row)).collect()
 }
 
-/// The systems in the order of a round, so that none always runs on the machine that another left behind.
+/// Returns the order of the systems in `round`. The order rotates so that no system always runs first.
 pub(super) fn order(systems: &[System], round: usize) -> Vec<System> {
     let mut order = systems.to_vec();
     if !order.is_empty() {
@@ -32,19 +32,19 @@ pub(super) fn order(systems: &[System], round: usize) -> Vec<System> {
     order
 }
 
-/// Rows whose rounds differ too much on any of the systems.
-pub(super) fn unsteady(wanted: &[Row], systems: &[System], figures: &Figures) -> Vec<Row> {
+/// Returns the rows whose results vary too much between rounds on any system.
+pub(super) fn noisy_rows(wanted: &[Row], systems: &[System], figures: &RowResults) -> Vec<Row> {
     let differs = |row: Row| {
-        // What memory does is a bound of the others' figures.
+        // The memory mount only provides an upper bound, so its noise does not matter.
         let compared = systems.iter().filter(|system| **system != System::Memory);
         let spreads = compared.filter_map(|system| figures.spread(*system, row));
-        spreads.into_iter().any(|spread| spread.factor() > STEADY_FACTOR)
+        spreads.into_iter().any(|spread| spread.factor() > MAX_SPREAD_FACTOR)
     };
-    wanted.iter().copied().filter(|row| !row.is_once() && differs(*row)).collect()
+    wanted.iter().copied().filter(|row| !row.runs_once() && differs(*row)).collect()
 }
 
-/// Whether a round of so many steps can be expected to end in the time that is left.
-pub(super) fn fits(steps: usize, longest_round: Duration, left: Duration) -> bool {
+/// Returns true if a round of `steps` rows is expected to finish within `left`.
+pub(super) fn fits_in_time(steps: usize, longest_round: Duration, left: Duration) -> bool {
     let share = u32::try_from(steps).unwrap_or(u32::MAX);
     let all = u32::try_from(Row::all().len()).unwrap_or(u32::MAX);
     longest_round.saturating_mul(share) / all <= left
@@ -52,14 +52,14 @@ pub(super) fn fits(steps: usize, longest_round: Duration, left: Duration) -> boo
 
 #[cfg(test)]
 mod tests {
-    use super::{fits, order, steps, unsteady};
-    use crate::bench::comparison::figures::{Figure, Figures};
+    use super::{fits_in_time, noisy_rows, order, steps};
+    use crate::bench::comparison::figures::{RowResult, RowResults};
     use crate::bench::comparison::row::Row;
     use crate::bench::comparison::system::System;
     use std::time::Duration;
 
     #[test]
-    fn a_row_brings_what_it_needs() {
+    fn steps_include_row_dependencies() {
         assert_eq!(steps(&[Row::ReadWarm]), [Row::WriteSynced, Row::ReadCold, Row::ReadWarm]);
         assert_eq!(steps(&[Row::Delete, Row::Write]), [Row::Write, Row::Create, Row::Delete]);
         assert_eq!(steps(Row::all()), Row::all());
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn each_system_comes_first_once() {
+    fn system_order_rotates_between_rounds() {
         let systems = [System::Disk, System::Cairn, System::Gluster];
         let firsts: Vec<System> = (0..4).map(|round| order(&systems, round)[0]).collect();
         assert_eq!(firsts, [System::Disk, System::Cairn, System::Gluster, System::Disk]);
@@ -75,24 +75,24 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_differ_on_one_system_are_unsteady() {
-        let mut figures = Figures::default();
+    fn row_is_noisy_if_it_varies_on_any_system() {
+        let mut figures = RowResults::default();
         for (round, (steady, shaky)) in [(100.0, 100.0), (125.0, 131.0)].into_iter().enumerate() {
-            figures.add(Figure::of_value(Row::ReadCold, System::Cairn, round, steady));
-            figures.add(Figure::of_value(Row::ReadWarm, System::Cairn, round, steady));
-            figures.add(Figure::of_value(Row::ReadWarm, System::Disk, round, shaky));
-            figures.add(Figure::of_value(Row::WriteHuge, System::Disk, round, shaky));
+            figures.add(RowResult::of_value(Row::ReadCold, System::Cairn, round, steady));
+            figures.add(RowResult::of_value(Row::ReadWarm, System::Cairn, round, steady));
+            figures.add(RowResult::of_value(Row::ReadWarm, System::Disk, round, shaky));
+            figures.add(RowResult::of_value(Row::WriteHuge, System::Disk, round, shaky));
         }
         let systems = [System::Disk, System::Cairn];
-        assert_eq!(unsteady(Row::all(), &systems, &figures), [Row::ReadWarm]);
-        assert!(unsteady(&[Row::ReadCold], &systems, &figures).is_empty());
+        assert_eq!(noisy_rows(Row::all(), &systems, &figures), [Row::ReadWarm]);
+        assert!(noisy_rows(&[Row::ReadCold], &systems, &figures).is_empty());
     }
 
     #[test]
-    fn a_round_that_would_be_late_is_not_begun() {
+    fn round_is_skipped_if_it_would_exceed_time_limit() {
         let (all, minute) = (Row::all().len(), Duration::from_mins(1));
-        assert!(fits(all, minute, minute));
-        assert!(!fits(all, minute, minute / 2));
-        assert!(fits(all / 2, minute, minute / 2));
+        assert!(fits_in_time(all, minute, minute));
+        assert!(!fits_in_time(all, minute, minute / 2));
+        assert!(fits_in_time(all / 2, minute, minute / 2));
     }
 }

@@ -1,44 +1,46 @@
-//! The table of a comparison, for people and for programs.
+//! The report of the mount benchmark, in Markdown and JSON.
 
 use std::io;
 use std::path::Path;
 
-use super::amount::Amount;
-use super::figures::{Cost, Figures};
+use super::figures::{Resource, RowResults};
 use super::machine::Machine;
 use super::row::Row;
 use super::sync_proof::SyncProofs;
 use super::system::System;
-use super::table_text::{add, number, ranged};
+use super::table_text::{add, format_number, format_spread};
 use super::targets::{TARGETS, Target};
 use super::verdicts;
+use super::workload_size::WorkloadSize;
 use crate::bench::output;
 
-/// Figures of all rounds, and what was compared.
+/// The results and parameters of a mount benchmark.
 #[derive(Debug)]
 pub struct Report {
-    pub(super) figures: Figures,
+    pub(super) figures: RowResults,
     pub(super) systems: Vec<System>,
     pub(super) rows: Vec<Row>,
-    pub(super) amount: Amount,
+    pub(super) amount: WorkloadSize,
     pub(super) proofs: SyncProofs,
     pub(super) machine: Machine,
 }
 
 impl Report {
-    /// Everything, for people.
+    /// Renders the full report as Markdown.
     #[must_use]
     pub fn markdown(&self) -> String {
         format!("{}\n{}\n{}\n{}", self.head(), self.speeds(), self.verdicts(), self.costs())
     }
 
     fn head(&self) -> String {
-        let Amount { big_mib, huge_mib, stream_mib, small_files, row_limit, huge_limit, .. } = self.amount;
+        let WorkloadSize { big_mib, huge_mib, stream_mib, small_files, row_limit, huge_limit, .. } = self.amount;
         let mut text = format!(
-            "{}\n\nMedian (lowest..highest) of the rounds. A row ends at its size or after {} s: big files have {big_mib} MiB, each of \
-             4 streams {stream_mib} MiB, the huge one {huge_mib} MiB or what is written in {} s, sets {small_files} files of 4 KiB. \
-             Memory is a mount by FUSE with nothing behind it. The better peer is the one with the better median, of a synced row among those that are seen to sync; a ratio is the \
-             median of those of the rounds.\n",
+            "{}\n\nCells show the median (lowest..highest) across rounds. A row stops at its size limit or \
+             after {} s. Large files are {big_mib} MiB, each of the 4 streams is {stream_mib} MiB, the huge \
+             file is {huge_mib} MiB or as much as is written in {} s, and each small-file set has \
+             {small_files} files of 4 KiB. `memory` is an in-memory FUSE mount. The better peer is the one \
+             with the better median; in synced rows, only peers whose trace shows syncs qualify. Ratios are \
+             medians of the per-round ratios.\n",
             self.machine.line(),
             row_limit.as_secs(),
             huge_limit.as_secs(),
@@ -47,7 +49,7 @@ impl Report {
             let seen: Vec<String> =
                 self.proofs.of(*system).map(|proof| format!("{} KiB: {proof}", proof.bytes >> 10)).collect();
             if !seen.is_empty() {
-                add(&mut text, &format!("\nSyncs of {system} between write and answer: {}.", seen.join("; ")));
+                add(&mut text, &format!("\nSyncs by {system} before `fsync` returned: {}.", seen.join("; ")));
             }
         }
         text.push('\n');
@@ -75,8 +77,8 @@ impl Report {
     fn speed(&self, system: System, row: Row) -> String {
         match self.figures.spread(system, row) {
             Some(spread) => {
-                let shown = row.synced_file_bytes().is_none_or(|bytes| self.proofs.hold(system, bytes));
-                format!("{}{}", ranged(spread), if shown { "" } else { " (no sync shown)" })
+                let shown = row.synced_file_bytes().is_none_or(|bytes| self.proofs.holds_for(system, bytes));
+                format!("{}{}", format_spread(spread), if shown { "" } else { " (no sync shown)" })
             }
             None if row == Row::ReadTwoLost && system == System::Disk => "— (has no nodes)".to_owned(),
             None => "—".to_owned(),
@@ -85,7 +87,7 @@ impl Report {
 
     fn ratio(&self, other: Option<System>, row: Row) -> String {
         let ratio = other.and_then(|other| self.figures.ratio((System::Cairn, row), (other, row)));
-        ratio.map_or_else(|| "—".to_owned(), ranged)
+        ratio.map_or_else(|| "—".to_owned(), format_spread)
     }
 
     fn verdicts(&self) -> String {
@@ -100,8 +102,9 @@ impl Report {
     fn costs(&self) -> String {
         let heads: Vec<String> = self.systems.iter().map(System::to_string).collect();
         let mut text = format!(
-            "Medians of: processor seconds of all processes for each GiB (rows in MiB/s) or 1,000 files / processors at work / memory \
-             of the daemons at its peak, MiB / bytes written to disk for each byte of the user.\n\n| row | {} |\n|---|{}",
+            "Resource usage (medians): CPU seconds of all processes per GiB (rows in MiB/s) or per 1,000 \
+             files / busy CPUs / peak memory of the daemons in MiB / bytes written to disk per user \
+             byte.\n\n| row | {} |\n|---|{}",
             heads.join(" | "),
             "---:|".repeat(heads.len())
         );
@@ -114,16 +117,17 @@ impl Report {
     }
 
     fn cost_cell(&self, system: System, row: Row) -> String {
-        let cost =
-            |cost| self.figures.cost(system, row, cost).map_or_else(|| "—".to_owned(), |spread| number(spread.median));
-        [Cost::Processor, Cost::Busy, Cost::Memory, Cost::Written].map(cost).join(" / ")
+        let cost = |cost| {
+            self.figures.cost(system, row, cost).map_or_else(|| "—".to_owned(), |spread| format_number(spread.median))
+        };
+        [Resource::Processor, Resource::Busy, Resource::Memory, Resource::Written].map(cost).join(" / ")
     }
 
-    /// Every figure of every round, with what it was judged by.
+    /// Renders the results of all rounds, the targets and their verdicts as JSON.
     #[must_use]
     pub fn json(&self) -> String {
-        let judge = |target: Target| {
-            let verdict = target.judge(&self.systems, &self.figures, &self.proofs);
+        let evaluate = |target: Target| {
+            let verdict = target.evaluate(&self.systems, &self.figures, &self.proofs);
             serde_json::json!({ "row": target.row, "target": target.text(), "verdict": verdict })
         };
         let document = serde_json::json!({
@@ -132,37 +136,37 @@ impl Report {
             "systems": self.systems,
             "rows": self.rows,
             "syncs": self.proofs,
-            "targets": self.targets_of_rows().map(judge).collect::<Vec<_>>(),
+            "targets": self.targets_of_rows().map(evaluate).collect::<Vec<_>>(),
             "figures": self.figures,
         });
-        serde_json::to_string_pretty(&document).expect("figures are JSON")
+        serde_json::to_string_pretty(&document).expect("results serialize to JSON")
     }
 
-    /// Writes `bench.md` and `bench.json` into a folder, which is made if missing.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        output::write(folder, "bench", &self.markdown(), &self.json())
+    /// Writes `bench.md` and `bench.json` to `directory`, creating the directory if needed.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        output::write(directory, "bench", &self.markdown(), &self.json())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::Report;
-    use crate::bench::comparison::amount::Amount;
-    use crate::bench::comparison::figures::{Figure, Figures};
+    use crate::bench::comparison::figures::{RowResult, RowResults};
     use crate::bench::comparison::machine::Machine;
     use crate::bench::comparison::row::Row;
     use crate::bench::comparison::sync_proof::{SyncProof, SyncProofs};
     use crate::bench::comparison::system::System;
+    use crate::bench::comparison::workload_size::WorkloadSize;
 
     fn report(syncing: bool) -> Report {
-        let (mut figures, mut proofs) = (Figures::default(), SyncProofs::default());
+        let (mut figures, mut proofs) = (RowResults::default(), SyncProofs::default());
         for row in [Row::WriteSynced, Row::ReadCold] {
             for (round, values) in
                 [[8.0, 10.0, 1.0, 2.0], [8.0, 20.0, 1.0, 2.0], [8.0, 40.0, 1.0, 4.0]].iter().enumerate()
             {
                 let systems = [System::Disk, System::Cairn, System::Gluster, System::MooseFs];
                 for (system, value) in systems.into_iter().zip(values) {
-                    figures.add(Figure::of_value(row, system, round, *value));
+                    figures.add(RowResult::of_value(row, system, round, *value));
                 }
             }
         }
@@ -173,14 +177,16 @@ mod tests {
             figures,
             systems: vec![System::Disk, System::Cairn, System::Gluster, System::MooseFs],
             rows: vec![Row::WriteSynced, Row::ReadCold, Row::ReadTwoLost],
-            amount: Amount::QUICK,
+            amount: WorkloadSize::QUICK,
             proofs,
             machine: Machine::default(),
         }
     }
 
     fn line<'text>(text: &'text str, start: &str) -> &'text str {
-        text.lines().find(|line| line.starts_with(start)).unwrap_or_else(|| panic!("no {start} in {text}"))
+        text.lines()
+            .find(|line| line.starts_with(start))
+            .unwrap_or_else(|| panic!("no line starts with {start} in {text}"))
     }
 
     #[test]
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_judged_and_void_without_syncs() {
+    fn synced_targets_are_void_without_sync_proof() {
         let start = "| write sequential, synced | ≥ 4.5x the better peer |";
         assert!(line(&report(true).verdicts(), start).ends_with("| 10.0 | reached | 0.00 | — |"));
         assert!(line(&report(false).verdicts(), start).ends_with("| — | void: no sync shown | 0.00 | — |"));
@@ -209,13 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn costs_stand_beside() {
+    fn report_shows_resource_usage() {
         let text = report(true).costs();
         assert_eq!(line(&text, "| read cold |").matches("0.00 / 0.00 / — / —").count(), 4, "{text}");
     }
 
     #[test]
-    fn programs_get_every_round() {
+    fn json_contains_every_round() {
         let document: serde_json::Value = serde_json::from_str(&report(true).json()).unwrap();
         assert_eq!(document["figures"].as_array().unwrap().len(), 24);
         assert_eq!(document["figures"][0]["row"], "write-synced");

@@ -1,10 +1,10 @@
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// What is measured, in the order in which it is. `DESIGN.md` says what each does.
+/// A row of the mount benchmark. Rows run in declaration order; `DESIGN.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "`DESIGN.md` has a table of them")]
+#[allow(missing_docs, reason = "the rows are documented in `DESIGN.md`")]
 pub enum Row {
     MediumStored,
     Write,
@@ -32,38 +32,38 @@ pub enum Row {
     ReadTwoLost,
 }
 
-/// What the figure of a row is.
+/// The unit of a row's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Unit {
-    /// Speed of bytes.
+    /// Throughput in MiB per second.
     #[serde(rename = "MiB/s")]
     Mib,
-    /// Speed of files, entries or calls.
+    /// Files, directory entries or calls per second.
     #[serde(rename = "files/s")]
     Files,
-    /// Disk space for each byte that was written; less is better.
+    /// Disk space used per byte written. Lower is better.
     #[serde(rename = "stored/byte")]
     Stored,
 }
 
-/// The state of a subject that a row needs.
+/// The state that the system must be in for a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// As it was started.
+    /// Running since the start of the round.
     Started,
-    /// All daemons and the mount started again, nothing of it in memory.
+    /// Daemons and mount restarted, and caches dropped.
     Cold,
-    /// The same, and then two nodes killed.
-    TwoLost,
+    /// Like `Cold`, with two nodes killed afterwards.
+    TwoNodesDown,
 }
 
 impl Row {
-    /// All of them.
+    /// Returns all rows in execution order.
     pub fn all() -> &'static [Self] {
         Self::value_variants()
     }
 
-    /// For people.
+    /// Returns the row's label in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::MediumStored => "disk bytes per user byte, 300 KiB files",
@@ -93,7 +93,7 @@ impl Row {
         }
     }
 
-    /// What its figure is.
+    /// Returns the unit of the row's result.
     pub fn unit(self) -> Unit {
         match self {
             Self::MediumStored => Unit::Stored,
@@ -114,14 +114,14 @@ impl Row {
 
     pub(super) fn phase(self) -> Phase {
         match self {
-            Self::ReadTwoLost => Phase::TwoLost,
+            Self::ReadTwoLost => Phase::TwoNodesDown,
             row if row < Self::ReadCold => Phase::Started,
             _ => Phase::Cold,
         }
     }
 
-    /// Rows whose files it works on. Each is before it in the order.
-    pub(super) fn needs(self) -> &'static [Self] {
+    /// Returns the rows that this row depends on. All of them run earlier.
+    pub(super) fn dependencies(self) -> &'static [Self] {
         match self {
             Self::Delete => &[Self::Create],
             Self::DeleteThreads => &[Self::CreateThreads],
@@ -136,7 +136,7 @@ impl Row {
         }
     }
 
-    /// Bytes of the files of a row that promises them on stable storage; `None` where nothing is promised.
+    /// Returns a file size that selects the sync trace for this row, or `None` if the row does not call `fsync`.
     pub(super) fn synced_file_bytes(self) -> Option<u64> {
         match self {
             Self::WriteSynced | Self::WritePages | Self::WriteStreams | Self::WriteHuge => Some(1 << 20),
@@ -145,19 +145,19 @@ impl Row {
         }
     }
 
-    /// Whether it writes what users store, so that bytes written to disk can be told for each byte of it.
+    /// Returns true if the row writes user data, so that write amplification can be reported.
     pub(super) fn writes(self) -> bool {
         self < Self::Delete
     }
 
-    /// Whether it is measured in the first round alone.
-    pub(super) fn is_once(self) -> bool {
+    /// Returns true if the row runs only in the first round.
+    pub(super) fn runs_once(self) -> bool {
         self == Self::WriteHuge
     }
 }
 
 impl Unit {
-    /// For people.
+    /// Returns the unit's label in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Mib => "MiB/s",
@@ -174,12 +174,12 @@ mod tests {
     #[test]
     fn row_dependencies_are_ordered_before_the_row() {
         for row in Row::all() {
-            assert!(row.needs().iter().all(|needed| needed < row && needed.phase() <= row.phase()), "{row:?}");
+            assert!(row.dependencies().iter().all(|needed| needed < row && needed.phase() <= row.phase()), "{row:?}");
         }
     }
 
     #[test]
-    fn the_order_of_rows_enters_each_state_once() {
+    fn rows_are_sorted_by_phase() {
         let phases: Vec<_> = Row::all().iter().map(|row| row.phase()).collect();
         assert!(phases.is_sorted(), "{phases:?}");
     }

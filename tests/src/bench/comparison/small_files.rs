@@ -1,4 +1,4 @@
-//! A set of small files, and what is done with all of them by one thread or several.
+//! Single- and multi-threaded operations on a set of small files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,33 +10,33 @@ use std::thread;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::big_file::{Sync, close};
+use super::big_file::{Durability, close};
 use super::deadline::Deadline;
-use super::pieces::Pieces;
-use super::work_error::WorkError;
+use super::round_error::RoundError;
+use super::test_data::TestData;
 
 const SEED: u64 = 13;
 
-/// Files of one length, with a name of their own.
+/// A set of numbered files of equal length with a common name prefix.
 #[derive(Debug)]
 pub(super) struct SmallFiles {
-    folder: PathBuf,
+    directory: PathBuf,
     name: &'static str,
     length: usize,
-    /// How many there are, from number 0.
+    /// Number of files created. They are numbered from 0.
     count: u32,
 }
 
-/// What was read of the files of these numbers, to be compared once the clock stands.
+/// File numbers and the contents read, kept for verification after the timed part.
 pub(super) type Contents = Vec<(u32, Vec<u8>)>;
 
 impl SmallFiles {
-    pub(super) fn new(folder: &Path, name: &'static str, length: usize) -> Self {
-        Self { folder: folder.to_path_buf(), name, length, count: 0 }
+    pub(super) fn new(directory: &Path, name: &'static str, length: usize) -> Self {
+        Self { directory: directory.to_path_buf(), name, length, count: 0 }
     }
 
     pub(super) fn path(&self, number: u32) -> PathBuf {
-        self.folder.join(format!("{}-{number:06}", self.name))
+        self.directory.join(format!("{}-{number:06}", self.name))
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -47,57 +47,57 @@ impl SmallFiles {
         self.count
     }
 
-    /// Creates so many, fewer if the deadline passes; returns how many.
+    /// Creates `wanted` files, or fewer if the deadline passes. Returns the number created.
     pub(super) fn create(
         &mut self,
-        pieces: &Pieces,
+        data: &TestData,
         wanted: u32,
         threads: usize,
-        sync: Sync,
+        sync: Durability,
         deadline: Deadline,
-    ) -> Result<u64, WorkError> {
+    ) -> Result<u64, RoundError> {
         let create = |number| {
             let path = self.path(number);
             let create = || {
                 let mut file = File::create(&path)?;
-                file.write_all(pieces.of_file(number, self.length))?;
+                file.write_all(data.small_file(number, self.length))?;
                 close(file, sync)
             };
-            create().map_err(WorkError::at(&path))
+            create().map_err(RoundError::at(&path))
         };
-        // Numbers are taken in order and each one that is taken is done, so those that are there begin at 0.
-        let created = on_threads(wanted, threads, deadline, create)?.len();
-        self.count = u32::try_from(created).expect("no more than wanted");
+        // Threads claim numbers in order and finish each one, so the created files have no gaps.
+        let created = run_in_parallel(wanted, threads, deadline, create)?.len();
+        self.count = u32::try_from(created).expect("at most `wanted` files are created");
         Ok(created as u64)
     }
 
-    pub(super) fn read(&self, threads: usize, deadline: Deadline) -> Result<Contents, WorkError> {
-        on_threads(self.count, threads, deadline, |number| {
+    pub(super) fn read(&self, threads: usize, deadline: Deadline) -> Result<Contents, RoundError> {
+        run_in_parallel(self.count, threads, deadline, |number| {
             let path = self.path(number);
-            fs::read(&path).map_err(WorkError::at(&path))
+            fs::read(&path).map_err(RoundError::at(&path))
         })
     }
 
-    pub(super) fn check(&self, pieces: &Pieces, contents: &Contents) -> Result<(), WorkError> {
-        let wrong = contents.iter().find(|(number, bytes)| bytes != pieces.of_file(*number, self.length));
-        wrong.map_or(Ok(()), |(number, _)| Err(WorkError::WrongBytes(self.path(*number))))
+    pub(super) fn check(&self, data: &TestData, contents: &Contents) -> Result<(), RoundError> {
+        let wrong = contents.iter().find(|(number, bytes)| bytes != data.small_file(*number, self.length));
+        wrong.map_or(Ok(()), |(number, _)| Err(RoundError::WrongBytes(self.path(*number))))
     }
 
-    pub(super) fn delete(&mut self, threads: usize, deadline: Deadline) -> Result<u64, WorkError> {
-        let deleted = on_threads(self.count, threads, deadline, |number| {
+    pub(super) fn delete(&mut self, threads: usize, deadline: Deadline) -> Result<u64, RoundError> {
+        let deleted = run_in_parallel(self.count, threads, deadline, |number| {
             let path = self.path(number);
-            fs::remove_file(&path).map_err(WorkError::at(&path))
+            fs::remove_file(&path).map_err(RoundError::at(&path))
         })?;
         Ok(deleted.len() as u64)
     }
 }
 
-/// Lists a folder, with the attributes of each entry or without; returns how many there are, which must not be fewer than
-/// `expected`.
-pub(super) fn list(folder: &Path, with_stat: bool, expected: u32, deadline: Deadline) -> Result<u64, WorkError> {
+/// Lists a directory, optionally with a `stat` of each entry, and returns the number of entries. Fails if a complete
+/// listing has fewer than `expected`.
+pub(super) fn list(directory: &Path, with_stat: bool, expected: u32, deadline: Deadline) -> Result<u64, RoundError> {
     let list = || {
         let mut listed = 0;
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(directory)? {
             let entry = entry?;
             if with_stat {
                 entry.metadata()?;
@@ -108,38 +108,39 @@ pub(super) fn list(folder: &Path, with_stat: bool, expected: u32, deadline: Dead
             }
         }
         if listed < u64::from(expected) {
-            return Err(io::Error::other(format!("{listed} of {expected} files are listed")));
+            return Err(io::Error::other(format!("the listing has only {listed} of {expected} files")));
         }
         Ok(listed)
     };
-    list().map_err(WorkError::at(folder))
+    list().map_err(RoundError::at(directory))
 }
 
-/// Asks for the attributes of random files, so many times; returns how often it did.
+/// Calls `stat` on random files up to `stats` times. Returns the number of calls made.
 pub(super) fn stat_storm(
     sets: &[&SmallFiles],
     stats: u32,
     threads: usize,
     deadline: Deadline,
-) -> Result<u64, WorkError> {
+) -> Result<u64, RoundError> {
     let files: Vec<PathBuf> = sets.iter().flat_map(|set| (0..set.count).map(|number| set.path(number))).collect();
     if files.is_empty() {
         return Ok(0);
     }
     let stat = |number: u32| {
         let path = &files[SmallRng::seed_from_u64(SEED + u64::from(number)).random_range(0..files.len())];
-        fs::metadata(path).map(|_| ()).map_err(WorkError::at(path))
+        fs::metadata(path).map(|_| ()).map_err(RoundError::at(path))
     };
-    Ok(on_threads(stats, threads, deadline, stat)?.len() as u64)
+    Ok(run_in_parallel(stats, threads, deadline, stat)?.len() as u64)
 }
 
-/// Does `one` for each number below `count`, until the deadline passes. Each number that is begun is ended.
-pub(super) fn on_threads<T: Send>(
+/// Calls `one` for each number below `count`, on `threads` threads. No call starts after the deadline, but calls in
+/// progress finish.
+pub(super) fn run_in_parallel<T: Send>(
     count: u32,
     threads: usize,
     deadline: Deadline,
-    one: impl Fn(u32) -> Result<T, WorkError> + marker::Sync,
-) -> Result<Vec<(u32, T)>, WorkError> {
+    one: impl Fn(u32) -> Result<T, RoundError> + marker::Sync,
+) -> Result<Vec<(u32, T)>, RoundError> {
     let next = AtomicU32::new(0);
     let worker = || {
         let mut done = Vec::new();
@@ -159,7 +160,7 @@ pub(super) fn on_threads<T: Send>(
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
         let mut all = Vec::new();
         for thread in threads {
-            all.extend(thread.join().expect("a worker does not panic")?);
+            all.extend(thread.join().expect("a worker thread panicked")?);
         }
         Ok(all)
     })
@@ -167,42 +168,42 @@ pub(super) fn on_threads<T: Send>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Deadline, SmallFiles, Sync, list, on_threads, stat_storm};
-    use crate::bench::comparison::pieces::Pieces;
+    use super::{Deadline, Durability, SmallFiles, list, run_in_parallel, stat_storm};
+    use crate::bench::comparison::test_data::TestData;
     use std::time::Duration;
 
-    fn ample() -> Deadline {
+    fn distant_deadline() -> Deadline {
         Deadline::after(Duration::from_mins(1))
     }
 
     #[test]
-    fn each_number_is_done_once_by_any_number_of_threads() {
+    fn parallel_run_processes_each_number_once() {
         for threads in [1, 4] {
             let mut done: Vec<u32> =
-                on_threads(100, threads, ample(), Ok).unwrap().into_iter().map(|(_, n)| n).collect();
+                run_in_parallel(100, threads, distant_deadline(), Ok).unwrap().into_iter().map(|(_, n)| n).collect();
             done.sort_unstable();
             assert_eq!(done, (0..100).collect::<Vec<_>>());
         }
     }
 
     #[test]
-    fn nothing_is_begun_after_the_deadline() {
-        let done = on_threads(100, 4, Deadline::after(Duration::ZERO), Ok).unwrap();
+    fn no_work_starts_after_deadline() {
+        let done = run_in_parallel(100, 4, Deadline::after(Duration::ZERO), Ok).unwrap();
         assert!(done.is_empty(), "{done:?}");
     }
 
     #[test]
-    fn files_are_there_until_they_are_deleted() {
-        let (folder, pieces) = (tempfile::tempdir().unwrap(), Pieces::new());
-        let mut files = SmallFiles::new(folder.path(), "some", 4096);
-        assert_eq!(files.create(&pieces, 20, 4, Sync::Before, ample()).unwrap(), 20);
-        let contents = files.read(4, ample()).unwrap();
+    fn small_files_can_be_created_read_listed_and_deleted() {
+        let (directory, data) = (tempfile::tempdir().unwrap(), TestData::new());
+        let mut files = SmallFiles::new(directory.path(), "some", 4096);
+        assert_eq!(files.create(&data, 20, 4, Durability::Fsync, distant_deadline()).unwrap(), 20);
+        let contents = files.read(4, distant_deadline()).unwrap();
         assert_eq!(contents.len(), 20);
-        files.check(&pieces, &contents).unwrap();
-        assert_eq!(list(folder.path(), true, 20, ample()).unwrap(), 20);
-        assert!(list(folder.path(), false, 21, ample()).is_err());
-        assert_eq!(stat_storm(&[&files], 50, 4, ample()).unwrap(), 50);
-        assert_eq!(files.delete(1, ample()).unwrap(), 20);
-        assert_eq!(list(folder.path(), false, 0, ample()).unwrap(), 0);
+        files.check(&data, &contents).unwrap();
+        assert_eq!(list(directory.path(), true, 20, distant_deadline()).unwrap(), 20);
+        assert!(list(directory.path(), false, 21, distant_deadline()).is_err());
+        assert_eq!(stat_storm(&[&files], 50, 4, distant_deadline()).unwrap(), 50);
+        assert_eq!(files.delete(1, distant_deadline()).unwrap(), 20);
+        assert_eq!(list(directory.path(), false, 0, distant_deadline()).unwrap(), 0);
     }
 }

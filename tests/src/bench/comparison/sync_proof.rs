@@ -1,4 +1,4 @@
-//! Whether a trace shows that what is called synced was synced before the writer had its answer.
+//! Evidence from `strace` that a system syncs data before `fsync` returns.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,23 +7,23 @@ use serde::Serialize;
 
 use super::system::System;
 
-/// What was seen between the first call of a writer and the answer to its `fsync`.
+/// The syncs observed between a writer's `open` and the return of its `fsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct SyncProof {
-    /// Who was traced.
+    /// The traced system.
     pub system: System,
-    /// Bytes of the file that was written.
+    /// Size of the written file.
     pub bytes: u64,
-    /// Masters that synced, of how many.
+    /// Number of masters that synced, and total number of masters.
     pub masters: (usize, usize),
-    /// Nodes that synced, of how many.
+    /// Number of nodes that synced, and total number of nodes.
     pub nodes: (usize, usize),
     /// Whether the writer's `fsync` succeeded.
     pub writer: bool,
 }
 
 impl SyncProof {
-    /// A proof from the names of all daemons and of those that synced.
+    /// Creates a proof from the names of all daemons and the names of the daemons that synced.
     pub(super) fn new(
         system: System,
         bytes: u64,
@@ -36,10 +36,10 @@ impl SyncProof {
         Self { system, bytes, masters: of_kind("master-"), nodes: of_kind("node-"), writer }
     }
 
-    /// A majority of the masters, and every node that counts, synced.
+    /// Returns true if `fsync` succeeded, and a majority of masters and all required nodes synced.
     pub fn holds(&self) -> bool {
         let majority = self.masters.1 == 0 || self.masters.0 > self.masters.1 / 2;
-        self.writer && majority && self.nodes.0 >= self.system.counted_nodes(self.bytes)
+        self.writer && majority && self.nodes.0 >= self.system.required_synced_nodes(self.bytes)
     }
 }
 
@@ -53,13 +53,13 @@ impl fmt::Display for SyncProof {
         if all_nodes > 0 {
             write!(formatter, "nodes {nodes} of {all_nodes} ")?;
         } else {
-            write!(formatter, "the disk's own `fsync` ")?;
+            write!(formatter, "local `fsync` ")?;
         }
         formatter.write_str(if self.holds() { "(shown)" } else { "(NOT SHOWN)" })
     }
 }
 
-/// Those of all systems.
+/// The sync proofs of all systems.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(transparent)]
 pub struct SyncProofs(Vec<SyncProof>);
@@ -73,14 +73,15 @@ impl SyncProofs {
         self.0.iter().filter(move |proof| proof.system == system)
     }
 
-    /// Whether the syncs of files of this length are shown: those that go the same way count.
-    pub(super) fn hold(&self, system: System, bytes: u64) -> bool {
+    /// Returns true if `system` was shown to sync files of this size class. Small and large files use different write
+    /// paths.
+    pub(super) fn holds_for(&self, system: System, bytes: u64) -> bool {
         let same_way = |proof: &&SyncProof| (proof.bytes <= SMALL_BYTES) == (bytes <= SMALL_BYTES);
         self.of(system).filter(same_way).any(SyncProof::holds)
     }
 }
 
-/// The length of the small files that are traced, and of those that are measured.
+/// Size of the small files, both in traces and in benchmark rows.
 pub(super) const SMALL_BYTES: u64 = 4096;
 
 #[cfg(test)]
@@ -104,7 +105,7 @@ mod tests {
         assert!(!cairn(8 << 20, 1, 6, true).holds());
         assert!(!cairn(8 << 20, 3, 5, true).holds());
         assert!(!cairn(8 << 20, 3, 6, false).holds());
-        assert!(cairn(4096, 2, 0, true).holds(), "the masters keep it themselves");
+        assert!(cairn(4096, 2, 0, true).holds(), "small files are stored inline by the masters");
         let bricks = SyncProof::new(System::Gluster, 4096, &names(0, 6), &names(0, 6), true);
         assert!(bricks.holds());
         assert_eq!(bricks.to_string(), "nodes 6 of 6 (shown)");
@@ -112,11 +113,11 @@ mod tests {
     }
 
     #[test]
-    fn a_small_file_shows_nothing_of_a_large_one() {
+    fn small_file_proof_does_not_cover_large_files() {
         let mut proofs = SyncProofs::default();
         proofs.add(cairn(4096, 3, 0, true));
-        assert!(proofs.hold(System::Cairn, 100));
-        assert!(!proofs.hold(System::Cairn, 1 << 20));
-        assert!(!proofs.hold(System::Gluster, 100));
+        assert!(proofs.holds_for(System::Cairn, 100));
+        assert!(!proofs.holds_for(System::Cairn, 1 << 20));
+        assert!(!proofs.holds_for(System::Gluster, 100));
     }
 }

@@ -1,4 +1,4 @@
-//! Watching one writer and all daemons behind it by `strace`.
+//! Tracing of the sync calls of a writer and all daemons with `strace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -9,22 +9,24 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::subject::{Daemon, Subject, SubjectError};
+use super::system_under_test::{Daemon, SystemUnderTest};
+
 use super::sync_proof::{SMALL_BYTES, SyncProof};
+use super::system_error::SystemError;
 use crate::finished::Finished;
 use crate::process::Process;
 use crate::wait;
 
-/// From the start of `strace` until it has every thread of every daemon.
-const ATTACH_DEADLINE: Duration = Duration::from_secs(30);
-/// A write of some MiB by a traced program through traced daemons.
-const WRITE_DEADLINE: Duration = Duration::from_mins(2);
-/// The lengths of the files that are written: as small as the smallest of the rows, and large enough for every node.
-const FILES_BYTES: [u64; 2] = [SMALL_BYTES, 8 << 20];
-/// Calls that return when something is on stable storage.
-const SYNCS: &str = "trace=fsync,fdatasync,sync,syncfs";
+/// Timeout for `strace` to attach to every thread of every daemon.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for writing a few MiB while the writer and the daemons are traced.
+const WRITE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Sizes of the traced files: a small file, and one large enough to reach every node.
+const TRACED_FILE_SIZES: [u64; 2] = [SMALL_BYTES, 8 << 20];
+/// The `strace` filter for system calls that flush data to stable storage.
+const SYNC_FILTER: &str = "trace=fsync,fdatasync,sync,syncfs";
 
-/// A call as `strace -ttt -T` prints it.
+/// A system call parsed from the output of `strace -ttt -T`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Call<'line> {
     begun_s: f64,
@@ -32,56 +34,59 @@ struct Call<'line> {
     text: &'line str,
 }
 
-/// Writes a small and a large file and tells who synced before each `fsync` returned.
-pub(super) fn trace_syncs(subject: &dyn Subject, scene: &Path) -> Result<Vec<SyncProof>, SubjectError> {
-    FILES_BYTES.iter().map(|bytes| trace_one(subject, scene, *bytes)).collect()
+/// Writes a small and a large file, and reports which daemons synced before each `fsync` returned.
+pub(super) fn trace_syncs(subject: &dyn SystemUnderTest, work_directory: &Path) -> Result<Vec<SyncProof>, SystemError> {
+    TRACED_FILE_SIZES.iter().map(|bytes| trace_one(subject, work_directory, *bytes)).collect()
 }
 
-fn trace_one(subject: &dyn Subject, scene: &Path, bytes: u64) -> Result<SyncProof, SubjectError> {
-    let output = scene.join(format!("trace-{}-{bytes}", subject.system()));
-    fs::create_dir_all(&output).map_err(|error| SubjectError::failed(output.display().to_string(), &error))?;
+fn trace_one(subject: &dyn SystemUnderTest, work_directory: &Path, bytes: u64) -> Result<SyncProof, SystemError> {
+    let output = work_directory.join(format!("trace-{}-{bytes}", subject.system()));
+    fs::create_dir_all(&output).map_err(|error| SystemError::failed(output.display().to_string(), &error))?;
     let daemons = subject.daemons()?;
     let tracer = Tracer::start(&daemons, &output)?;
-    let mut threads = threads_of(&daemons);
-    let file = subject.folder().join(format!("trace-{bytes}"));
+    let mut threads = daemon_names_by_thread(&daemons);
+    let file = subject.directory().join(format!("trace-{bytes}"));
     let writer = write_traced(&file, bytes, &output)?;
-    threads.extend(threads_of(&daemons));
+    threads.extend(daemon_names_by_thread(&daemons));
     drop(tracer);
-    let window = window_of(&writer);
+    let window = fsync_window(&writer);
     let all = daemons.iter().map(|daemon| daemon.name.clone()).collect();
-    let synced = window.map_or_else(BTreeSet::new, |window| synced_in(&output, &threads, window));
+    let synced = window.map_or_else(BTreeSet::new, |window| daemons_synced_in(&output, &threads, window));
     Ok(SyncProof::new(subject.system(), bytes, &all, &synced, window.is_some()))
 }
 
-/// `strace` of all daemons; they are let go when it is dropped.
+/// An `strace` process attached to all daemons. It detaches on drop.
 struct Tracer(Option<Child>);
 
 impl Tracer {
-    fn start(daemons: &[Daemon], output: &Path) -> Result<Self, SubjectError> {
+    fn start(daemons: &[Daemon], output: &Path) -> Result<Self, SystemError> {
         if daemons.is_empty() {
             return Ok(Self(None));
         }
         let mut command = Command::new("strace");
-        command.args(["-ff", "-ttt", "-T", "-e", SYNCS, "-o"]).arg(output.join("daemon"));
+        command.args(["-ff", "-ttt", "-T", "-e", SYNC_FILTER, "-o"]).arg(output.join("daemon"));
         for daemon in daemons {
             command.args(["-p", &daemon.process.id().to_string()]);
         }
-        let said = File::create(output.join("said")).map_err(|error| SubjectError::failed("strace", &error))?;
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(said).spawn();
-        let tracer =
-            Self(Some(child.map_err(|error| SubjectError::failed("strace (`make setup` installs it)", &error))?));
-        let attached = wait::within(ATTACH_DEADLINE, || daemons.iter().all(is_traced).then_some(()));
-        let said = || fs::read_to_string(output.join("said")).unwrap_or_default();
-        attached.map(|()| tracer).ok_or_else(|| SubjectError::failed("strace has not every thread", &said()))
+        let message = File::create(output.join("stderr")).map_err(|error| SystemError::failed("strace", &error))?;
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(message).spawn();
+        let tracer = Self(Some(
+            child.map_err(|error| SystemError::failed("cannot run strace (install it with `make setup`)", &error))?,
+        ));
+        let attached = wait::within(ATTACH_TIMEOUT, || daemons.iter().all(is_traced).then_some(()));
+        let message = || fs::read_to_string(output.join("stderr")).unwrap_or_default();
+        attached
+            .map(|()| tracer)
+            .ok_or_else(|| SystemError::failed("strace did not attach to every thread", &message()))
     }
 }
 
 impl Drop for Tracer {
     fn drop(&mut self) {
         if let Some(mut child) = self.0.take() {
-            // Interrupted, it lets all go first.
+            // On SIGINT, `strace` detaches from all processes before it exits.
             Process::new(child.id()).signal(Signal::SIGINT);
-            child.wait().expect("the child is ours to wait for");
+            child.wait().expect("cannot wait for strace");
         }
     }
 }
@@ -92,14 +97,14 @@ fn threads(process: Process) -> impl Iterator<Item = PathBuf> {
 
 fn is_traced(daemon: &Daemon) -> bool {
     threads(daemon.process).all(|thread| {
-        // A thread that ended meanwhile needs no tracer.
+        // A thread that has exited has no status, and counts as traced.
         let status = fs::read_to_string(thread.join("status")).unwrap_or_default();
         !status.lines().any(|line| line.strip_prefix("TracerPid:").is_some_and(|tracer| tracer.trim() == "0"))
     })
 }
 
-/// Names of the daemons by the numbers of their threads.
-fn threads_of(daemons: &[Daemon]) -> BTreeMap<String, String> {
+/// Returns a map from thread id to daemon name.
+fn daemon_names_by_thread(daemons: &[Daemon]) -> BTreeMap<String, String> {
     let of_one = |daemon: &Daemon| {
         let name = daemon.name.clone();
         threads(daemon.process).filter_map(move |thread| {
@@ -110,32 +115,32 @@ fn threads_of(daemons: &[Daemon]) -> BTreeMap<String, String> {
     daemons.iter().flat_map(of_one).collect()
 }
 
-/// What a traced `dd` with an `fsync` at its end did.
-fn write_traced(file: &Path, bytes: u64, output: &Path) -> Result<String, SubjectError> {
+/// Writes `file` with `dd conv=fsync` under `strace`, and returns the trace.
+fn write_traced(file: &Path, bytes: u64, output: &Path) -> Result<String, SystemError> {
     let trace = output.join("writer");
     let (block, count) = if bytes > SMALL_BYTES { (1 << 20, bytes >> 20) } else { (bytes, 1) };
     let mut command = Command::new("strace");
     command.args(["-ttt", "-T", "-e", "trace=openat,fsync", "-o"]).arg(&trace);
     command.args(["dd", "if=/dev/zero", "conv=fsync", &format!("bs={block}"), &format!("count={count}")]);
     command.arg(format!("of={}", file.display()));
-    let finished = Finished::of(&mut command, WRITE_DEADLINE);
+    let finished = Finished::of(&mut command, WRITE_TIMEOUT);
     if !finished.succeeded() {
-        return Err(SubjectError::failed("a traced write", &finished));
+        return Err(SystemError::failed("the traced write failed", &finished));
     }
     let read: io::Result<String> = fs::read_to_string(&trace);
-    read.map_err(|error| SubjectError::failed(trace.display().to_string(), &error))
+    read.map_err(|error| SystemError::failed(trace.display().to_string(), &error))
 }
 
-/// From the opening of the file that is written to the answer to its `fsync`.
-fn window_of(writer: &str) -> Option<(f64, f64)> {
+/// Returns the interval from the writer's `open` to the return of its `fsync`.
+fn fsync_window(writer: &str) -> Option<(f64, f64)> {
     let calls: Vec<Call> = writer.lines().filter_map(parse).collect();
     let opened = calls.iter().find(|call| call.text.starts_with("openat(") && call.text.contains("O_CREAT"))?;
     let synced = calls.iter().find(|call| is_sync(call) && call.begun_s >= opened.begun_s)?;
     Some((opened.begun_s, synced.ended_s))
 }
 
-/// Names of the daemons with a thread that synced within the window.
-fn synced_in(output: &Path, threads: &BTreeMap<String, String>, window: (f64, f64)) -> BTreeSet<String> {
+/// Returns the names of the daemons that completed a sync within `window`.
+fn daemons_synced_in(output: &Path, threads: &BTreeMap<String, String>, window: (f64, f64)) -> BTreeSet<String> {
     let synced = |name: &&(String, String)| {
         let trace = fs::read_to_string(output.join(format!("daemon.{}", name.0))).unwrap_or_default();
         has_sync_within(&trace, window)
@@ -153,7 +158,7 @@ fn is_sync(call: &Call) -> bool {
     call.text.contains("sync") && call.text.ends_with("= 0")
 }
 
-/// `1732266000.123456 fsync(3) = 0 <0.001234>`
+/// Parses a line such as `1732266000.123456 fsync(3) = 0 <0.001234>`.
 fn parse(line: &str) -> Option<Call<'_>> {
     let (begun, rest) = line.split_once(' ')?;
     let (text, took) = rest.trim_end().strip_suffix('>')?.rsplit_once('<')?;
@@ -163,8 +168,8 @@ fn parse(line: &str) -> Option<Call<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{SyncProof, has_sync_within, trace_syncs, window_of};
-    use crate::bench::comparison::subject::DiskFolder;
+    use super::{SyncProof, fsync_window, has_sync_within, trace_syncs};
+    use crate::bench::comparison::system_under_test::DiskBaseline;
 
     const WRITER: &str = "100.000000 openat(AT_FDCWD, \"/etc/ld.so.cache\", O_RDONLY|O_CLOEXEC) = 3 <0.000010>\n\
         101.000000 openat(AT_FDCWD, \"/m/f\", O_WRONLY|O_CREAT|O_TRUNC, 0666) = 3 <0.000500>\n\
@@ -172,14 +177,14 @@ mod tests {
         103.000000 +++ exited with 0 +++\n";
 
     #[test]
-    fn the_window_is_from_the_opening_to_the_answer() {
-        assert_eq!(window_of(WRITER), Some((101.0, 102.25)));
-        assert_eq!(window_of(&WRITER.replace("fsync(1) = 0", "fsync(1) = -1 EIO (Input/output error)")), None);
-        assert_eq!(window_of(""), None);
+    fn window_spans_open_to_fsync_return() {
+        assert_eq!(fsync_window(WRITER), Some((101.0, 102.25)));
+        assert_eq!(fsync_window(&WRITER.replace("fsync(1) = 0", "fsync(1) = -1 EIO (Input/output error)")), None);
+        assert_eq!(fsync_window(""), None);
     }
 
     #[test]
-    fn only_a_sync_that_ends_within_counts() {
+    fn only_successful_syncs_inside_window_count() {
         let window = (101.0, 102.25);
         assert!(has_sync_within("102.100000 fdatasync(12) = 0 <0.100000>\n", window));
         for line in [
@@ -194,10 +199,10 @@ mod tests {
     }
 
     #[test]
-    fn a_write_to_a_folder_of_a_disk_is_seen_to_sync() {
+    fn trace_detects_sync_on_local_disk() {
         crate::tools::assert_installed("strace");
-        let folder = tempfile::tempdir_in(crate::binary::profile_directory()).unwrap();
-        let proofs = trace_syncs(&DiskFolder::new(folder.path()), folder.path()).unwrap();
+        let directory = tempfile::tempdir_in(crate::binary::profile_directory()).unwrap();
+        let proofs = trace_syncs(&DiskBaseline::new(directory.path()), directory.path()).unwrap();
         assert!(proofs.len() == 2 && proofs.iter().all(SyncProof::holds), "{proofs:?}");
     }
 }

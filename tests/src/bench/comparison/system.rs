@@ -4,40 +4,40 @@ use serde::Serialize;
 
 use super::row::Row;
 
-/// One of the things that are compared.
+/// A file system that the mount benchmark measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum System {
-    /// A folder of the disk that all the others have their data on.
+    /// A directory on the local disk that also holds the data of the other systems.
     Disk,
-    /// A FUSE mount that keeps everything in its memory: what the kernel's way to a mount allows.
+    /// An in-memory FUSE mount, which shows the upper bound that FUSE allows.
     Memory,
-    /// Three masters and six nodes, layout 4+2.
+    /// Cairn with three masters, six nodes and layout 4+2.
     Cairn,
-    /// `GlusterFS`: six bricks, disperse 4+2.
+    /// `GlusterFS` with six bricks in a 4+2 dispersed volume.
     Gluster,
-    /// `MooseFS`: a master and three chunk servers, three copies, with its syncs on.
+    /// `MooseFS` with one master, three chunk servers, three copies and syncing enabled.
     MooseFs,
 }
 
 impl System {
-    /// Whether Cairn is measured against it as one of its kind.
+    /// Returns true for the other distributed file systems.
     pub(super) fn is_peer(self) -> bool {
         matches!(self, Self::Gluster | Self::MooseFs)
     }
 
-    /// Whether it can do what a row asks.
-    pub(super) fn has(self, row: Row) -> bool {
+    /// Returns true if the system supports `row`.
+    pub(super) fn supports(self, row: Row) -> bool {
         self != Self::Memory || !matches!(row, Row::MediumStored | Row::WriteHuge | Row::Rsync | Row::ReadTwoLost)
     }
 
-    /// How many nodes keep what an answer to the writer of so many bytes promises. Cairn's masters keep the smallest files
-    /// themselves.
-    pub(super) fn counted_nodes(self, bytes: u64) -> usize {
-        const KEPT_BY_MASTERS_BYTES: u64 = 4096;
+    /// Returns the number of nodes that must sync before a write of `bytes` is durable. Cairn stores small files inline
+    /// on the masters.
+    pub(super) fn required_synced_nodes(self, bytes: u64) -> usize {
+        const INLINE_LIMIT_BYTES: u64 = 4096;
         match self {
             Self::Disk | Self::Memory => 0,
-            Self::Cairn if bytes <= KEPT_BY_MASTERS_BYTES => 0,
+            Self::Cairn if bytes <= INLINE_LIMIT_BYTES => 0,
             Self::Cairn | Self::Gluster => 6,
             Self::MooseFs => 3,
         }

@@ -1,20 +1,20 @@
-//! What tables are put together of.
+//! Formatting helpers for report tables.
 
 use std::fmt::Write;
 
 use crate::bench::spread::Spread;
 
 pub(super) fn add(text: &mut String, more: &str) {
-    text.write_str(more).expect("a String takes all text");
+    text.write_str(more).expect("writing to a String cannot fail");
 }
 
-pub(super) fn ranged(spread: Spread) -> String {
+pub(super) fn format_spread(spread: Spread) -> String {
     let Spread { median, low, high } = spread;
-    format!("{} ({}..{})", number(median), number(low), number(high))
+    format!("{} ({}..{})", format_number(median), format_number(low), format_number(high))
 }
 
-/// Three digits, or all before the point.
-pub(super) fn number(value: f64) -> String {
+/// Formats a number with two decimals below 10, one below 100, and none otherwise.
+pub(super) fn format_number(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),
         size if size >= 10.0 => format!("{value:.1}"),
@@ -24,10 +24,10 @@ pub(super) fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::number;
+    use super::format_number;
 
     #[test]
     fn numbers_have_three_digits() {
-        assert_eq!([0.05, 9.876, 98.76, 987.6, 98765.0].map(number), ["0.05", "9.88", "98.8", "988", "98765"]);
+        assert_eq!([0.05, 9.876, 98.76, 987.6, 98765.0].map(format_number), ["0.05", "9.88", "98.8", "988", "98765"]);
     }
 }

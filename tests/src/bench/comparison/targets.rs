@@ -1,13 +1,13 @@
-//! What the figures have to be.
+//! Performance targets of the mount benchmark.
 
 use serde::Serialize;
 
-use super::figures::{Cost, Figures};
+use super::figures::{Resource, RowResults};
 use super::row::Row;
 use super::sync_proof::SyncProofs;
 use super::system::System;
 
-/// One thing that has to be so.
+/// A bound that Cairn's result in one row must meet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Target {
     pub(super) row: Row,
@@ -15,34 +15,34 @@ pub(super) struct Target {
     bound: f64,
 }
 
-/// What of a row is compared with what.
+/// The quantity that a target bounds.
 #[derive(Debug, Clone, Copy)]
 enum Measure {
-    /// At least so many times the better peer.
+    /// Minimum ratio to the better peer.
     BetterPeer,
-    /// At least so many times this system.
+    /// Minimum ratio to the given system.
     Times(System),
-    /// At least so many times another row of Cairn.
+    /// Minimum ratio to Cairn's result in another row.
     OwnRow(Row),
-    /// At most so many times the processor time of this system.
+    /// Maximum ratio of CPU time to that of the given system.
     Processor(System),
-    /// At most so many bytes to disk for each of the user.
+    /// Maximum number of bytes written to disk per user byte.
     Written,
-    /// The figure itself at most so much.
+    /// Maximum value of the result itself.
     AtMost,
 }
 
-/// Whether a target is reached.
+/// The outcome of checking a performance target.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(tag = "verdict", content = "found", rename_all = "lowercase")]
 pub enum Verdict {
-    /// It is, with this.
+    /// The target was met, with this value.
     Reached(f64),
-    /// It is not, with this.
+    /// The target was missed, with this value.
     Missed(f64),
-    /// No trace shows the syncs that the row promises.
+    /// The result is invalid, because the trace does not show the syncs that the row requires.
     Void,
-    /// What it takes was not measured.
+    /// A result that the target needs was not measured.
     Unmeasured,
 }
 
@@ -50,7 +50,7 @@ const fn target(row: Row, measure: Measure, bound: f64) -> Target {
     Target { row, measure, bound }
 }
 
-/// All of them.
+/// All performance targets.
 pub(super) const TARGETS: [Target; 22] = [
     target(Row::MediumStored, Measure::AtMost, 1.9),
     target(Row::WriteSynced, Measure::BetterPeer, 4.5),
@@ -77,56 +77,58 @@ pub(super) const TARGETS: [Target; 22] = [
 ];
 
 impl Target {
-    /// For people.
+    /// Describes the target for the report.
     pub(super) fn text(self) -> String {
         let bound = self.bound;
         match self.measure {
             Measure::BetterPeer => format!("≥ {bound}x the better peer"),
             Measure::Times(system) => format!("≥ {bound}x {system}"),
             Measure::OwnRow(row) => format!("≥ {bound}x \"{}\"", row.name()),
-            Measure::Processor(system) => format!("processor time ≤ {bound:.2}x {system}'s"),
-            Measure::Written => format!("bytes to disk ≤ {bound} for each"),
+            Measure::Processor(system) => format!("CPU time ≤ {bound:.2}x {system}'s"),
+            Measure::Written => format!("≤ {bound} bytes written to disk per user byte"),
             Measure::AtMost => format!("≤ {bound}"),
         }
     }
 
-    /// Judges medians. A peer whose trace shows no syncs does less than it is asked, which can only make it faster: where a
-    /// target names it, it stays what is measured against. Without Cairn's own syncs nothing is shown.
-    pub(super) fn judge(self, systems: &[System], figures: &Figures, proofs: &SyncProofs) -> Verdict {
-        let void = self.row.synced_file_bytes().is_some_and(|bytes| !proofs.hold(System::Cairn, bytes));
-        match self.found(System::Cairn, systems, figures, proofs) {
+    /// Checks the target against the median results. A synced row is void unless Cairn's trace shows its syncs.
+    ///
+    /// A peer that the target names is used even if its trace shows no syncs, since skipping syncs can only make it
+    /// faster.
+    pub(super) fn evaluate(self, systems: &[System], figures: &RowResults, proofs: &SyncProofs) -> Verdict {
+        let void = self.row.synced_file_bytes().is_some_and(|bytes| !proofs.holds_for(System::Cairn, bytes));
+        match self.value(System::Cairn, systems, figures, proofs) {
             _ if void => Verdict::Void,
             None => Verdict::Unmeasured,
-            Some(found) if self.allows(found) => Verdict::Reached(found),
-            Some(found) => Verdict::Missed(found),
+            Some(value) if self.allows(value) => Verdict::Reached(value),
+            Some(value) => Verdict::Missed(value),
         }
     }
 
-    fn allows(self, found: f64) -> bool {
+    fn allows(self, value: f64) -> bool {
         match self.measure {
-            Measure::BetterPeer | Measure::Times(_) | Measure::OwnRow(_) => found >= self.bound,
-            Measure::Processor(_) | Measure::Written | Measure::AtMost => found <= self.bound,
+            Measure::BetterPeer | Measure::Times(_) | Measure::OwnRow(_) => value >= self.bound,
+            Measure::Processor(_) | Measure::Written | Measure::AtMost => value <= self.bound,
         }
     }
 
-    /// What of one of the systems is held against the bound.
-    pub(super) fn found(
+    /// Returns the value for the system `evaluated` that is compared with the bound.
+    pub(super) fn value(
         self,
-        judged: System,
+        evaluated: System,
         systems: &[System],
-        figures: &Figures,
+        figures: &RowResults,
         proofs: &SyncProofs,
     ) -> Option<f64> {
-        let ours = (judged, self.row);
+        let ours = (evaluated, self.row);
         let against = |system| figures.ratio(ours, (system, self.row));
-        let processor = |system| figures.cost(system, self.row, Cost::Processor);
+        let processor = |system| figures.cost(system, self.row, Resource::Processor);
         match self.measure {
             Measure::BetterPeer => against(figures.better_peer(systems, self.row, proofs)?).map(|spread| spread.median),
             Measure::Times(system) => against(system).map(|spread| spread.median),
-            Measure::OwnRow(row) => figures.ratio(ours, (judged, row)).map(|spread| spread.median),
-            Measure::Processor(system) => Some(processor(judged)?.median / processor(system)?.median),
-            Measure::Written => figures.cost(judged, self.row, Cost::Written).map(|spread| spread.median),
-            Measure::AtMost => figures.spread(judged, self.row).map(|spread| spread.median),
+            Measure::OwnRow(row) => figures.ratio(ours, (evaluated, row)).map(|spread| spread.median),
+            Measure::Processor(system) => Some(processor(evaluated)?.median / processor(system)?.median),
+            Measure::Written => figures.cost(evaluated, self.row, Resource::Written).map(|spread| spread.median),
+            Measure::AtMost => figures.spread(evaluated, self.row).map(|spread| spread.median),
         }
     }
 }
@@ -134,19 +136,19 @@ impl Target {
 #[cfg(test)]
 mod tests {
     use super::{Measure, Target, Verdict, target};
-    use crate::bench::comparison::costs::Costs;
-    use crate::bench::comparison::figures::{Figure, Figures};
+    use crate::bench::comparison::costs::ResourceUsage;
+    use crate::bench::comparison::figures::{RowResult, RowResults};
     use crate::bench::comparison::row::Row;
     use crate::bench::comparison::sync_proof::{SyncProof, SyncProofs};
     use crate::bench::comparison::system::System;
 
     const SYSTEMS: [System; 4] = [System::Disk, System::Cairn, System::Gluster, System::MooseFs];
 
-    fn figures(row: Row, values: [f64; 4]) -> Figures {
-        let mut figures = Figures::default();
+    fn figures(row: Row, values: [f64; 4]) -> RowResults {
+        let mut figures = RowResults::default();
         for (system, value) in SYSTEMS.into_iter().zip(values) {
-            let costs = Costs { processor_s: value, peak_mib: 1.0, written_per_byte: Some(value) };
-            figures.add(Figure { costs, ..Figure::of_value(row, system, 0, value) });
+            let costs = ResourceUsage { processor_s: value, peak_mib: 1.0, written_per_byte: Some(value) };
+            figures.add(RowResult { costs, ..RowResult::of_value(row, system, 0, value) });
         }
         figures
     }
@@ -159,12 +161,12 @@ mod tests {
         proofs
     }
 
-    fn verdict(target: Target, figures: &Figures, proofs: &SyncProofs) -> Verdict {
-        target.judge(&SYSTEMS, figures, proofs)
+    fn verdict(target: Target, figures: &RowResults, proofs: &SyncProofs) -> Verdict {
+        target.evaluate(&SYSTEMS, figures, proofs)
     }
 
     #[test]
-    fn the_better_peer_decides() {
+    fn target_compares_with_better_peer() {
         let write = target(Row::WriteSynced, Measure::BetterPeer, 5.0);
         let reached = verdict(write, &figures(Row::WriteSynced, [0.0, 50.0, 10.0, 5.0]), &proven());
         assert_eq!(reached, Verdict::Reached(5.0));
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_row_without_a_trace_is_void_and_others_need_none() {
+    fn only_synced_rows_need_sync_proof() {
         let write = target(Row::WriteSynced, Measure::BetterPeer, 5.0);
         let values = [0.0, 50.0, 10.0, 5.0];
         assert_eq!(verdict(write, &figures(Row::WriteSynced, values), &SyncProofs::default()), Verdict::Void);
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_have_to_be_small() {
+    fn resource_targets_are_upper_bounds() {
         let processor = target(Row::ReadCold, Measure::Processor(System::Gluster), 0.5);
         let (cheap, dear) = ([0.0, 1.0, 2.0, 0.0], [0.0, 3.0, 2.0, 0.0]);
         assert_eq!(verdict(processor, &figures(Row::ReadCold, cheap), &proven()), Verdict::Reached(0.5));
@@ -192,11 +194,11 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_measured_against_another_of_the_same_system() {
+    fn target_can_compare_two_rows_of_one_system() {
         let mut both = figures(Row::ReadTwoLost, [0.0, 80.0, 0.0, 0.0]);
         let lost = target(Row::ReadTwoLost, Measure::OwnRow(Row::ReadCold), 0.75);
         assert_eq!(verdict(lost, &both, &proven()), Verdict::Unmeasured);
-        both.add(Figure::of_value(Row::ReadCold, System::Cairn, 0, 100.0));
+        both.add(RowResult::of_value(Row::ReadCold, System::Cairn, 0, 100.0));
         assert_eq!(verdict(lost, &both, &proven()), Verdict::Reached(0.8));
     }
 }

@@ -12,46 +12,46 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
-use super::{CountedConnector, HeartbeatsError};
+use super::{CountingConnector, HeartbeatsError};
 
-/// As a master's.
+/// The same stream limit as in a production master.
 const STREAMS_PER_CONNECTION: u32 = 1024;
-const DRAIN_DEADLINE: Duration = Duration::from_millis(300);
-/// How soon it is asked again whether it serves.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
+/// Interval between readiness checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A master of its own group in this process, on one thread.
+/// A single-member master group that runs on one thread of this process.
 #[derive(Debug)]
 pub(super) struct MeasuredMaster {
     address: String,
     stop: CancellationToken,
     thread: JoinHandle<Result<(), HeartbeatsError>>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl MeasuredMaster {
-    /// Returns when it is elected and serves. Its data is in a new folder in `parent`, and goes with it.
-    pub(super) fn start(connector: &CountedConnector, parent: &Path) -> Result<Self, HeartbeatsError> {
+    /// Starts a master and waits until it is elected and serving. Its data is in a temporary directory under `parent`.
+    pub(super) fn start(connector: &CountingConnector, parent: &Path) -> Result<Self, HeartbeatsError> {
         std::fs::create_dir_all(parent)?;
-        let folder = tempfile::Builder::new().prefix("master-").tempdir_in(parent)?;
+        let directory = tempfile::Builder::new().prefix("master-").tempdir_in(parent)?;
         let stop = CancellationToken::new();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
         let address = listener.local_addr()?.to_string();
-        let config = config(&folder, &address)?;
+        let config = config(&directory, &address)?;
         let (connector, until) = (Arc::new(connector.clone()), stop.clone().cancelled_owned());
         let running = async move {
             let master = Master::open(&config, connector).await.map_err(failed)?;
             let serve = |routes, stop| async {
                 let incoming = transport::tcp_incoming(listener);
-                transport::serve(routes, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_DEADLINE).await;
+                transport::serve(routes, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
                 Ok(())
             };
             master.run(serve, until).await.map_err(failed)
         };
         let thread = std::thread::Builder::new().name("master".to_owned()).spawn(move || runtime.block_on(running))?;
-        let master = Self { address, stop, thread, _folder: folder };
-        master.wait_until_it_serves()?;
+        let master = Self { address, stop, thread, _directory: directory };
+        master.wait_until_ready()?;
         Ok(master)
     }
 
@@ -61,35 +61,35 @@ impl MeasuredMaster {
 
     pub(super) fn stop(self) -> Result<(), HeartbeatsError> {
         self.stop.cancel();
-        self.thread.join().map_err(|_| HeartbeatsError::Master("it panicked".to_owned()))?
+        self.thread.join().map_err(|_| HeartbeatsError::Master("its thread panicked".to_owned()))?
     }
 
-    fn wait_until_it_serves(&self) -> Result<(), HeartbeatsError> {
-        asking()?.block_on(async {
-            let channel = transport::channel(&TcpConnector, &self.address, Liveness::STANDARD);
+    fn wait_until_ready(&self) -> Result<(), HeartbeatsError> {
+        new_runtime()?.block_on(async {
+            let channel = transport::channel(&TcpConnector, &self.address, Liveness::USUAL);
             let mut admin = NodeAdminClient::new(channel.map_err(|error| HeartbeatsError::Master(error.to_string()))?);
             loop {
                 if admin.list_nodes(wire::ListNodesRequest {}).await.is_ok() {
                     return Ok(());
                 }
                 if self.thread.is_finished() {
-                    return Err(HeartbeatsError::Master("it ended early".to_owned()));
+                    return Err(HeartbeatsError::Master("it exited before it was ready".to_owned()));
                 }
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
     }
 }
 
-fn asking() -> Result<Runtime, HeartbeatsError> {
+fn new_runtime() -> Result<Runtime, HeartbeatsError> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-fn config(folder: &TempDir, address: &str) -> Result<cairn_master::Config, HeartbeatsError> {
+fn config(directory: &TempDir, address: &str) -> Result<cairn_master::Config, HeartbeatsError> {
     let text = format!(
         "id = 1\nname = \"master-1\"\nlisten = \"{address}\"\ndir = \"{}\"\n\
          timing.repair_grace = \"0s\"\n[[members]]\nid = 1\nname = \"master-1\"\naddress = \"{address}\"\n",
-        folder.path().join("master").display()
+        directory.path().join("master").display()
     );
     toml::from_str(&text).map_err(failed)
 }

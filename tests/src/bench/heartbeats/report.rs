@@ -2,25 +2,25 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use super::HeartbeatsFigures;
+use super::HeartbeatsResult;
 use crate::bench::output;
 
-/// Figures of all numbers of nodes.
+/// The results of the heartbeat benchmark for all node counts.
 #[derive(Debug)]
 pub struct HeartbeatsReport {
-    figures: Vec<HeartbeatsFigures>,
+    figures: Vec<HeartbeatsResult>,
 }
 
 impl HeartbeatsReport {
-    pub(super) fn new(figures: Vec<HeartbeatsFigures>) -> Self {
+    pub(super) fn new(figures: Vec<HeartbeatsResult>) -> Self {
         Self { figures }
     }
 
-    /// A table.
+    /// Renders the results as a Markdown table.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let mut text = "One master, and nodes in another process that answer over TCP and keep nothing.\n\n\
-             | nodes | all joined after, s | heartbeats a second | processor, us each | share of one processor, % | bytes each | memory a node, KiB |\n\
+        let mut text = "One master, with simulated nodes in another process that respond over TCP and store no data.\n\n\
+            | nodes | time to join, s | heartbeats/s | CPU per heartbeat, us | CPU, % | bytes per heartbeat | memory per node, KiB |\n\
              |---:|---:|---:|---:|---:|---:|---:|\n"
             .to_owned();
         for row in &self.figures {
@@ -35,13 +35,13 @@ impl HeartbeatsReport {
                 row.bytes_a_beat,
                 row.kib_a_node
             )
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
         }
         text
     }
 
-    /// Writes `bench-heartbeats.md` and `bench-heartbeats.json` into a folder, which is made if missing.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        output::write(folder, "bench-heartbeats", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
+    /// Writes `bench-heartbeats.md` and `bench-heartbeats.json` to `directory`, creating the directory if needed.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        output::write(directory, "bench-heartbeats", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
     }
 }

@@ -16,29 +16,30 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, async_trait};
 
-/// Nodes that join at a time.
-const JOINING_AT_ONCE: usize = 32;
-/// How often a node tries to join, and how long it waits in between.
-const JOIN_TRIES: u32 = 100;
-const JOIN_AGAIN: Duration = Duration::from_millis(100);
+/// Maximum number of nodes that join concurrently.
+const MAX_CONCURRENT_JOINS: usize = 32;
+/// Maximum number of join attempts per node.
+const MAX_JOIN_ATTEMPTS: u32 = 100;
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const STREAMS_PER_CONNECTION: u32 = 1024;
 
-/// Why the nodes do not run.
+/// A failure of the node simulator.
 #[derive(Debug, thiserror::Error)]
 pub enum SimulationError {
-    /// No more sockets, or nobody listens any more.
+    /// A socket could not be opened, or a standard stream was closed.
     #[error(transparent)]
     System(#[from] io::Error),
-    /// The address of the master is none.
+    /// The master's address is invalid.
     #[error("{0}")]
     Address(String),
-    /// The master takes a node not in.
+    /// The master rejected a node's join request.
     #[error("a node cannot join: {0}")]
     Join(#[from] Box<Status>),
 }
 
-/// So many nodes in this process, which join the master at `master` and answer its heartbeats, each at a socket of its
-/// own. For each line on standard input, the heartbeats answered so far are told on standard output. Ends with its input.
+/// Simulates `nodes` nodes that join `master` and respond to its heartbeats, each on its own socket.
+///
+/// For each line on standard input, prints the number of heartbeats so far. Returns when standard input closes.
 pub fn simulate_nodes(nodes: u32, master: &str) -> Result<(), SimulationError> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).map_err(io::Error::from)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most).map_err(io::Error::from)?;
@@ -53,7 +54,7 @@ pub fn simulate_nodes(nodes: u32, master: &str) -> Result<(), SimulationError> {
             let (beats, channel) = (Arc::clone(&counted), channel.clone());
             async move { start(number, beats, channel).await }
         });
-        starting.buffer_unordered(JOINING_AT_ONCE).try_collect::<()>().await
+        starting.buffer_unordered(MAX_CONCURRENT_JOINS).try_collect::<()>().await
     });
     for line in io::stdin().lock().lines() {
         line?;
@@ -78,11 +79,11 @@ async fn start(number: u32, beats: Arc<AtomicU64>, master: Channel) -> Result<()
     let stop = CancellationToken::new();
     tokio::spawn(serve(services, STREAMS_PER_CONNECTION, tcp_incoming(listener), stop, Duration::ZERO));
     let mut registry = RegistryClient::new(master);
-    for _ in 1..JOIN_TRIES {
+    for _ in 1..MAX_JOIN_ATTEMPTS {
         if registry.join(joining.clone()).await.is_ok() {
             return Ok(());
         }
-        tokio::time::sleep(JOIN_AGAIN).await;
+        tokio::time::sleep(JOIN_RETRY_DELAY).await;
     }
     registry.join(joining).await.map(drop).map_err(|status| Box::new(status).into())
 }
@@ -110,15 +111,15 @@ fn info(number: u32, address: String) -> wire::NodeInfo {
     }
 }
 
-/// A node that keeps nothing, and takes no orders.
+/// A fake node that responds to heartbeats, stores no data and rejects all commands.
 struct SimulatedNode {
     info: wire::NodeInfo,
     beats: Arc<AtomicU64>,
     versions: StatsVersions,
 }
 
-fn no_orders<T>() -> Result<Response<T>, Status> {
-    Err(Status::unimplemented("nothing is kept here"))
+fn unsupported<T>() -> Result<Response<T>, Status> {
+    Err(Status::unimplemented("a simulated node does not support this request"))
 }
 
 #[async_trait]
@@ -148,21 +149,21 @@ impl NodeControl for SimulatedNode {
         &self,
         _: Request<wire::CreateBlobRequest>,
     ) -> Result<Response<wire::CreateBlobResponse>, Status> {
-        no_orders()
+        unsupported()
     }
 
     async fn revoke_session(
         &self,
         _: Request<wire::RevokeSessionRequest>,
     ) -> Result<Response<wire::RevokeSessionResponse>, Status> {
-        no_orders()
+        unsupported()
     }
 
     async fn delete_blob(
         &self,
         _: Request<wire::DeleteBlobRequest>,
     ) -> Result<Response<wire::DeleteBlobResponse>, Status> {
-        no_orders()
+        unsupported()
     }
 
     async fn list_blobs(
@@ -178,13 +179,13 @@ impl NodeControl for SimulatedNode {
         &self,
         _: Request<wire::RebuildChunkRequest>,
     ) -> Result<Response<Self::RebuildChunkStream>, Status> {
-        no_orders()
+        unsupported()
     }
 
     async fn start_scrub(
         &self,
         _: Request<wire::StartScrubRequest>,
     ) -> Result<Response<wire::StartScrubResponse>, Status> {
-        no_orders()
+        unsupported()
     }
 }

@@ -2,27 +2,27 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use super::{KeysFigures, RequestFigures};
+use super::{KeysResult, RequestResults};
 use crate::bench::output;
 
-/// Figures of all numbers of keys.
+/// The results of the key-count benchmark for all key counts.
 #[derive(Debug)]
 pub struct KeysReport {
-    figures: Vec<KeysFigures>,
+    figures: Vec<KeysResult>,
 }
 
 impl KeysReport {
-    pub(super) fn new(figures: Vec<KeysFigures>) -> Self {
+    pub(super) fn new(figures: Vec<KeysResult>) -> Self {
         Self { figures }
     }
 
-    /// A table.
+    /// Renders the results as a Markdown table.
     #[must_use]
     pub fn markdown(&self) -> String {
-        let mut text = "Empty keys on a dev cluster of three masters, made by four clients with 64 requests each; each listing on \
-             a new mount, `again` on the same.\n\n\
-             | keys | made a second | ls -U \\| wc -l, s | again, s | ls -l, s | again, s | mount, MiB | master, MiB | commits a second | \
-             look-ups a second | first page, ms |\n\
+        let mut text = "Empty files on a dev cluster with three masters, created by four clients with 64 requests in \
+            flight each. Each listing uses a new mount; `again` repeats it on the same mount.\n\n\
+            | keys | creates/s | ls -U \\| wc -l, s | again, s | ls -l, s | again, s | mount, MiB | master, MiB | \
+            commits/s | lookups/s | first page, ms |\n\
              |---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n"
             .to_owned();
         for row in &self.figures {
@@ -31,9 +31,9 @@ impl KeysReport {
             let requests = row.requests.map_or_else(
                 || "- | - | -".to_owned(),
                 |requests| {
-                    let RequestFigures { commits_a_second, look_ups_a_second, first_page_ms } = requests;
-                    let [commits, look_ups] = [commits_a_second.median, look_ups_a_second.median];
-                    format!("{commits:.0} | {look_ups:.0} | {:.2}", first_page_ms.median)
+                    let RequestResults { commits_a_second, look_ups_a_second, first_page_ms } = requests;
+                    let [commits, lookups] = [commits_a_second.median, look_ups_a_second.median];
+                    format!("{commits:.0} | {lookups:.0} | {:.2}", first_page_ms.median)
                 },
             );
             writeln!(
@@ -46,13 +46,13 @@ impl KeysReport {
                 row.mount_peak_mib,
                 row.master_peak_mib
             )
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
         }
         text
     }
 
-    /// Writes `bench-keys.md` and `bench-keys.json` into a folder, which is made if missing.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        output::write(folder, "bench-keys", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
+    /// Writes `bench-keys.md` and `bench-keys.json` to `directory`, creating the directory if needed.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        output::write(directory, "bench-keys", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
     }
 }

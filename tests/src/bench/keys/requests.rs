@@ -1,4 +1,4 @@
-//! What single requests take while there are so many keys.
+//! Measurement of commits, lookups and listings in a cluster with many keys.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -9,21 +9,21 @@ use rand::{RngExt, SeedableRng};
 use tokio::runtime::Builder;
 
 use super::KeysError;
-use super::at_once::for_each;
-use super::making::{key, make};
+use super::concurrent::for_each;
+use super::create::{create_file, key};
 use crate::bench::spread::Spread;
 
-/// Bytes of a small file; the masters keep it.
+/// Size of the committed files, which the masters store inline.
 const SMALL_FILE_BYTES: usize = 4096;
-/// Look-ups for each commit of a round: they are faster by about as much.
-const LOOK_UPS_PER_COMMIT: u32 = 4;
-/// Keys of a first page.
+/// Lookups per commit in a round. Lookups are faster by about this factor.
+const LOOKUPS_PER_COMMIT: u32 = 4;
+/// Number of keys in a listing page.
 const PAGE_KEYS: u32 = 1000;
-/// First pages of a round, of which the median counts.
+/// Number of times that a round lists the first page. The median is reported.
 const PAGES: usize = 9;
 const SEED: u64 = 5;
 
-/// What requests took in one round after the other.
+/// Request measurements, with one value per round.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     commits_a_second: Vec<f64>,
@@ -31,43 +31,43 @@ pub(super) struct Requests {
     first_page_ms: Vec<f64>,
 }
 
-/// The middle of all rounds.
+/// Request performance as the median and range across rounds.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Serialize)]
-pub struct RequestFigures {
-    /// Further files of 4 KiB, made by the client library, each acknowledged by a majority of masters.
+pub struct RequestResults {
+    /// Commits of 4 KiB files per second through the client library, each acknowledged by a majority of masters.
     pub commits_a_second: Spread,
-    /// Entries of random keys.
+    /// Lookups of random keys per second.
     pub look_ups_a_second: Spread,
-    /// The first 1,000 keys, asked for by one client.
+    /// Latency of listing the first 1,000 keys with one client.
     pub first_page_ms: Spread,
 }
 
 impl Requests {
-    /// One round, with the keys below `new.start` there; those of `new` are made.
+    /// Runs one round, which creates the keys in `new`. All keys below `new.start` must exist.
     pub(super) fn round(&mut self, masters: &[String], new: Range<u32>) -> Result<(), KeysError> {
         let commits = new.end - new.start;
-        let look_ups = commits * LOOK_UPS_PER_COMMIT;
+        let lookups = commits * LOOKUPS_PER_COMMIT;
         let mut pages = first_pages(masters)?;
         pages.sort_unstable();
         self.first_page_ms.push(pages[pages.len() / 2].as_secs_f64() * 1000.0);
-        let there = new.start;
-        let looked_up = for_each(masters, 0..look_ups, move |client, number| async move {
-            let wanted = key(SmallRng::seed_from_u64(SEED + u64::from(number)).random_range(0..there));
+        let existing = new.start;
+        let looked_up = for_each(masters, 0..lookups, move |client, number| async move {
+            let wanted = key(SmallRng::seed_from_u64(SEED + u64::from(number)).random_range(0..existing));
             let found = client.entry(&wanted).await?;
             found.map(drop).ok_or_else(|| ClientError::KeyNotFound { key: wanted.to_string() })
         })?;
-        self.look_ups_a_second.push(f64::from(look_ups) / looked_up.as_secs_f64());
+        self.look_ups_a_second.push(f64::from(lookups) / looked_up.as_secs_f64());
         let committed = for_each(masters, new, |client, number| async move {
             let bytes = crate::workload::random_bytes(u64::from(number), SMALL_FILE_BYTES);
-            make(client, number, &bytes).await
+            create_file(client, number, &bytes).await
         })?;
         self.commits_a_second.push(f64::from(commits) / committed.as_secs_f64());
         Ok(())
     }
 
-    /// `None` before the first round.
-    pub(super) fn figures(&self) -> Option<RequestFigures> {
-        Some(RequestFigures {
+    /// Returns the summary of all rounds, or `None` if no round has run.
+    pub(super) fn figures(&self) -> Option<RequestResults> {
+        Some(RequestResults {
             commits_a_second: Spread::of(&self.commits_a_second)?,
             look_ups_a_second: Spread::of(&self.look_ups_a_second)?,
             first_page_ms: Spread::of(&self.first_page_ms)?,

@@ -9,10 +9,10 @@ use cairn_proto::wire::metadata_client::MetadataClient;
 use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::entry::Entry;
 use super::error::KvError;
-use super::service_client::Entry;
 
-/// A registered client of the elected master, kept alive by heartbeats.
+/// A key-value client with a session on the elected master, kept alive by heartbeats.
 #[derive(Debug)]
 pub(super) struct CairnClient {
     values: KeyValueClient,
@@ -22,38 +22,40 @@ pub(super) struct CairnClient {
 }
 
 impl CairnClient {
-    /// Registers with the elected master. Needs a runtime of tokio.
+    /// Opens a session on the elected master. Must be called within a Tokio runtime.
     pub(super) async fn connect(elected: &str) -> Result<Self, KvError> {
-        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::STANDARD)
-            .map_err(|error| KvError::Cluster { what: "connect to the elected master", said: error.to_string() })?;
+        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::USUAL).map_err(|error| {
+            KvError::Cluster { operation: "cannot connect to the elected master", message: error.to_string() }
+        })?;
         let mut metadata = MetadataClient::new(connection.clone());
         let request =
             wire::OpenSessionRequest { purpose: "benchmark".to_owned(), ..wire::OpenSessionRequest::default() };
-        let answer = metadata.open_session(request).await.map_err(KvError::refused("register"))?.into_inner();
-        let interval = Duration::from_millis(answer.heartbeat_interval_ms);
-        let heartbeats = tokio::spawn(keep_alive(metadata, answer.session, interval)).abort_handle();
-        Ok(Self { values: KeyValueClient::new(connection), session: answer.session, sequence: 0, heartbeats })
+        let response =
+            metadata.open_session(request).await.map_err(KvError::request_failed("open session"))?.into_inner();
+        let interval = Duration::from_millis(response.heartbeat_interval_ms);
+        let heartbeats = tokio::spawn(keep_alive(metadata, response.session, interval)).abort_handle();
+        Ok(Self { values: KeyValueClient::new(connection), session: response.session, sequence: 0, heartbeats })
     }
 
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<u64, KvError> {
         let request = wire::PutValueRequest { request: Some(self.next()), key: key.to_owned(), value };
-        let answer = self.values.put(request).await.map_err(KvError::refused("put"))?;
-        Ok(answer.into_inner().applied_index)
+        let response = self.values.put(request).await.map_err(KvError::request_failed("put"))?;
+        Ok(response.into_inner().applied_index)
     }
 
     pub(super) async fn append(&mut self, key: &str, suffix: Bytes) -> Result<u64, KvError> {
         let request = wire::AppendValueRequest { request: Some(self.next()), key: key.to_owned(), suffix };
-        let answer = self.values.append(request).await.map_err(KvError::refused("append"))?;
-        Ok(answer.into_inner().applied_index)
+        let response = self.values.append(request).await.map_err(KvError::request_failed("append"))?;
+        Ok(response.into_inner().applied_index)
     }
 
     pub(super) async fn get(&mut self, key: &str) -> Result<Option<Entry>, KvError> {
         let request = wire::GetValueRequest { key: key.to_owned() };
-        let answer = self.values.get(request).await.map_err(KvError::refused("get"))?;
-        Ok(answer.into_inner().value.map(|value| Entry { value, changes: None }))
+        let response = self.values.get(request).await.map_err(KvError::request_failed("get"))?;
+        Ok(response.into_inner().value.map(|value| Entry { value, changes: None }))
     }
 
-    /// With one request at a time, all before it are answered.
+    /// Returns the next request id. Only one request is in flight at a time, so all earlier ones have completed.
     fn next(&mut self) -> wire::RequestId {
         self.sequence += 1;
         wire::RequestId { client: self.session, sequence: self.sequence, lowest_unanswered: self.sequence }
@@ -66,8 +68,8 @@ impl Drop for CairnClient {
     }
 }
 
-/// Until it is aborted. A heartbeat that fails is made up for by the next; if all do, the session expires, and the
-/// requests say so.
+/// Sends session heartbeats until the task is aborted. Failures are only logged; if they persist, the session expires
+/// and requests fail.
 async fn keep_alive(mut metadata: MetadataClient, session: u64, period: Duration) {
     let mut beats = interval(period);
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -75,7 +77,7 @@ async fn keep_alive(mut metadata: MetadataClient, session: u64, period: Duration
         beats.tick().await;
         let request = wire::HeartbeatRequest { session, ..wire::HeartbeatRequest::default() };
         if let Err(status) = metadata.heartbeat(request).await {
-            tracing::warn!(session, %status, "a heartbeat failed");
+            tracing::warn!(session, %status, "session heartbeat failed");
         }
     }
 }

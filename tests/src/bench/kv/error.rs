@@ -1,49 +1,49 @@
 use tonic::Status;
 
-/// Why there are no figures.
+/// A failure of the key-value benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
-    /// A cluster did not start, or did not end.
-    #[error("{what}: {said}")]
+    /// A cluster could not be started, reached or stopped.
+    #[error("{operation}: {message}")]
     Cluster {
-        /// What was tried.
-        what: &'static str,
-        /// What it said.
-        said: String,
+        /// The operation that failed.
+        operation: &'static str,
+        /// The error message or command output.
+        message: String,
     },
-    /// A request failed, though nothing disturbs the servers.
-    #[error("{what} was refused: {status}")]
-    Refused {
-        /// What was asked.
-        what: &'static str,
-        /// The answer.
+    /// A request failed, although the benchmark injects no faults.
+    #[error("{operation} request failed: {status}")]
+    RequestFailed {
+        /// The name of the request.
+        operation: &'static str,
+        /// The gRPC status of the response.
         status: Box<Status>,
     },
-    /// An answer cannot be right.
-    #[error("WRONG ANSWER to {what}: {why}")]
-    WrongAnswer {
-        /// What was asked.
-        what: &'static str,
-        /// What is wrong with it.
-        why: String,
+    /// A response was incorrect.
+    #[error("WRONG RESPONSE to {operation}: {reason}")]
+    WrongResponse {
+        /// The name of the request.
+        operation: &'static str,
+        /// A description of the inconsistency.
+        reason: String,
     },
     /// Changes were lost or applied twice.
-    #[error("{lost} changes were lost and {doubled} applied twice: see the table")]
-    NotOnce {
-        /// Confirmed, and not there.
+    #[error("not all changes were applied exactly once (lost: {lost}, duplicated: {doubled}); see the report")]
+    NotExactlyOnce {
+        /// Number of acknowledged changes that are missing.
         lost: u64,
-        /// There more than once.
+        /// Number of changes that were applied more than once.
         doubled: u64,
     },
 }
 
 impl KvError {
-    /// For `map_err` of a call.
-    pub(super) fn refused(what: &'static str) -> impl FnOnce(Status) -> Self {
-        move |status| Self::Refused { what, status: Box::new(status) }
+    /// Returns a closure for `map_err` that wraps the status of a failed request.
+    pub(super) fn request_failed(operation: &'static str) -> impl FnOnce(Status) -> Self {
+        move |status| Self::RequestFailed { operation, status: Box::new(status) }
     }
 
-    pub(super) fn wrong(what: &'static str, why: impl Into<String>) -> Self {
-        Self::WrongAnswer { what, why: why.into() }
+    pub(super) fn wrong(operation: &'static str, reason: impl Into<String>) -> Self {
+        Self::WrongResponse { operation, reason: reason.into() }
     }
 }

@@ -5,7 +5,7 @@ use prost::Message;
 use tonic::codec::Codec;
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Protobuf in buffers of the size that Cairn's client takes.
+/// A protobuf codec with the same buffer sizes as Cairn's client.
 #[derive(Debug, Default)]
 pub(crate) struct EtcdCodec<E, D>(PhantomData<(E, D)>);
 

@@ -4,42 +4,42 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::error::KvError;
-use super::worker::{Work, Worker};
+use super::worker::{Worker, Workload};
+use crate::bench::cpu_time;
 use crate::bench::latencies::Latencies;
-use crate::bench::processor_time;
 use crate::process::Process;
 
-/// Requests before the measured time, so that connections, caches and compilers of branches are warm.
+/// Duration of the unmeasured load that warms up connections and caches.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// The measured time.
+/// The time interval in which requests are measured.
 #[derive(Debug, Clone, Copy)]
 struct Window {
     begin: Instant,
     end: Instant,
 }
 
-/// What was seen in the measured time.
+/// The latencies and CPU usage recorded during a measurement.
 #[derive(Debug)]
 pub(super) struct Observation {
     pub(super) latencies: Latencies,
     pub(super) took: Duration,
-    pub(super) spent: ProcessorTimes,
+    pub(super) spent: CpuTimes,
 }
 
-/// Processor time that went to each.
+/// CPU time, split into clients, servers and idle time.
 #[derive(Debug)]
-pub(super) struct ProcessorTimes {
+pub(super) struct CpuTimes {
     pub(super) clients: Duration,
     pub(super) servers: Duration,
-    /// To nobody.
+    /// Idle time of the whole machine, including I/O wait.
     pub(super) idle: Duration,
 }
 
-impl ProcessorTimes {
-    /// Since these processes and this machine started.
+impl CpuTimes {
+    /// Reads the cumulative CPU times of this process, `servers` and the machine.
     fn now(servers: &[Process]) -> Self {
-        Self { clients: processor_time::own(), servers: processor_time::of(servers), idle: processor_time::idle() }
+        Self { clients: cpu_time::of_current_process(), servers: cpu_time::of(servers), idle: cpu_time::idle() }
     }
 
     fn since(self, before: &Self) -> Self {
@@ -51,10 +51,10 @@ impl ProcessorTimes {
     }
 }
 
-/// Lets all workers work at once, each with one request at a time, and gives them back with what was seen.
+/// Runs all workers concurrently, each with one request in flight. Returns the workers and the measurements.
 pub(super) async fn drive(
     workers: Vec<Worker>,
-    work: Work,
+    work: Workload,
     measured: Duration,
     servers: &[Process],
 ) -> Result<(Vec<Worker>, Observation), KvError> {
@@ -64,17 +64,17 @@ pub(super) async fn drive(
     for worker in workers {
         running.spawn(repeat(worker, work, window));
     }
-    let spent = spent_in(window, servers).await;
+    let spent = measure_cpu_time(window, servers).await;
     let (mut workers, mut latencies) = (Vec::new(), Latencies::default());
     while let Some(done) = running.join_next().await {
-        let (worker, seen) = done.expect("a worker does not panic")?;
+        let (worker, seen) = done.expect("a worker task panicked")?;
         workers.push(worker);
         latencies.merge(seen);
     }
     Ok((workers, Observation { latencies, took: measured, spent }))
 }
 
-async fn repeat(mut worker: Worker, work: Work, window: Window) -> Result<(Worker, Latencies), KvError> {
+async fn repeat(mut worker: Worker, work: Workload, window: Window) -> Result<(Worker, Latencies), KvError> {
     let mut latencies = Latencies::default();
     let mut start = Instant::now();
     while start < window.end {
@@ -88,9 +88,9 @@ async fn repeat(mut worker: Worker, work: Work, window: Window) -> Result<(Worke
     Ok((worker, latencies))
 }
 
-async fn spent_in(window: Window, servers: &[Process]) -> ProcessorTimes {
+async fn measure_cpu_time(window: Window, servers: &[Process]) -> CpuTimes {
     sleep_until(window.begin).await;
-    let before = ProcessorTimes::now(servers);
+    let before = CpuTimes::now(servers);
     sleep_until(window.end).await;
-    ProcessorTimes::now(servers).since(&before)
+    CpuTimes::now(servers).since(&before)
 }

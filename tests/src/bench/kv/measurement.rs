@@ -2,47 +2,47 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::contestant::System;
+use super::cluster::System;
 use super::load::Observation;
 use super::tokens::Tally;
-use super::worker::Work;
+use super::worker::Workload;
 
-/// What is measured: one work by so many clients on a cluster of one system.
+/// A benchmark case: a combination of cluster size, workload, client count and system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Case {
-    /// Masters, or members of etcd.
+    /// Number of masters or etcd members.
     pub members: usize,
-    /// What the clients do.
-    pub work: Work,
-    /// Clients at once.
+    /// The request type that the clients send.
+    pub work: Workload,
+    /// Number of concurrent clients.
     pub clients: usize,
-    /// Of what.
+    /// The measured system.
     pub system: System,
 }
 
-/// The figures of a case in one round.
+/// The results of one case in one round.
 #[derive(Debug, Clone, Serialize)]
 pub struct Measurement {
-    /// What was measured.
+    /// The measured case.
     #[serde(flatten)]
     pub case: Case,
-    /// From 1.
+    /// The round number, starting at 1.
     pub round: usize,
-    /// Requests answered in a second.
+    /// Completed requests per second.
     pub per_second: f64,
-    /// Half of the requests took no longer.
+    /// Median request latency.
     pub p50_ms: f64,
-    /// 99 of 100 took no longer.
+    /// 99th percentile of the request latency.
     pub p99_ms: f64,
-    /// Processors that the clients kept busy.
+    /// Average number of CPUs used by the clients.
     pub client_processors: f64,
-    /// Processors that all masters or members together kept busy.
+    /// Average number of CPUs used by all masters or etcd members together.
     pub server_processors: f64,
-    /// Processors of the machine that had nothing to do, or waited for a disk.
+    /// Average number of CPUs that were idle or waiting for I/O.
     pub idle_processors: f64,
-    /// Confirmed changes that were not there at the end.
+    /// Number of acknowledged changes that were missing at the end.
     pub lost: u64,
-    /// Changes that were applied more than once.
+    /// Number of changes that were applied more than once.
     pub doubled: u64,
 }
 

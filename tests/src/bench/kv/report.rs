@@ -3,14 +3,14 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use super::comparison::KvOptions;
-use super::contestant::System;
+use super::cluster::System;
 use super::error::KvError;
 use super::measurement::{Case, Measurement};
+use super::options::KvOptions;
 use crate::bench::output;
 use crate::bench::spread::median;
 
-/// Figures of all rounds.
+/// The results of all rounds of the key-value benchmark.
 #[derive(Debug)]
 pub struct KvReport {
     options: KvOptions,
@@ -22,20 +22,21 @@ impl KvReport {
         Self { options, measurements }
     }
 
-    /// Nothing if every confirmed change was there exactly once, in all rounds.
+    /// Fails unless every acknowledged change in every round was applied exactly once.
     pub fn check_once(&self) -> Result<(), KvError> {
         let lost = self.measurements.iter().map(|measurement| measurement.lost).sum();
         let doubled = self.measurements.iter().map(|measurement| measurement.doubled).sum();
-        if lost + doubled > 0 { Err(KvError::NotOnce { lost, doubled }) } else { Ok(()) }
+        if lost + doubled > 0 { Err(KvError::NotExactlyOnce { lost, doubled }) } else { Ok(()) }
     }
 
-    /// Medians, and how many times as much Cairn does.
+    /// Renders the medians and the ratio of Cairn to etcd as a Markdown table.
     #[must_use]
     pub fn markdown(&self) -> String {
         let mut text = format!(
-            "Median of {} rounds of {} s, values of {} bytes, every write synced. \"Clients\" and \"servers\" are the processors \
-             that they kept busy, \"idle\" those that nobody did.\n\n\
-             | members | work | clients | system | a second (lowest..highest) | cairn / etcd | p50 ms | p99 ms | clients | servers | idle | lost | doubled |\n\
+            "Medians across rounds (rounds: {}, {} s each), with {}-byte values and every write synced. The CPU \
+             columns show the average number of CPUs.\n\n\
+             | members | workload | clients | system | requests/s (lowest..highest) | cairn / etcd | p50 ms | p99 ms | \
+             client CPUs | server CPUs | idle CPUs | lost | duplicated |\n\
              |---:|---|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
             self.options.rounds,
             self.options.measured.as_secs_f64(),
@@ -70,7 +71,7 @@ impl KvReport {
             middle(|measurement| measurement.server_processors),
             middle(|measurement| measurement.idle_processors),
         )
-        .expect("a String takes all text");
+        .expect("writing to a String cannot fail");
     }
 
     fn of(&self, case: Case) -> impl Iterator<Item = &Measurement> {
@@ -89,7 +90,7 @@ impl KvReport {
         }
     }
 
-    /// Every figure of every round.
+    /// Renders the results of all rounds as JSON.
     #[must_use]
     pub fn json(&self) -> String {
         let document = serde_json::json!({
@@ -98,27 +99,27 @@ impl KvReport {
             "value_bytes": self.options.value_bytes,
             "measurements": self.measurements,
         });
-        serde_json::to_string_pretty(&document).expect("figures are JSON")
+        serde_json::to_string_pretty(&document).expect("results serialize to JSON")
     }
 
-    /// Writes `bench-kv.md` and `bench-kv.json` into a folder, which is made if missing.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        output::write(folder, "bench-kv", &self.markdown(), &self.json())
+    /// Writes `bench-kv.md` and `bench-kv.json` to `directory`, creating the directory if needed.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        output::write(directory, "bench-kv", &self.markdown(), &self.json())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::KvReport;
-    use crate::bench::kv::comparison::KvOptions;
-    use crate::bench::kv::contestant::System;
+    use crate::bench::kv::cluster::System;
     use crate::bench::kv::measurement::{Case, Measurement};
-    use crate::bench::kv::worker::Work;
+    use crate::bench::kv::options::KvOptions;
+    use crate::bench::kv::worker::Workload;
     use std::time::Duration;
 
     fn measurement(system: System, round: usize, per_second: f64) -> Measurement {
         Measurement {
-            case: Case { members: 3, work: Work::Put, clients: 16, system },
+            case: Case { members: 3, work: Workload::Put, clients: 16, system },
             round,
             per_second,
             p50_ms: 1.0,
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn each_case_has_a_row_with_the_ratio_beside_ours() {
+    fn report_has_one_row_per_case_with_etcd_ratio() {
         let text = report(0).markdown();
         let rows: Vec<_> = text.lines().filter(|line| line.starts_with("| 3 |")).collect();
         assert_eq!(
@@ -161,16 +162,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_applied_twice_is_a_failure() {
+    fn duplicated_change_fails_the_check() {
         report(0).check_once().unwrap();
         assert_eq!(
             report(2).check_once().unwrap_err().to_string(),
-            "0 changes were lost and 2 applied twice: see the table"
+            "not all changes were applied exactly once (lost: 0, duplicated: 2); see the report"
         );
     }
 
     #[test]
-    fn programs_get_every_round() {
+    fn json_contains_every_round() {
         let document: serde_json::Value = serde_json::from_str(&report(0).json()).unwrap();
         let measurements = document["measurements"].as_array().unwrap();
         assert_eq!((measurements.len(), measurements[3]["system"].as_str()), (4, Some("etcd")));

@@ -1,18 +1,11 @@
 use bytes::Bytes;
 
 use super::cairn_client::CairnClient;
+use super::entry::Entry;
 use super::error::KvError;
 use super::etcd_client::EtcdClient;
 
-/// What a service has under a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) value: Bytes,
-    /// How often the key was changed, where the service counts that.
-    pub(super) changes: Option<u64>,
-}
-
-/// One client of one service, with a connection of its own and one request under way.
+/// A Cairn or etcd client with its own connection and one request in flight at a time.
 #[derive(Debug)]
 pub(super) enum ServiceClient {
     Cairn(CairnClient),
@@ -20,7 +13,7 @@ pub(super) enum ServiceClient {
 }
 
 impl ServiceClient {
-    /// Sets a value. Returns the place of the change in the order of all changes.
+    /// Sets a value. Returns the log index or revision of the change.
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<u64, KvError> {
         match self {
             Self::Cairn(client) => client.put(key, value).await,
@@ -28,7 +21,7 @@ impl ServiceClient {
         }
     }
 
-    /// Reads a value, linearizably.
+    /// Reads a value with linearizable consistency.
     pub(super) async fn get(&mut self, key: &str) -> Result<Option<Entry>, KvError> {
         match self {
             Self::Cairn(client) => client.get(key).await,
@@ -36,11 +29,11 @@ impl ServiceClient {
         }
     }
 
-    /// Adds to a value. Returns the place of the change in the order of all changes.
+    /// Appends to a value. Returns the log index of the change.
     pub(super) async fn append(&mut self, key: &str, suffix: Bytes) -> Result<u64, KvError> {
         match self {
             Self::Cairn(client) => client.append(key, suffix).await,
-            Self::Etcd(_) => Err(KvError::wrong("append", "etcd has no such request")),
+            Self::Etcd(_) => Err(KvError::wrong("etcd does not support appends", "etcd has no such request")),
         }
     }
 }

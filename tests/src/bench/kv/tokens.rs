@@ -1,16 +1,16 @@
-//! Values that show whether each change was applied once: tokens, each telling its writer and its number.
+//! Tokens that identify each change by writer and sequence number, used to detect lost and duplicated changes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Bytes of a token: who wrote it, and which of its changes it is.
+/// Size of a token: a writer id followed by a sequence number.
 pub(super) const TOKEN_BYTES: usize = 16;
 
-/// What became of changes that were confirmed.
+/// Counts of acknowledged changes that were not applied exactly once.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tally {
-    /// Confirmed, and not there.
+    /// Number of changes that are missing.
     pub(super) lost: u64,
-    /// There more than once.
+    /// Number of changes that were applied more than once.
     pub(super) doubled: u64,
 }
 
@@ -21,7 +21,7 @@ impl Tally {
     }
 }
 
-/// The token of a change, filled up to `length` bytes.
+/// Returns the token for a change, padded to `length` bytes.
 pub(super) fn token(writer: u64, number: u64, length: usize) -> Bytes {
     let mut value = BytesMut::with_capacity(length.max(TOKEN_BYTES));
     value.put_u64(writer);
@@ -30,14 +30,15 @@ pub(super) fn token(writer: u64, number: u64, length: usize) -> Bytes {
     value.freeze()
 }
 
-/// Writer and number of the token that a value starts with.
+/// Parses the writer id and sequence number at the start of `value`.
 pub(super) fn parse(value: &[u8]) -> Option<(u64, u64)> {
     let (writer, rest) = value.split_first_chunk()?;
     let (number, _) = rest.split_first_chunk()?;
     Some((u64::from_be_bytes(*writer), u64::from_be_bytes(*number)))
 }
 
-/// Compares the tokens that `writer` appended to a key with its value. `None`: other bytes are there, or another order.
+/// Counts lost and duplicated tokens in `value`, given the range that `writer` appended. Returns `None` if `value`
+/// contains anything else.
 pub(super) fn tally(writer: u64, appended: std::ops::Range<u64>, value: &[u8]) -> Option<Tally> {
     if !value.len().is_multiple_of(TOKEN_BYTES) {
         return None;
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_and_doubled_changes_are_counted() {
+    fn tally_counts_lost_and_duplicated_changes() {
         assert_eq!(tally(7, 3..6, &value(&[3, 4, 5])), Some(Tally::default()));
         assert_eq!(tally(7, 3..6, &value(&[3, 5, 5])), Some(Tally { lost: 1, doubled: 1 }));
         assert_eq!(tally(7, 3..6, &value(&[3, 4, 5, 4])), Some(Tally { lost: 0, doubled: 1 }));
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_survives_being_filled_up() {
+    fn padded_token_can_be_parsed() {
         let filled = token(7, 9, 100);
         assert_eq!((filled.len(), parse(&filled)), (100, Some((7, 9))));
     }

@@ -7,24 +7,24 @@ use super::error::KvError;
 use super::service_client::ServiceClient;
 use super::tokens::{TOKEN_BYTES, Tally, parse, tally, token};
 
-/// Keys that each client sets in turn.
+/// Number of keys that each client writes in rotation.
 const KEYS_PER_CLIENT: u64 = 16;
-/// Appends to one key, so that its value stays small.
+/// Maximum number of appends per key, which keeps values small.
 const APPENDS_PER_KEY: u64 = 64;
 
-/// What clients do in one measurement.
+/// The request type that clients send during a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Work {
+pub enum Workload {
     /// Set values.
     Put,
-    /// Read what was set, linearizably.
+    /// Read the values that were set, with linearizable consistency.
     Get,
-    /// Add to values.
+    /// Append to values.
     Append,
 }
 
-impl fmt::Display for Work {
+impl fmt::Display for Workload {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {
             Self::Put => "put",
@@ -34,11 +34,11 @@ impl fmt::Display for Work {
     }
 }
 
-/// A client that remembers what it was told, and so knows a wrong answer. It alone uses its keys.
+/// A benchmark client that verifies each response. No other client uses its keys.
 #[derive(Debug)]
 pub(super) struct Worker {
     client: ServiceClient,
-    /// Different from that of every other client since the cluster started.
+    /// An id that is unique among all clients over the cluster's lifetime.
     id: u64,
     value_bytes: usize,
     puts: u64,
@@ -52,12 +52,12 @@ impl Worker {
         Self { client, id, value_bytes, puts: 0, gets: 0, appends: 0, last_change: 0 }
     }
 
-    /// Sends one request and checks its answer.
-    pub(super) async fn step(&mut self, work: Work) -> Result<(), KvError> {
+    /// Sends one request and verifies the response.
+    pub(super) async fn step(&mut self, work: Workload) -> Result<(), KvError> {
         match work {
-            Work::Put => self.put().await,
-            Work::Get => self.get().await,
-            Work::Append => self.append().await,
+            Workload::Put => self.put().await,
+            Workload::Get => self.get().await,
+            Workload::Append => self.append().await,
         }
     }
 
@@ -75,50 +75,56 @@ impl Worker {
         self.check_order("append", change)
     }
 
-    /// The answer to an earlier request, given again, tells an earlier place.
-    fn check_order(&mut self, what: &'static str, change: u64) -> Result<(), KvError> {
+    /// Checks that the index of each change increases. A replayed response to an earlier request would fail this check.
+    fn check_order(&mut self, operation: &'static str, change: u64) -> Result<(), KvError> {
         if change <= self.last_change {
-            return Err(KvError::wrong(what, format!("change {change} after {}", self.last_change)));
+            return Err(KvError::wrong(
+                operation,
+                format!("change index {change} is not greater than the previous index {}", self.last_change),
+            ));
         }
         self.last_change = change;
         Ok(())
     }
 
     async fn get(&mut self) -> Result<(), KvError> {
-        let place = self.gets % KEYS_PER_CLIENT;
-        let found = self.client.get(&self.put_key(place)).await?;
+        let slot = self.gets % KEYS_PER_CLIENT;
+        let found = self.client.get(&self.put_key(slot)).await?;
         self.gets += 1;
         let number = found.and_then(|entry| parse(&entry.value));
-        let expected = self.last_put(place).map(|number| (self.id, number));
+        let expected = self.last_put(slot).map(|number| (self.id, number));
         if number == expected {
             return Ok(());
         }
-        Err(KvError::wrong("get", format!("{number:?} where {expected:?} was put last")))
+        let describe = |token: Option<(u64, u64)>| {
+            token.map_or_else(|| "no token".to_owned(), |(writer, number)| format!("put {number} of client {writer}"))
+        };
+        Err(KvError::wrong("get", format!("expected {}, but found {}", describe(expected), describe(number))))
     }
 
-    /// Reads all that this work changed and counts what was not applied once.
-    pub(super) async fn check(&mut self, work: Work) -> Result<Tally, KvError> {
+    /// Reads back every key that `work` changed, and counts lost and duplicated changes.
+    pub(super) async fn check(&mut self, work: Workload) -> Result<Tally, KvError> {
         let mut sum = Tally::default();
         match work {
-            Work::Get => {}
-            Work::Put => {
-                for place in 0..KEYS_PER_CLIENT {
-                    sum.add(self.check_puts(place).await?);
+            Workload::Get => {}
+            Workload::Put => {
+                for slot in 0..KEYS_PER_CLIENT {
+                    sum.add(self.check_puts(slot).await?);
                 }
             }
-            Work::Append => {
-                for place in 0..self.appends.div_ceil(APPENDS_PER_KEY) {
-                    sum.add(self.check_appends(place).await?);
+            Workload::Append => {
+                for slot in 0..self.appends.div_ceil(APPENDS_PER_KEY) {
+                    sum.add(self.check_appends(slot).await?);
                 }
             }
         }
         Ok(sum)
     }
 
-    async fn check_puts(&mut self, place: u64) -> Result<Tally, KvError> {
-        let newest = self.last_put(place);
+    async fn check_puts(&mut self, slot: u64) -> Result<Tally, KvError> {
+        let newest = self.last_put(slot);
         let confirmed = newest.map_or(0, |number| number / KEYS_PER_CLIENT + 1);
-        let Some(entry) = self.client.get(&self.put_key(place)).await? else {
+        let Some(entry) = self.client.get(&self.put_key(slot)).await? else {
             return Ok(Tally { lost: confirmed, doubled: 0 });
         };
         let lost = u64::from(parse(&entry.value) != newest.map(|number| (self.id, number)));
@@ -126,25 +132,26 @@ impl Worker {
         Ok(Tally { lost: lost.max(confirmed.saturating_sub(changes)), doubled: changes.saturating_sub(confirmed) })
     }
 
-    async fn check_appends(&mut self, place: u64) -> Result<Tally, KvError> {
-        let found = self.client.get(&self.append_key(place)).await?;
+    async fn check_appends(&mut self, slot: u64) -> Result<Tally, KvError> {
+        let found = self.client.get(&self.append_key(slot)).await?;
         let value = found.map(|entry| entry.value).unwrap_or_default();
-        let appended: Range<u64> = place * APPENDS_PER_KEY..self.appends.min((place + 1) * APPENDS_PER_KEY);
-        tally(self.id, appended, &value).ok_or_else(|| KvError::wrong("get", "bytes that nobody appended"))
+        let appended: Range<u64> = slot * APPENDS_PER_KEY..self.appends.min((slot + 1) * APPENDS_PER_KEY);
+        tally(self.id, appended, &value)
+            .ok_or_else(|| KvError::wrong("get", "the value contains bytes that were never appended"))
     }
 
-    /// The last put that went to one of the keys.
-    fn last_put(&self, place: u64) -> Option<u64> {
-        let beyond = self.puts.checked_sub(place + 1)?;
-        Some(place + beyond / KEYS_PER_CLIENT * KEYS_PER_CLIENT)
+    /// Returns the sequence number of the last put to the key with index `slot`.
+    fn last_put(&self, slot: u64) -> Option<u64> {
+        let beyond = self.puts.checked_sub(slot + 1)?;
+        Some(slot + beyond / KEYS_PER_CLIENT * KEYS_PER_CLIENT)
     }
 
-    fn put_key(&self, place: u64) -> String {
-        format!("bench/{:08}/put/{place:02}", self.id)
+    fn put_key(&self, slot: u64) -> String {
+        format!("bench/{:08}/put/{slot:02}", self.id)
     }
 
-    fn append_key(&self, place: u64) -> String {
-        format!("bench/{:08}/append/{place:06}", self.id)
+    fn append_key(&self, slot: u64) -> String {
+        format!("bench/{:08}/append/{slot:06}", self.id)
     }
 }
 
@@ -155,7 +162,7 @@ mod tests {
     use crate::bench::kv::service_client::ServiceClient;
 
     #[tokio::test]
-    async fn puts_go_to_the_keys_in_turn() {
+    async fn puts_rotate_through_keys() {
         let client = ServiceClient::Etcd(EtcdClient::connect("127.0.0.1:1").unwrap());
         let mut worker = Worker::new(client, 0, 16);
         assert_eq!(worker.last_put(0), None);

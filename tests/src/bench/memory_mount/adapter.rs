@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 use super::files::{File, Files, ROOT};
 
-/// What a mount of Cairn agrees on with the kernel.
+/// The FUSE capabilities that a Cairn mount negotiates.
 const CAPABILITIES: [InitFlags; 6] = [
     InitFlags::FUSE_ATOMIC_O_TRUNC,
     InitFlags::FUSE_DO_READDIRPLUS,
@@ -22,16 +22,16 @@ const CAPABILITIES: [InitFlags; 6] = [
 ];
 const WRITE_LIMIT_BYTES: u32 = 1 << 20;
 const BACKGROUND_REQUESTS: u16 = 128;
-/// Nobody else changes anything.
+/// Cache lifetime of entries and attributes. It can be long because all changes go through this mount.
 const TIME_TO_LIVE: Duration = Duration::from_hours(1);
 const BLOCK_BYTES: u64 = 512;
 
-/// Every answer is given at once, by the thread that read the request. A handle is the file's number.
+/// The FUSE request handler. It replies on the thread that read the request, and uses inode numbers as file handles.
 #[derive(Debug, Default)]
 pub(super) struct Adapter(RwLock<Files>);
 
 impl Adapter {
-    /// A file, also one that has lost its name: it stays open as an empty one.
+    /// Returns the file for `inode`. An unlinked file that is still open appears empty.
     fn file(&self, inode: INodeNo) -> File {
         self.0.read().file(inode.0).unwrap_or_default()
     }
@@ -39,7 +39,7 @@ impl Adapter {
 
 impl Filesystem for Adapter {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let lacking = |_| io::Error::other("the kernel lacks what is compared");
+        let lacking = |_| io::Error::other("the kernel lacks a FUSE capability that the benchmark requires");
         for capability in CAPABILITIES {
             config.add_capabilities(capability).map_err(lacking)?;
         }
@@ -49,7 +49,7 @@ impl Filesystem for Adapter {
     }
 
     fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        match self.0.read().named(name) {
+        match self.0.read().lookup_name(name) {
             Some((number, file)) => reply.entry(&TIME_TO_LIVE, &attributes(number, &file), Generation(0)),
             None => reply.error(Errno::ENOENT),
         }
@@ -134,7 +134,7 @@ impl Filesystem for Adapter {
     }
 
     fn readdir(&self, _: &Request, _: INodeNo, _: FileHandle, position: u64, mut reply: ReplyDirectory) {
-        for (number, name, _) in self.0.read().behind(position.max(ROOT)) {
+        for (number, name, _) in self.0.read().after(position.max(ROOT)) {
             if reply.add(INodeNo(number), number, FileType::RegularFile, name) {
                 break;
             }
@@ -143,7 +143,7 @@ impl Filesystem for Adapter {
     }
 
     fn readdirplus(&self, _: &Request, _: INodeNo, _: FileHandle, position: u64, mut reply: ReplyDirectoryPlus) {
-        for (number, name, file) in self.0.read().behind(position.max(ROOT)) {
+        for (number, name, file) in self.0.read().after(position.max(ROOT)) {
             let found = attributes(number, file);
             if reply.add(INodeNo(number), number, name, &TIME_TO_LIVE, &found, Generation(0)) {
                 break;
@@ -153,7 +153,7 @@ impl Filesystem for Adapter {
     }
 }
 
-/// As a mount of Cairn has it: what is only written goes past the kernel's pages.
+/// Returns the same open flags as a Cairn mount: write-only handles bypass the page cache.
 fn open_flags(flags: OpenFlags) -> FopenFlags {
     let only_writes = flags.acc_mode() == OpenAccMode::O_WRONLY;
     if only_writes { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::FOPEN_KEEP_CACHE }
@@ -185,7 +185,7 @@ fn attributes(number: u64, file: &File) -> FileAttr {
     }
 }
 
-/// Writes at an offset that is not behind the end. False: it is, and nothing is written.
+/// Writes `data` at `offset`. Returns false without writing if `offset` is past the end.
 fn overwrite(bytes: &mut Vec<u8>, offset: u64, data: &[u8]) -> bool {
     let Some(start) = usize::try_from(offset).ok().filter(|start| *start <= bytes.len()) else { return false };
     let (over, further) = data.split_at(data.len().min(bytes.len() - start));
@@ -199,7 +199,7 @@ mod tests {
     use super::overwrite;
 
     #[test]
-    fn bytes_are_written_over_others_and_behind_them() {
+    fn write_overwrites_and_extends_file() {
         let mut bytes = Vec::new();
         assert!(overwrite(&mut bytes, 0, b"abcdef") && overwrite(&mut bytes, 4, b"1234"));
         assert!(!overwrite(&mut bytes, 9, b"behind the end") && !overwrite(&mut bytes, u64::MAX, b""));

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-/// Number of the directory; files have higher ones.
+/// Inode number of the root directory. Files have higher numbers.
 pub(super) const ROOT: u64 = 1;
 
-/// The bytes of a file, for as long as somebody has it.
+/// The reference-counted contents of a file.
 pub(super) type File = Arc<RwLock<Vec<u8>>>;
 
-/// One directory: names, and files by number.
+/// The files of the root directory, indexed by name and by inode number.
 #[derive(Debug)]
 pub(super) struct Files {
     by_name: HashMap<OsString, u64>,
@@ -26,9 +26,9 @@ impl Default for Files {
 }
 
 impl Files {
-    /// Makes an empty file, or empties the one of that name.
+    /// Creates or truncates the file `name`, and returns its inode number.
     pub(super) fn create(&mut self, name: &OsStr) -> u64 {
-        if let Some((number, file)) = self.named(name) {
+        if let Some((number, file)) = self.lookup_name(name) {
             file.write().clear();
             return number;
         }
@@ -38,7 +38,7 @@ impl Files {
         self.last
     }
 
-    pub(super) fn named(&self, name: &OsStr) -> Option<(u64, File)> {
+    pub(super) fn lookup_name(&self, name: &OsStr) -> Option<(u64, File)> {
         let number = *self.by_name.get(name)?;
         Some((number, self.file(number)?))
     }
@@ -47,14 +47,14 @@ impl Files {
         self.by_number.get(&number).map(|(_, file)| file.clone())
     }
 
-    /// False: there is none of that name.
+    /// Removes the file `name`. Returns false if it does not exist.
     pub(super) fn remove(&mut self, name: &OsStr) -> bool {
         let number = self.by_name.remove(name);
         number.is_some_and(|number| self.by_number.remove(&number).is_some())
     }
 
-    /// The files with higher numbers than one.
-    pub(super) fn behind(&self, number: u64) -> impl Iterator<Item = (u64, &OsStr, &File)> {
+    /// Returns the files whose inode number is greater than `number`, in ascending order.
+    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = (u64, &OsStr, &File)> {
         let files = self.by_number.range((Bound::Excluded(number), Bound::Unbounded));
         files.map(|(number, (name, file))| (*number, name.as_os_str(), file))
     }
@@ -66,16 +66,16 @@ mod tests {
     use std::ffi::OsStr;
 
     #[test]
-    fn names_lead_to_files_until_they_are_removed() {
+    fn files_can_be_created_listed_and_removed() {
         let mut files = Files::default();
         let [first, second] = ["b", "a"].map(|name| files.create(OsStr::new(name)));
         assert!(ROOT < first && first < second);
         assert_eq!(files.create(OsStr::new("a")), second);
-        let listed = |files: &Files, behind| files.behind(behind).map(|(number, _, _)| number).collect::<Vec<_>>();
+        let listed = |files: &Files, after| files.after(after).map(|(number, _, _)| number).collect::<Vec<_>>();
         assert_eq!(listed(&files, ROOT), [first, second]);
         assert_eq!(listed(&files, first), [second]);
         assert!(files.remove(OsStr::new("a")) && !files.remove(OsStr::new("a")));
-        assert!(files.named(OsStr::new("a")).is_none() && files.file(second).is_none());
+        assert!(files.lookup_name(OsStr::new("a")).is_none() && files.file(second).is_none());
         assert_eq!(listed(&files, ROOT), [first]);
     }
 }

@@ -2,27 +2,27 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use super::RepairFigures;
+use super::RepairResult;
 use crate::bench::output;
 
-/// Figures of all lost nodes.
+/// The results of the repair benchmark for all wiped nodes.
 #[derive(Debug)]
 pub struct RepairReport {
-    figures: Vec<RepairFigures>,
+    figures: Vec<RepairResult>,
 }
 
 impl RepairReport {
-    pub(super) fn new(figures: Vec<RepairFigures>) -> Self {
+    pub(super) fn new(figures: Vec<RepairResult>) -> Self {
         Self { figures }
     }
 
-    /// A table.
+    /// Renders the results as a Markdown table.
     #[must_use]
     pub fn markdown(&self) -> String {
         let mut text =
-            "Seven nodes, layout 4+2, of which one after the other returns without its data. At least 4 bytes are read \
-             and 1 is written for each that is rebuilt.\n\n\
-             | node | begun after, s | healed in, s | chunks | MiB | MiB/s | read for each byte | written for each byte | processor s/GiB |\n\
+            "Seven nodes with layout 4+2. Three nodes are wiped and restarted, one at a time. Each rebuilt byte \
+            needs at least 4 bytes read and 1 byte written.\n\n\
+            | node | started after, s | repaired in, s | chunks | MiB | MiB/s | read per byte | written per byte | CPU s/GiB |\n\
              |---|---:|---:|---:|---:|---:|---:|---:|---:|\n"
                 .to_owned();
         for row in &self.figures {
@@ -39,13 +39,13 @@ impl RepairReport {
                 row.written_per_byte,
                 row.processor_s_per_gib
             )
-            .expect("a string takes all");
+            .expect("writing to a String cannot fail");
         }
         text
     }
 
-    /// Writes `bench-repair.md` and `bench-repair.json` into a folder, which is made if missing.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
-        output::write(folder, "bench-repair", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
+    /// Writes `bench-repair.md` and `bench-repair.json` to `directory`, creating the directory if needed.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
+        output::write(directory, "bench-repair", &self.markdown(), &serde_json::to_string_pretty(&self.figures)?)
     }
 }

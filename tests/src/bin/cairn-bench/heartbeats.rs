@@ -1,9 +1,9 @@
-//! The heartbeats of very many nodes, which are simulated.
+//! The `heartbeats` and `simulated-nodes` subcommands.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_tests::bench::{HeartbeatsFigures, HeartbeatsOptions, measure_heartbeats, simulate_nodes};
+use cairn_tests::bench::{HeartbeatsOptions, HeartbeatsResult, measure_heartbeats, simulate_nodes};
 use cairn_tests::binary::profile_directory;
 use clap::Args;
 
@@ -12,26 +12,26 @@ use crate::output::{publish, show};
 
 #[derive(Debug, Args)]
 pub(crate) struct HeartbeatsArguments {
-    /// Numbers of nodes
+    /// Node counts to measure
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1000])]
     nodes: Vec<u32>,
-    /// Measured seconds of each
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Folder for bench-heartbeats.md and bench-heartbeats.json [default: `bench` beside this program]
+    /// Directory for bench-heartbeats.md and bench-heartbeats.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
-    /// Where masters have their data meanwhile [default: `clusters` beside this program]
+    /// Directory for the masters' temporary data [default: `clusters` next to this executable]
     #[arg(long)]
     folder: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SimulatedNodesArguments {
-    /// So many
+    /// Number of nodes to simulate
     #[arg(long)]
     nodes: u32,
-    /// Which they join
+    /// Address of the master to join
     #[arg(long)]
     master: String,
 }
@@ -39,10 +39,10 @@ pub(crate) struct SimulatedNodesArguments {
 impl HeartbeatsArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
         let Self { nodes, seconds, output, folder } = self;
-        let folder = folder.unwrap_or_else(|| profile_directory().join("clusters"));
-        let options = HeartbeatsOptions { nodes, measured: Duration::from_secs(seconds), folder };
+        let directory = folder.unwrap_or_else(|| profile_directory().join("clusters"));
+        let options = HeartbeatsOptions { nodes, measured: Duration::from_secs(seconds), directory };
         let report = measure_heartbeats(&options, &mut show_heartbeats)?;
-        Ok(publish(output, &report.markdown(), |folder| report.write(folder))?)
+        Ok(publish(output, &report.markdown(), |directory| report.write(directory))?)
     }
 }
 
@@ -52,9 +52,10 @@ impl SimulatedNodesArguments {
     }
 }
 
-fn show_heartbeats(figures: &HeartbeatsFigures) {
-    let HeartbeatsFigures { nodes, processor_us_a_beat, bytes_a_beat, kib_a_node, .. } = figures;
+fn show_heartbeats(figures: &HeartbeatsResult) {
+    let HeartbeatsResult { nodes, processor_us_a_beat, bytes_a_beat, kib_a_node, .. } = figures;
     show(format_args!(
-        "{nodes:5} nodes: {processor_us_a_beat:.0} us and {bytes_a_beat:.0} bytes each, {kib_a_node:.0} KiB a node"
+        "{nodes:5} nodes: {processor_us_a_beat:.0} us and {bytes_a_beat:.0} bytes per heartbeat, \
+         {kib_a_node:.0} KiB per node"
     ));
 }

@@ -1,8 +1,8 @@
-//! Very many keys.
+//! The `keys` subcommand.
 
 use std::path::PathBuf;
 
-use cairn_tests::bench::{KeysFigures, KeysOptions, measure_keys};
+use cairn_tests::bench::{KeysOptions, KeysResult, measure_keys};
 use clap::Args;
 
 use crate::BenchError;
@@ -10,16 +10,16 @@ use crate::output::{publish, show};
 
 #[derive(Debug, Args)]
 pub(crate) struct KeysArguments {
-    /// Numbers of keys
+    /// Key counts to measure
     #[arg(long, value_delimiter = ',', default_values_t = [10_000, 100_000, 1_000_000])]
     keys: Vec<u32>,
-    /// Rounds of requests with each number of keys
+    /// Number of request rounds per key count
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// Commits of further files of each round; four times as many keys are looked up
+    /// Number of commits per round; each round also makes four times as many lookups
     #[arg(long, default_value_t = 4000)]
     requests: u32,
-    /// Folder for bench-keys.md and bench-keys.json [default: `bench` beside this program]
+    /// Directory for bench-keys.md and bench-keys.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
 }
@@ -28,13 +28,14 @@ impl KeysArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
         let Self { keys, rounds, requests, output } = self;
         let report = measure_keys(&KeysOptions { keys, rounds, requests }, &mut show_keys)?;
-        Ok(publish(output, &report.markdown(), |folder| report.write(folder))?)
+        Ok(publish(output, &report.markdown(), |directory| report.write(directory))?)
     }
 }
 
-fn show_keys(figures: &KeysFigures) {
-    let KeysFigures { keys, made_a_second, first_listing_s, second_listing_s, .. } = figures;
+fn show_keys(figures: &KeysResult) {
+    let KeysResult { keys, made_a_second, first_listing_s, second_listing_s, .. } = figures;
     show(format_args!(
-        "{keys:8} keys: {made_a_second:6.0}/s made, listed in {first_listing_s:.2} s, again in {second_listing_s:.2} s"
+        "{keys:8} keys: {made_a_second:6.0} creates/s, listed in {first_listing_s:.2} s, again in \
+         {second_listing_s:.2} s"
     ));
 }

@@ -1,4 +1,4 @@
-//! The key-value service, beside another one.
+//! The `kv` subcommand.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,25 +11,25 @@ use crate::output::{publish, show};
 
 #[derive(Debug, Args)]
 pub(crate) struct KvArguments {
-    /// Compare with this too
+    /// Also measure this key-value service
     #[arg(long)]
     peer: Option<KvPeer>,
-    /// Sizes of the clusters
+    /// Cluster sizes to measure
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3])]
     members: Vec<usize>,
-    /// Numbers of clients, each with a connection of its own and one request at a time
+    /// Client counts to measure; each client has its own connection and one request in flight
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 128])]
     clients: Vec<usize>,
-    /// Measured seconds of each figure
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Rounds of each cluster
+    /// Number of rounds, each on a new cluster
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Length of the values
+    /// Size of the values, in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
-    /// Folder for bench-kv.md and bench-kv.json [default: `bench` beside this program]
+    /// Directory for bench-kv.md and bench-kv.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
 }
@@ -50,7 +50,7 @@ impl KvArguments {
             value_bytes: self.value_bytes,
         };
         let report = compare_kv(&options, &mut show_measurement)?;
-        publish(self.output, &report.markdown(), |folder| report.write(folder))?;
+        publish(self.output, &report.markdown(), |directory| report.write(directory))?;
         Ok(report.check_once()?)
     }
 }
@@ -60,7 +60,7 @@ fn show_measurement(measurement: &Measurement) {
     let Measurement { client_processors, server_processors, idle_processors, .. } = measurement;
     show(format_args!(
         "{:5} x{} #{round} {:6} {:3} clients {per_second:9.0}/s  p50 {p50_ms:7.2} ms  p99 {p99_ms:7.2} ms  \
-         processors: clients {client_processors:.2}, servers {server_processors:.2}, idle {idle_processors:.2}",
+         CPUs: clients {client_processors:.2}, servers {server_processors:.2}, idle {idle_processors:.2}",
         case.system, case.members, case.work, case.clients,
     ));
 }

@@ -1,4 +1,4 @@
-//! Figures of mounts and of the key-value service, beside those of others: see `DESIGN.md`.
+//! `cairn-bench`: the command line of the benchmarks, which `DESIGN.md` describes.
 
 mod heartbeats;
 mod keys;
@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use cairn_tests::bench::{HeartbeatsError, KeysError, KvError, RepairError};
-use cairn_tests::bench::{SimulationError, SubjectError, TablesError, TablesOptions, WorkError};
-use cairn_tests::bench::{clear_at_end_of_input, measure_tables, serve_memory_mount};
+use cairn_tests::bench::{RoundError, SimulationError, SystemError, TablesError, TablesOptions};
+use cairn_tests::bench::{clean_up_when_stdin_closes, measure_tables, serve_memory_mount};
 use clap::{Parser, Subcommand};
 
 use heartbeats::{HeartbeatsArguments, SimulatedNodesArguments};
@@ -22,7 +22,7 @@ use kv::KvArguments;
 use repair::RepairArguments;
 use rounds::{RunArguments, WorkArguments};
 
-/// Figures of mounts and of the key-value service, beside those of others.
+/// Benchmark Cairn and compare it with other systems
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -31,36 +31,36 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// One round on a directory that exists
+    /// Run one round of the mount benchmark in an existing directory
     Work(WorkArguments),
-    /// Rounds on a new dev cluster, on the bare disk and on peers, in turn
+    /// Compare a Cairn mount with the local disk and other distributed file systems
     Run(RunArguments),
-    /// Wait for the end of the input, then end every system whose data is in a folder of `run` and remove it
+    /// Wait until standard input closes, then stop all systems in a working directory of `run` and delete it
     #[command(hide = true)]
     Clear {
-        /// The folder
+        /// The directory to delete
         dir: PathBuf,
     },
-    /// A mount with nothing behind it, until the end of the input: what others are measured against
+    /// Serve an in-memory FUSE mount as a baseline, until standard input closes
     #[command(hide = true)]
     MemoryMount {
-        /// Where
+        /// The mount point
         dir: PathBuf,
     },
-    /// The key-value service of new dev clusters, and of a peer
+    /// Measure the key-value service, optionally compared with etcd
     Kv(KvArguments),
-    /// Very many keys: making them, listing them through a mount, and what requests take then
+    /// Measure creates, listings and lookups in a cluster with many keys
     Keys(KeysArguments),
-    /// The rebuilding of what nodes lose
+    /// Measure repair after nodes lose their data
     Repair(RepairArguments),
-    /// The heartbeats of very many nodes
+    /// Measure the load that the heartbeats of many nodes put on a master
     Heartbeats(HeartbeatsArguments),
-    /// What they are measured with
+    /// Simulate nodes for the heartbeat benchmark
     #[command(hide = true)]
     SimulatedNodes(SimulatedNodesArguments),
-    /// The store of a node with very many tables
+    /// Measure a node's store with many tables
     Tables {
-        /// Tables, each of one small chunk
+        /// Number of tables, each with one small chunk
         #[arg(long, default_value_t = 20_000)]
         tables: u32,
     },
@@ -69,9 +69,9 @@ enum Command {
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
     #[error(transparent)]
-    Work(#[from] WorkError),
+    Round(#[from] RoundError),
     #[error(transparent)]
-    Subject(#[from] SubjectError),
+    System(#[from] SystemError),
     #[error(transparent)]
     Kv(#[from] KvError),
     #[error(transparent)]
@@ -92,25 +92,25 @@ fn main() -> ExitCode {
     let result = match Arguments::parse().command {
         Command::Work(arguments) => arguments.run(),
         Command::Run(arguments) => arguments.run(),
-        Command::Clear { dir } => clear_at_end_of_input(&dir).map_err(BenchError::from),
+        Command::Clear { dir } => clean_up_when_stdin_closes(&dir).map_err(BenchError::from),
         Command::MemoryMount { dir } => serve_memory_mount(&dir).map_err(BenchError::from),
         Command::Kv(arguments) => arguments.run(),
         Command::Keys(arguments) => arguments.run(),
         Command::Repair(arguments) => arguments.run(),
         Command::Heartbeats(arguments) => arguments.run(),
         Command::SimulatedNodes(arguments) => arguments.run(),
-        Command::Tables { tables } => many_tables(TablesOptions { tables }),
+        Command::Tables { tables } => run_tables_benchmark(TablesOptions { tables }),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            writeln!(io::stderr(), "cairn-bench: {error}").expect("standard error is open");
+            writeln!(io::stderr(), "cairn-bench: {error}").expect("cannot write to standard error");
             ExitCode::FAILURE
         }
     }
 }
 
-fn many_tables(options: TablesOptions) -> Result<(), BenchError> {
+fn run_tables_benchmark(options: TablesOptions) -> Result<(), BenchError> {
     let figures = measure_tables(options)?;
     let document = serde_json::to_string_pretty(&figures).map_err(io::Error::from)?;
     writeln!(io::stdout(), "{document}")?;

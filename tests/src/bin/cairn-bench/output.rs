@@ -4,18 +4,18 @@ use std::path::{Path, PathBuf};
 
 use cairn_tests::binary::profile_directory;
 
-/// Writes a report into the folder that was given, or `bench` beside this program, and shows it.
+/// Saves a report and prints it. The directory defaults to `bench` next to this executable.
 pub(crate) fn publish(
     given: Option<PathBuf>,
     markdown: &str,
     write: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
-    let folder = given.unwrap_or_else(|| profile_directory().join("bench"));
-    write(&folder)?;
-    writeln!(io::stdout(), "\n{markdown}\nwritten to {}", folder.display())
+    let directory = given.unwrap_or_else(|| profile_directory().join("bench"));
+    write(&directory)?;
+    writeln!(io::stdout(), "\n{markdown}\nreport written to {}", directory.display())
 }
 
-/// Shows a figure as soon as it is there.
+/// Prints one line of progress output.
 pub(crate) fn show(line: fmt::Arguments<'_>) {
-    writeln!(io::stdout(), "{line}").expect("standard output is open");
+    writeln!(io::stdout(), "{line}").expect("cannot write to standard output");
 }

@@ -1,8 +1,8 @@
-//! The rebuilding of what nodes lose.
+//! The `repair` subcommand.
 
 use std::path::PathBuf;
 
-use cairn_tests::bench::{RepairFigures, RepairOptions, measure_repairs};
+use cairn_tests::bench::{RepairOptions, RepairResult, measure_repairs};
 use clap::Args;
 
 use crate::BenchError;
@@ -10,13 +10,13 @@ use crate::output::{publish, show};
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArguments {
-    /// Files of 1 GiB
+    /// Number of 1 GiB files to store
     #[arg(long, default_value_t = 4)]
     big_files: u32,
-    /// Files of 300 KiB
+    /// Number of 300 KiB files to store
     #[arg(long, default_value_t = 1000)]
     small_files: u32,
-    /// Folder for bench-repair.md and bench-repair.json [default: `bench` beside this program]
+    /// Directory for bench-repair.md and bench-repair.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
 }
@@ -25,13 +25,14 @@ impl RepairArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
         let Self { big_files, small_files, output } = self;
         let report = measure_repairs(RepairOptions { big_files, small_files }, &mut show_repair)?;
-        Ok(publish(output, &report.markdown(), |folder| report.write(folder))?)
+        Ok(publish(output, &report.markdown(), |directory| report.write(directory))?)
     }
 }
 
-fn show_repair(figures: &RepairFigures) {
-    let RepairFigures { node, begun_s, healed_s, chunks, mib_a_second, .. } = figures;
+fn show_repair(figures: &RepairResult) {
+    let RepairResult { node, begun_s, healed_s, chunks, mib_a_second, .. } = figures;
     show(format_args!(
-        "{node}: begun after {begun_s:.2} s, {chunks} chunks in {healed_s:.1} s, {mib_a_second:.0} MiB/s"
+        "{node}: repair started after {begun_s:.2} s and took {healed_s:.1} s, chunks: {chunks}, \
+         {mib_a_second:.0} MiB/s"
     ));
 }

@@ -1,10 +1,10 @@
-//! Rounds of the same work on mounts.
+//! The `work` and `run` subcommands of the mount benchmark.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::bench::{Amount, ComparisonOptions, Figure, Row, System, compare, work};
+use cairn_tests::bench::{ComparisonOptions, Row, RowResult, System, WorkloadSize, compare, run_in_directory};
 use clap::{Args, ValueEnum};
 
 use crate::BenchError;
@@ -12,37 +12,37 @@ use crate::output::{publish, show};
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkArguments {
-    /// The directory
+    /// The directory to benchmark
     dir: PathBuf,
-    /// Its name in the output
+    /// Label for the directory in the output
     #[arg(long, default_value = "directory")]
     label: String,
-    /// One JSON document instead of a line for each row
+    /// Print one JSON document instead of a line per row
     #[arg(long)]
     json: bool,
-    /// Much less of everything, to see that it works
+    /// Use a much smaller workload, as a smoke test
     #[arg(long)]
     quick: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArguments {
-    /// What to compare with; each is installed if it is missing (Debian, Ubuntu)
+    /// Other file systems to measure; missing ones are installed (Debian, Ubuntu)
     #[arg(long, value_delimiter = ',')]
     peers: Vec<Peer>,
-    /// Rounds of each; rows that differ too much get further ones
+    /// Number of rounds per system; rows with noisy results get up to two more
     #[arg(long, default_value_t = 3, default_value_if("quick", "true", "1"))]
     rounds: usize,
-    /// What to measure [default: everything]
+    /// Rows to measure [default: all]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
-    /// Much less of everything, and one round if nothing else is said, to see that it works
+    /// Use a much smaller workload and default to one round, as a smoke test
     #[arg(long)]
     quick: bool,
-    /// No round is begun that can be expected to end later
+    /// Time limit in minutes; later rounds are skipped if they are expected to exceed it
     #[arg(long, default_value_t = 36)]
     minutes: u64,
-    /// Folder for bench.md and bench.json [default: `bench` beside this program]
+    /// Directory for bench.md and bench.json [default: `bench` next to this executable]
     #[arg(long)]
     output: Option<PathBuf>,
 }
@@ -65,7 +65,7 @@ impl From<Peer> for System {
 impl WorkArguments {
     pub(crate) fn run(self) -> Result<(), BenchError> {
         let Self { dir, label, json, quick } = self;
-        one_round(&dir, &label, json, amount(quick))
+        run_one_round(&dir, &label, json, amount(quick))
     }
 }
 
@@ -78,25 +78,25 @@ impl RunArguments {
             amount: amount(self.quick),
             time_limit: Duration::from_mins(self.minutes),
         };
-        let mut show = |figure: &Figure| show_figure(&format!("{} #{}", figure.system, figure.round + 1), figure);
+        let mut show = |figure: &RowResult| print_result(&format!("{} #{}", figure.system, figure.round + 1), figure);
         let report = compare(&options, &mut show)?;
-        Ok(publish(self.output, &report.markdown(), |folder| report.write(folder))?)
+        Ok(publish(self.output, &report.markdown(), |directory| report.write(directory))?)
     }
 }
 
-/// All, unless some are named.
+/// Returns the `named` rows, or all rows if none are named.
 fn rows(named: Vec<Row>) -> Vec<Row> {
     if named.is_empty() { Row::all().to_vec() } else { named }
 }
 
-fn amount(quick: bool) -> Amount {
-    if quick { Amount::QUICK } else { Amount::FULL }
+fn amount(quick: bool) -> WorkloadSize {
+    if quick { WorkloadSize::QUICK } else { WorkloadSize::FULL }
 }
 
-fn one_round(dir: &Path, label: &str, json: bool, amount: Amount) -> Result<(), BenchError> {
-    let figures = work(dir, amount, &mut |figure| {
+fn run_one_round(dir: &Path, label: &str, json: bool, amount: WorkloadSize) -> Result<(), BenchError> {
+    let figures = run_in_directory(dir, amount, &mut |figure| {
         if !json {
-            show_figure(label, figure);
+            print_result(label, figure);
         }
     })?;
     if json {
@@ -106,7 +106,7 @@ fn one_round(dir: &Path, label: &str, json: bool, amount: Amount) -> Result<(), 
     Ok(())
 }
 
-fn show_figure(label: &str, figure: &Figure) {
+fn print_result(label: &str, figure: &RowResult) {
     let (row, seconds) = (figure.row, figure.seconds);
     let unit = row.unit().name();
     show(format_args!("{label:12} {:40} {:12.2} {unit:8} {seconds:6.2} s", row.name(), figure.value));

@@ -10,13 +10,13 @@ use rand::RngExt;
 
 use crate::soak::client::{Client, Recorded, Target};
 use crate::soak::content::Content;
-use crate::soak::event::{Access, ChangeKind, Event, Lock, Outcome, Place, Seen};
+use crate::soak::event::{Access, ChangeKind, Event, Lock, Observation, Outcome, Place};
 use crate::soak::worker::Worker;
 use crate::wait;
 
-/// Time for which a lock is held after the change, so that other workers have to wait for it.
-const HOLD: Duration = Duration::from_millis(150);
-/// Less than a page, so that one `pwrite` replaces the file atomically.
+/// Time for which a lock stays held after the change, to make other workers wait for it.
+const LOCK_HOLD_TIME: Duration = Duration::from_millis(150);
+/// File size. It is less than a page, so that one `pwrite` replaces the contents atomically.
 const RECORD_BYTES: usize = 4000;
 
 fn key(kind: &str, mount: Place) -> String {
@@ -55,7 +55,7 @@ pub(super) fn fcntl(worker: &mut Worker) -> Recorded {
 }
 
 fn lock_whole_file(file: &File, exclusive: bool) -> io::Result<()> {
-    let l_type = if exclusive { libc::F_WRLCK } else { libc::F_RDLCK }.try_into().expect("lock types are small");
+    let l_type = if exclusive { libc::F_WRLCK } else { libc::F_RDLCK }.try_into().expect("lock types fit in l_type");
     control(file, FcntlArg::F_SETLKW(&libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 }))?;
     Ok(())
 }
@@ -64,9 +64,9 @@ fn lock_whole_file(file: &File, exclusive: bool) -> io::Result<()> {
 fn while_locked(target: &Target, mut file: &File, exclusive: bool, change: impl FnOnce() -> Recorded) -> Recorded {
     let (start, mut bytes) = (target.now(), Vec::new());
     target.call("read", || file.read_to_end(&mut bytes))?;
-    target.record_read(start, target.now(), Seen::Content(Some(Content::describe(&bytes))));
+    target.record_read(start, target.now(), Observation::Content(Some(Content::describe(&bytes))));
     let result = if exclusive { change() } else { Ok(()) };
-    wait::pause(HOLD);
+    wait::pause(LOCK_HOLD_TIME);
     let span = target.client.clock().since(start);
     target.client.record(&Event::Lock(Lock { key: target.key.clone(), place: target.place, span, exclusive }));
     result

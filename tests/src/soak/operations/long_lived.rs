@@ -1,4 +1,4 @@
-//! Handles that stay open for up to minutes, across faults. Each operation advances one of them by a step.
+//! Operations on handles that stay open for minutes, across faults. Each operation advances one handle by one step.
 
 use std::time::Duration;
 
@@ -9,38 +9,14 @@ use crate::soak::client::Recorded;
 use crate::soak::clock::Time;
 use crate::soak::reader::Reader;
 use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, ROW_BYTES, Worker};
+use crate::soak::worker_state::LongLivedWriter;
 use crate::soak::writer::Writer;
 
 const LIFETIME_SECONDS: [u64; 4] = [15, 40, 90, 180];
-/// Readers that a worker keeps open.
+/// Number of read handles that a worker keeps open.
 const READERS: usize = 3;
 
-#[derive(Default)]
-pub(super) struct Handles {
-    writer: Option<LongLivedWriter>,
-    /// Each with the time at which it is closed.
-    readers: Vec<(Reader, Time)>,
-}
-
-struct LongLivedWriter {
-    writer: Writer,
-    until: Time,
-    /// The probabilities that a step writes, and that it calls `fsync`.
-    write_rate: f64,
-    sync_rate: f64,
-}
-
-impl Handles {
-    pub(super) fn finish(self) {
-        for (reader, _) in self.readers {
-            // The history has the error.
-            let _: Recorded = reader.finish();
-        }
-        drop(self.writer);
-    }
-}
-
-fn draw_end(worker: &mut Worker) -> Time {
+fn random_close_time(worker: &mut Worker) -> Time {
     worker.client.clock().now() + Duration::from_secs(worker.pick(&LIFETIME_SECONDS))
 }
 
@@ -50,7 +26,8 @@ pub(super) fn write(worker: &mut Worker) -> Recorded {
         let mut writer = Writer::create(&worker.client, worker.home, &worker.new_key("long"))?;
         writer.write(&worker.client.new_bytes(ROW_BYTES + CELL_BYTES), worker.piece_bytes())?;
         let (write_rate, sync_rate) = worker.pick(&[(0.0, 0.0), (1.0, 0.0), (1.0, 0.0), (1.0, 0.2)]);
-        worker.state.handles.writer = Some(LongLivedWriter { writer, until: draw_end(worker), write_rate, sync_rate });
+        worker.state.handles.writer =
+            Some(LongLivedWriter { writer, until: random_close_time(worker), write_rate, sync_rate });
         return Ok(());
     };
     if worker.client.clock().now() >= open.until {
@@ -73,7 +50,7 @@ pub(super) fn write(worker: &mut Worker) -> Recorded {
 /// Reads a file of any worker in small steps, while its owner overwrites, renames or deletes it.
 pub(super) fn read(worker: &mut Worker) -> Recorded {
     if worker.state.handles.readers.len() < READERS {
-        let (key, until) = (listed_key(worker)?, draw_end(worker));
+        let (key, until) = (listed_key(worker)?, random_close_time(worker));
         let reader = Reader::open(&worker.client, worker.home, &key)?;
         worker.state.handles.readers.extend(reader.map(|reader| (reader, until)));
         return Ok(());

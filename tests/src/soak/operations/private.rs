@@ -11,22 +11,18 @@ use crate::soak::client::Recorded;
 use crate::soak::event::{Access, ChangeKind, Outcome, Place};
 use crate::soak::reader;
 use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, Worker};
+use crate::soak::worker_state::PrivateFile;
 use crate::soak::writer::Writer;
 
-/// Files in each pool of a worker.
+/// Number of files in each of a worker's pools.
 const POOL_FILES: usize = 3;
 
-pub(super) struct OwnFile {
-    key: String,
-    bytes: Vec<u8>,
-}
-
-fn create(worker: &mut Worker, prefix: &str) -> Recorded<OwnFile> {
+fn create(worker: &mut Worker, prefix: &str) -> Recorded<PrivateFile> {
     let key = worker.new_key(prefix);
-    Ok(OwnFile { bytes: worker.write(worker.home, &key)?, key })
+    Ok(PrivateFile { bytes: worker.write(worker.home, &key)?, key })
 }
 
-fn take(worker: &mut Worker) -> Recorded<OwnFile> {
+fn take_from_pool(worker: &mut Worker) -> Recorded<PrivateFile> {
     if worker.state.edited.len() < POOL_FILES {
         return create(worker, "own");
     }
@@ -35,24 +31,24 @@ fn take(worker: &mut Worker) -> Recorded<OwnFile> {
 }
 
 /// Returns a file to the pool, and reads it back.
-fn keep(worker: &mut Worker, key: &str, bytes: Vec<u8>) -> Recorded {
-    worker.state.edited.push(OwnFile { key: key.to_owned(), bytes });
+fn return_to_pool(worker: &mut Worker, key: &str, bytes: Vec<u8>) -> Recorded {
+    worker.state.edited.push(PrivateFile { key: key.to_owned(), bytes });
     worker.read_anywhere(key)
 }
 
 /// Opens a file of the pool for writing, applies `edit`, and closes it.
 fn edit(worker: &mut Worker, flags: i32, edit: impl FnOnce(&mut Worker, &mut Writer, usize) -> Recorded) -> Recorded {
-    let OwnFile { key, bytes } = take(worker)?;
+    let PrivateFile { key, bytes } = take_from_pool(worker)?;
     let length = bytes.len();
     let mut writer = Writer::open(&worker.client, worker.home, &key, flags, bytes)?;
     edit(worker, &mut writer, length)?;
-    keep(worker, &key, writer.close()?)
+    return_to_pool(worker, &key, writer.close()?)
 }
 
 pub(super) fn overwrite(worker: &mut Worker) -> Recorded {
-    let OwnFile { key, .. } = take(worker)?;
+    let PrivateFile { key, .. } = take_from_pool(worker)?;
     let bytes = worker.write(worker.home, &key)?;
-    keep(worker, &key, bytes)
+    return_to_pool(worker, &key, bytes)
 }
 
 pub(super) fn append(worker: &mut Worker) -> Recorded {
@@ -66,7 +62,7 @@ pub(super) fn append(worker: &mut Worker) -> Recorded {
     })
 }
 
-/// Writes once, at any offset up to a little after the end.
+/// Writes once at a random offset, which may be slightly past the end of the file.
 pub(super) fn write_in_place(worker: &mut Worker) -> Recorded {
     edit(worker, 0, |worker, writer, length| {
         let (offset, count) =
@@ -80,39 +76,39 @@ pub(super) fn ftruncate(worker: &mut Worker) -> Recorded {
 }
 
 pub(super) fn truncate(worker: &mut Worker) -> Recorded {
-    let OwnFile { key, mut bytes } = take(worker)?;
+    let PrivateFile { key, mut bytes } = take_from_pool(worker)?;
     let length = worker.length();
     let kind = if length < bytes.len() { ChangeKind::Replace } else { ChangeKind::Append };
     bytes.resize(length, 0);
     let target = worker.client.target(worker.home, &key, Access::Write)?;
-    let offset = length.try_into().expect("the length is small");
+    let offset = length.try_into().expect("the length fits in off_t");
     let truncated = target.call("truncate", || Ok(nix::unistd::truncate(&target.path(), offset)?));
     // If the previous write session has not ended yet, the truncation is committed only with it (S15).
     let synced = truncated.and_then(|()| target.call("read-only fsync", || File::open(target.path())?.sync_all()));
     let outcome = if truncated.is_ok() && synced.is_err() { Outcome::Unknown } else { Outcome::of_commit(&truncated) };
     target.record_change(target.opened, kind, Some(&bytes), outcome);
     synced?;
-    keep(worker, &key, bytes)
+    return_to_pool(worker, &key, bytes)
 }
 
 pub(super) fn copy(worker: &mut Worker) -> Recorded {
-    let (source, OwnFile { key, .. }) = (take(worker)?, take(worker)?);
+    let (source, PrivateFile { key, .. }) = (take_from_pool(worker)?, take_from_pool(worker)?);
     let target = worker.client.target(worker.home, &source.key, Access::Read)?;
     let file = target.call("open", || File::open(target.path()))?;
     let mut writer = Writer::create(&worker.client, worker.home, &key)?;
     writer.copy_from(&file, &source.bytes)?;
     worker.state.edited.push(source);
-    keep(worker, &key, writer.close()?)
+    return_to_pool(worker, &key, writer.close()?)
 }
 
 /// Deletes a file. Sometimes creates it again while the deletion may still be deferred.
 pub(super) fn delete(worker: &mut Worker) -> Recorded {
-    let OwnFile { key, .. } = take(worker)?;
+    let PrivateFile { key, .. } = take_from_pool(worker)?;
     worker.client.delete(worker.home, &key, false)?;
     match worker.random.random_range(0..3) {
         0 => {
             let bytes = worker.write(worker.home, &key)?;
-            return keep(worker, &key, bytes);
+            return return_to_pool(worker, &key, bytes);
         }
         1 => worker.client.sync_directory(worker.home)?,
         _ => {}
@@ -150,14 +146,14 @@ pub(super) fn rename_chain(worker: &mut Worker) -> Recorded {
         let existing: Vec<usize> = (0..names.len()).filter(|index| names[*index].1.is_some()).collect();
         let from = worker.pick(&existing);
         let to = (from + worker.pick(&[1, 2])) % names.len();
-        let bytes = names[from].1.take().expect("the name was picked among the existing ones");
+        let bytes = names[from].1.take().expect("the source name exists");
         worker.client.rename(worker.home, &names[from].0, &names[to].0, &bytes, false)?;
         names[to].1 = Some(bytes);
     }
-    let place = worker.reading_place();
+    let place = worker.pick_read_place();
     for (key, bytes) in names {
         reader::read(&worker.client, place, &key)?;
-        worker.state.renamed.extend(bytes.map(|bytes| OwnFile { key, bytes }));
+        worker.state.renamed.extend(bytes.map(|bytes| PrivateFile { key, bytes }));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::seq::IndexedRandom;
 
-use super::simultaneously;
+use super::run_simultaneously;
 use crate::soak::client::Recorded;
 use crate::soak::reader::{self, Reader};
 use crate::soak::worker::{CELL_BYTES, INLINE_BYTES, ROW_BYTES, Worker};
@@ -12,21 +12,21 @@ use crate::soak::writer;
 use crate::wait;
 
 const REMOTE_PREFIX: &str = "remote";
-/// Enough that a key rests for longer than a mount may lag before it is used again.
+/// Number of remote keys per worker. It is large enough that each key stays unused for longer than a mount may lag.
 const REMOTE_KEYS: usize = 10;
 const SIMULTANEOUS_READERS: usize = 4;
-/// Time for the notification of a change to reach the other mount. No verdict depends on it.
+/// Time for a change notification to reach the other mount. No check depends on it.
 const NOTIFICATION_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) fn list(worker: &mut Worker) -> Recorded {
-    let place = worker.reading_place();
+    let place = worker.pick_read_place();
     worker.state.listed = worker.client.list(place)?;
-    // Another reader would refresh the stale pages that the operations below are about.
+    // Other readers would refresh the stale cached pages that the remote-key operations test.
     worker.state.listed.retain(|key| !key.starts_with(REMOTE_PREFIX));
     Ok(())
 }
 
-/// Draws a key from the latest listing.
+/// Picks a random key from the latest listing.
 pub(super) fn listed_key(worker: &mut Worker) -> Recorded<String> {
     if worker.state.listed.is_empty() {
         list(worker)?;
@@ -44,7 +44,7 @@ pub(super) fn read(worker: &mut Worker) -> Recorded {
     worker.read_anywhere(&key)
 }
 
-/// Returns the remote key that has rested longest, or creates one.
+/// Returns the least recently written remote key, or creates a new one.
 fn take_remote_key(worker: &mut Worker) -> Recorded<String> {
     if worker.state.remote.len() >= REMOTE_KEYS
         && let Some(key) = worker.state.remote.pop_front()
@@ -61,11 +61,11 @@ fn overwrite_remotely(worker: &mut Worker, key: &str) -> Recorded {
     writer::write(&worker.client, worker.other_mount, key, &worker.client.new_bytes(length), length)
 }
 
-/// Opens a file from several threads at once, while the kernel still caches its previous version.
+/// Opens a file from several threads concurrently, while the kernel still caches its previous version.
 pub(super) fn open_together(worker: &mut Worker) -> Recorded {
     let key = take_remote_key(worker)?;
     let (client, mounts) = (&worker.client, [worker.home; SIMULTANEOUS_READERS]);
-    simultaneously(&mounts, |mount| reader::read(client, *mount, &key)).into_iter().collect::<Recorded>()?;
+    run_simultaneously(&mounts, |mount| reader::read(client, *mount, &key)).into_iter().collect::<Recorded>()?;
     overwrite_remotely(worker, &key)?;
     worker.state.remote.push_back(key);
     Ok(())

@@ -18,26 +18,26 @@ fn shared_key(slot: usize) -> String {
     format!("shared-{slot}")
 }
 
-/// Draws the place for a change. On each mount, only one worker changes a given shared key.
-fn changing_place(worker: &mut Worker) -> Place {
+/// Picks the home mount or the command line for a change. On each mount, only one worker changes a given shared key.
+fn pick_write_place(worker: &mut Worker) -> Place {
     if worker.random.random_bool(0.2) { Place::CommandLine } else { worker.home }
 }
 
 pub(super) fn overwrite(worker: &mut Worker) -> Recorded {
-    let place = changing_place(worker);
+    let place = pick_write_place(worker);
     worker.write(place, &shared_key(worker.slot)).map(drop)
 }
 
 /// Writes a temporary file and renames it over the shared key.
 pub(super) fn rename_over(worker: &mut Worker) -> Recorded {
-    let (place, temporary, key) = (changing_place(worker), worker.new_key("temporary"), shared_key(worker.slot));
+    let (place, temporary, key) = (pick_write_place(worker), worker.new_key("temporary"), shared_key(worker.slot));
     let bytes = worker.write(place, &temporary)?;
     worker.client.rename(place, &temporary, &key, &bytes, false)?;
     worker.read_anywhere(&key)
 }
 
 pub(super) fn delete(worker: &mut Worker) -> Recorded {
-    let place = changing_place(worker);
+    let place = pick_write_place(worker);
     worker.client.delete(place, &shared_key(worker.slot), true)
 }
 

@@ -2,34 +2,35 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Pieces, Round, WorkError};
-use crate::bench::comparison::amount::Amount;
+use super::{Round, RoundError, TestData};
 use crate::bench::comparison::row::Row;
-use crate::bench::comparison::subject::{Daemon, Subject, SubjectError};
 use crate::bench::comparison::system::System;
+use crate::bench::comparison::system_error::SystemError;
+use crate::bench::comparison::system_under_test::{Daemon, SystemUnderTest};
+use crate::bench::comparison::workload_size::WorkloadSize;
 
-/// A folder that damages a file instead of cooling anything.
-struct Damaged {
-    folder: PathBuf,
+/// A test system whose `restart_and_drop_caches` corrupts one file.
+struct CorruptingSystem {
+    directory: PathBuf,
     victim: &'static str,
     two_nodes: bool,
 }
 
-impl Subject for Damaged {
+impl SystemUnderTest for CorruptingSystem {
     fn system(&self) -> System {
         System::Disk
     }
 
-    fn folder(&self) -> PathBuf {
-        self.folder.clone()
+    fn directory(&self) -> PathBuf {
+        self.directory.clone()
     }
 
-    fn daemons(&self) -> Result<Vec<Daemon>, SubjectError> {
+    fn daemons(&self) -> Result<Vec<Daemon>, SystemError> {
         Ok(Vec::new())
     }
 
-    fn make_cold(&mut self) -> Result<(), SubjectError> {
-        let victim = self.folder.join(self.victim);
+    fn restart_and_drop_caches(&mut self) -> Result<(), SystemError> {
+        let victim = self.directory.join(self.victim);
         if victim.is_file() {
             let mut bytes = fs::read(&victim).unwrap();
             bytes[4000] ^= 1;
@@ -38,16 +39,16 @@ impl Subject for Damaged {
         Ok(())
     }
 
-    fn lose_two_nodes(&mut self) -> Result<bool, SubjectError> {
+    fn kill_two_nodes(&mut self) -> Result<bool, SystemError> {
         Ok(self.two_nodes)
     }
 
     fn stored_bytes(&self) -> u64 {
-        crate::disk_usage::allocated_bytes(&self.folder)
+        crate::disk_usage::allocated_bytes(&self.directory)
     }
 }
 
-const LITTLE: Amount = Amount {
+const TINY_WORKLOAD: WorkloadSize = WorkloadSize {
     big_mib: 3,
     huge_mib: 4,
     stream_mib: 1,
@@ -62,31 +63,31 @@ const LITTLE: Amount = Amount {
     huge_limit: Duration::from_mins(1),
 };
 
-fn run(victim: &'static str, two_nodes: bool, amount: Amount) -> (Vec<Row>, Result<(), WorkError>, usize) {
-    let folder = tempfile::tempdir_in(crate::binary::profile_directory()).unwrap();
-    let mut subject = Damaged { folder: folder.path().to_path_buf(), victim, two_nodes };
-    let pieces = Pieces::new();
-    let mut round = Round::new(&mut subject, 0, amount, &pieces);
+fn run(victim: &'static str, two_nodes: bool, amount: WorkloadSize) -> (Vec<Row>, Result<(), RoundError>, usize) {
+    let directory = tempfile::tempdir_in(crate::binary::profile_directory()).unwrap();
+    let mut subject = CorruptingSystem { directory: directory.path().to_path_buf(), victim, two_nodes };
+    let data = TestData::new();
+    let mut round = Round::new(&mut subject, 0, amount, &data);
     let mut seen = Vec::new();
     let result = round.run(Row::all(), &mut |figure| {
         assert!(figure.value >= 0.0 && figure.seconds >= 0.0, "{figure:?}");
         seen.push(figure.row);
     });
     round.clear().unwrap();
-    (seen, result, fs::read_dir(folder.path()).unwrap().count())
+    (seen, result, fs::read_dir(directory.path()).unwrap().count())
 }
 
 #[test]
-fn every_row_is_measured_in_order_and_nothing_is_left_behind() {
-    let (seen, result, left) = run("nothing", true, LITTLE);
+fn round_measures_all_rows_in_order_and_cleans_up() {
+    let (seen, result, left) = run("nothing", true, TINY_WORKLOAD);
     result.unwrap();
     assert_eq!(seen, Row::all());
     assert_eq!(left, 0);
 }
 
 #[test]
-fn a_system_without_nodes_to_lose_has_no_figure_for_their_loss() {
-    let (seen, result, _) = run("nothing", false, LITTLE);
+fn system_without_nodes_skips_degraded_read() {
+    let (seen, result, _) = run("nothing", false, TINY_WORKLOAD);
     result.unwrap();
     assert_eq!(seen.len() + 1, Row::all().len());
     assert!(!seen.contains(&Row::ReadTwoLost));
@@ -95,15 +96,15 @@ fn a_system_without_nodes_to_lose_has_no_figure_for_their_loss() {
 #[test]
 fn one_flipped_bit_fails_the_round() {
     for victim in ["written-synced", "stream-2", "synced-000007", "synced-threads-000011"] {
-        let (_, result, _) = run(victim, true, LITTLE);
-        let named = matches!(&result, Err(WorkError::WrongBytes(path)) if path.ends_with(victim));
+        let (_, result, _) = run(victim, true, TINY_WORKLOAD);
+        let named = matches!(&result, Err(RoundError::WrongBytes(path)) if path.ends_with(victim));
         assert!(named, "{victim}: {result:?}");
     }
 }
 
 #[test]
-fn a_row_ends_when_its_time_has_passed() {
-    let (seen, result, _) = run("nothing", true, Amount { row_limit: Duration::ZERO, ..LITTLE });
+fn row_stops_at_time_limit() {
+    let (seen, result, _) = run("nothing", true, WorkloadSize { row_limit: Duration::ZERO, ..TINY_WORKLOAD });
     result.unwrap();
     assert_eq!(seen, Row::all());
 }

@@ -1,4 +1,4 @@
-//! Judges a history against `fs/SEMANTICS.md`. Everything in this module is pure.
+//! The checker that validates a history against `fs/SEMANTICS.md`. It performs no I/O.
 
 mod exclusion;
 mod logs;
@@ -10,7 +10,7 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clock::{Span, Time};
-use super::event::{Change, ChangeKind, Event, Failure, Listing, Outcome, Read, Seen};
+use super::event::{Change, ChangeKind, Event, Failure, Listing, Observation, Outcome, Read};
 use super::finding::{Finding, FindingKind};
 pub(super) use timeline::CATCH_UP_LIMIT;
 use timeline::Timeline;
@@ -18,12 +18,12 @@ use timeline::Timeline;
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     pub(super) findings: Vec<Finding>,
-    /// Observations of keys that were compared with the permitted versions.
+    /// Number of reads that were compared with the permitted versions.
     pub(super) checked_reads: usize,
-    /// Observations that match no version, by handles that may see a file while it changes (S9).
+    /// Number of reads that match no version but are exempt, because the handle may see a file while it changes (S9).
     pub(super) unchecked_reads: usize,
-    /// Failed calls, by the name of the fault or limit that permits the failure.
-    pub(super) excused_failures: BTreeMap<&'static str, usize>,
+    /// Number of permitted call failures, keyed by the fault or limit that permits them.
+    pub(super) permitted_failures: BTreeMap<&'static str, usize>,
 }
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct KeyHistory<'a> {
     reads: Vec<&'a Read>,
 }
 
-pub(super) fn judge(events: &[Event]) -> Verdict {
+pub(super) fn check_history(events: &[Event]) -> Verdict {
     let timeline = Timeline::new(events);
     let mut verdict = Verdict::default();
     let mut keys: BTreeMap<&str, KeyHistory> = BTreeMap::new();
@@ -50,8 +50,8 @@ pub(super) fn judge(events: &[Event]) -> Verdict {
             }
             Event::Lock(lock) => locks.push(lock),
             Event::Race(race) => verdict.findings.extend(exclusion::check_race(race)),
-            Event::Failure(failure) if exclusion::is_held_back_locker(failure, events) => {
-                *verdict.excused_failures.entry("lock-beside-pinned-reader").or_default() += 1;
+            Event::Failure(failure) if exclusion::is_permitted_stale_lock_read(failure, events) => {
+                *verdict.permitted_failures.entry("lock-beside-pinned-reader").or_default() += 1;
             }
             Event::Failure(failure) => check_failure(failure, &timeline, &mut verdict),
             Event::Operation { .. } | Event::Barrier { .. } | Event::Fault(_) => {}
@@ -67,7 +67,7 @@ pub(super) fn judge(events: &[Event]) -> Verdict {
                 place: *place,
                 span: *span,
                 opened: span.end,
-                seen: Seen::Listed(is_listed),
+                seen: Observation::Listed(is_listed),
             };
             (is_listed || lifetime.overlaps(*span)).then(read)
         };
@@ -98,12 +98,12 @@ fn check_order(listing: &Listing) -> Option<Finding> {
 }
 
 fn check_failure(failure: &Failure, timeline: &Timeline, verdict: &mut Verdict) {
-    if let Some(fault) = timeline.excuse(failure) {
-        *verdict.excused_failures.entry(fault.kind.name()).or_default() += 1;
+    if let Some(fault) = timeline.permitting_fault(failure) {
+        *verdict.permitted_failures.entry(fault.kind.name()).or_default() += 1;
         return;
     }
     let Failure { key, place, span, opened, call, code, message, .. } = failure;
-    let seen = format!("{call} failed with {code}: {message}; the file was in use since {opened} s");
+    let seen = format!("{call} failed with {code}: {message}; the file had been open since {opened} s");
     verdict.findings.push(Finding::new(FindingKind::FailedOperation, key, *span, "success", seen).on(*place));
 }
 

@@ -1,15 +1,16 @@
-//! Small histories of one key. Times are in seconds.
+//! Tests of the checker on small single-key histories. Times are in seconds.
 
 use std::time::Duration;
 
-use super::judge;
+use super::check_history;
 use crate::soak::clock::{Span, Time};
 use crate::soak::content::{Content, generate};
 use crate::soak::event::ChangeKind::{Append, ContendedUnlink, Records, Replace, Unlink};
 use crate::soak::event::Outcome::{Done, Failed, Unknown};
 use crate::soak::event::Place::{CommandLine, MountA, MountB};
 use crate::soak::event::{
-    Access, Change, ChangeKind, ErrorCode, Event, Failure, Fault, Listing, Lock, Outcome, Place, Race, Read, Seen,
+    Access, Change, ChangeKind, ErrorCode, Event, Failure, Fault, Listing, Lock, Observation, Outcome, Place, Race,
+    Read,
 };
 use crate::soak::fault_plan::FaultKind;
 use crate::soak::finding::FindingKind::{
@@ -23,7 +24,7 @@ fn span((start, end): (u64, u64)) -> Span {
     Span { start: Time::START + Duration::from_secs(start), end: Time::START + Duration::from_secs(end) }
 }
 
-/// A file that consists of these writes, or no file.
+/// Returns the contents made of the writes `ids`, or `None` (no file) if `ids` is empty.
 fn content(ids: &[usize]) -> Option<Content> {
     (!ids.is_empty()).then(|| Content::describe(&ids.iter().flat_map(|id| generate(*id, 1000)).collect::<Vec<_>>()))
 }
@@ -34,7 +35,7 @@ fn change(place: Place, times: (u64, u64), kind: ChangeKind, ids: &[usize], outc
 
 fn read(place: Place, times: (u64, u64), ids: &[usize]) -> Event {
     let span = span(times);
-    Event::Read(Read { key: KEY.to_owned(), place, span, opened: span.start, seen: Seen::Content(content(ids)) })
+    Event::Read(Read { key: KEY.to_owned(), place, span, opened: span.start, seen: Observation::Content(content(ids)) })
 }
 
 fn fault(kind: FaultKind, target: &str, times: (u64, u64)) -> Event {
@@ -49,17 +50,17 @@ fn failure(opened: u64, times: (u64, u64), access: Access, errno: i32) -> Event 
 
 #[track_caller]
 fn assert_findings(history: &[Event], more: &[Event], expected: &[FindingKind]) {
-    let findings = judge(&[history, more].concat()).findings;
+    let findings = check_history(&[history, more].concat()).findings;
     assert_eq!(findings.iter().map(|finding| finding.kind).collect::<Vec<_>>(), expected, "{findings:#?}");
 }
 
-/// Version 1 from second 2 on, and version 2 from second 51 on, both written on mount A.
+/// Returns a history in which mount A commits version 1 at second 2 and version 2 at second 51.
 fn overwritten() -> [Event; 2] {
     [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 51), Replace, &[2], Done)]
 }
 
 #[test]
-fn only_the_other_mount_may_lag_and_only_for_a_moment() {
+fn only_the_other_mount_may_lag_briefly() {
     assert_findings(&overwritten(), &[read(MountB, (52, 53), &[1])], &[]);
     assert_findings(&overwritten(), &[read(MountB, (70, 71), &[1])], &[StaleRead]);
     assert_findings(&overwritten(), &[read(MountA, (52, 53), &[1])], &[StaleRead]);
@@ -68,7 +69,7 @@ fn only_the_other_mount_may_lag_and_only_for_a_moment() {
 }
 
 #[test]
-fn a_stopped_mount_has_its_moment_after_it_resumes() {
+fn stopped_mount_may_lag_after_it_resumes() {
     let stop = |mount| fault(FaultKind::StopMount, mount, (55, 90));
     assert_findings(&overwritten(), &[stop("mount-b"), read(MountB, (91, 92), &[1])], &[]);
     assert_findings(&overwritten(), &[stop("mount-a"), read(MountB, (91, 92), &[1])], &[StaleRead]);
@@ -98,7 +99,7 @@ fn a_handle_keeps_its_version_unless_it_was_opened_during_a_local_session() {
 }
 
 #[test]
-fn only_the_writing_mount_sees_part_of_an_append() {
+fn partial_append_is_visible_only_on_writing_mount() {
     let history = [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 55), Append, &[1, 2, 3], Done)];
     assert_findings(&history, &[read(MountB, (30, 60), &[1, 2, 3]), read(MountA, (30, 52), &[1, 2])], &[]);
     assert_findings(&history, &[read(MountB, (30, 60), &[1, 2])], &[Fragment]);
@@ -106,7 +107,7 @@ fn only_the_writing_mount_sees_part_of_an_append() {
 }
 
 #[test]
-fn a_failed_write_never_appears_and_an_unknown_one_only_whole() {
+fn failed_write_is_invisible_and_unknown_write_is_atomic() {
     let attempt =
         |outcome| [change(MountA, (1, 2), Replace, &[1], Done), change(MountA, (50, 51), Replace, &[2, 3], outcome)];
     assert_findings(&attempt(Failed), &[read(CommandLine, (60, 61), &[2, 3])], &[FailedWriteVisible]);
@@ -132,7 +133,7 @@ fn a_deletion_is_durable_at_the_next_barrier_of_the_same_mount_process() {
 }
 
 #[test]
-fn a_log_has_each_acknowledged_record_once_and_each_commit_in_one_piece() {
+fn log_records_appear_once_and_commits_are_contiguous() {
     let history = [
         change(MountA, (1, 3), Records, &[1, 2], Done),
         change(MountB, (2, 4), Records, &[3], Done),
@@ -167,7 +168,7 @@ fn a_listing_has_exactly_the_existing_keys_in_order() {
 }
 
 #[test]
-fn locks_exclude_within_a_mount_and_a_race_has_one_winner() {
+fn locks_are_exclusive_per_mount_and_races_have_one_winner() {
     let lock = |place, times, exclusive| Event::Lock(Lock { key: KEY.to_owned(), place, span: span(times), exclusive });
     assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountA, (2, 3), false)], &[LockNotExclusive]);
     assert_findings(&[lock(MountA, (1, 5), true)], &[lock(MountB, (2, 3), true), lock(MountA, (6, 7), true)], &[]);
@@ -178,7 +179,7 @@ fn locks_exclude_within_a_mount_and_a_race_has_one_winner() {
 }
 
 #[test]
-fn a_call_may_fail_only_while_a_fault_exceeds_the_promise() {
+fn calls_may_fail_only_during_untolerated_faults() {
     let during = |errno| failure(21, (21, 22), Access::Write, errno);
     let afterwards = |access| failure(1, (80, 81), access, libc::EIO);
     let cases = [
@@ -205,14 +206,14 @@ fn a_call_may_fail_only_while_a_fault_exceeds_the_promise() {
 }
 
 #[test]
-fn a_reader_may_get_the_error_of_a_write_session_that_was_permitted_to_fail() {
+fn reader_may_share_a_permitted_write_session_error() {
     let history = [fault(FaultKind::LoseMajority, "", (20, 60)), failure(1, (21, 51), Access::Write, libc::ETIMEDOUT)];
     assert_findings(&history, &[failure(10, (90, 91), Access::Read, libc::ETIMEDOUT)], &[]);
     assert_findings(&history, &[failure(80, (90, 91), Access::Read, libc::ETIMEDOUT)], &[FailedOperation]);
 }
 
 #[test]
-fn a_log_is_exempt_only_on_the_mount_and_during_the_time_of_an_append() {
+fn log_read_is_exempt_only_during_a_local_append() {
     let history = [change(MountA, (10, 12), Records, &[1], Done)];
     assert_findings(&history, &[read(MountA, (11, 14), &[1, 1])], &[]);
     assert_findings(&history, &[read(MountA, (13, 14), &[1, 1])], &[DuplicateRecord]);
@@ -220,7 +221,7 @@ fn a_log_is_exempt_only_on_the_mount_and_during_the_time_of_an_append() {
 }
 
 #[test]
-fn locking_reader_may_get_estale_only_beside_a_pinned_reader() {
+fn locking_reader_may_get_estale_only_with_a_pinned_reader() {
     let (key, call, code) = (KEY.to_owned(), "read".to_owned(), ErrorCode::Errno(nix::libc::ESTALE));
     let lock = Event::Lock(Lock { key: key.clone(), place: MountA, span: span((49, 52)), exclusive: true });
     let (opened, span, access) = (span((48, 48)).start, span((54, 55)), Access::Read);

@@ -1,31 +1,31 @@
-//! Checks the reads of a key whose changes each produce a known version.
+//! Checks of the reads of a key whose changes each produce a known version.
 //!
-//! A read may return a version unless a change that certainly came later was certainly visible before the read began.
+//! A read may return a version unless a definitely later change was definitely visible before the read began.
 
 use super::timeline::Timeline;
 use super::{Verdict, read_finding};
 use crate::soak::clock::{Span, Time};
 use crate::soak::content::Content;
-use crate::soak::event::{Change, ChangeKind, Outcome, Place, Read, Seen};
+use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, Read};
 use crate::soak::finding::{Finding, FindingKind};
 
-/// Permitted versions that a finding shows.
-const SHOWN_VERSIONS: usize = 4;
+/// Maximum number of permitted versions printed in a finding.
+const MAX_PRINTED_VERSIONS: usize = 4;
 
 /// A change, with the bounds on when it takes effect. Arrays are indexed by [`Place`].
 struct Version<'a> {
     change: &'a Change,
-    /// The change cannot take effect after this time.
+    /// The latest time at which the change can take effect.
     applied_by: Time,
-    /// From this time on, the place must not return older versions.
+    /// The time from which each place must not return older versions.
     visible_by: [Time; 3],
-    /// When the place first returned this version. It must not go back afterwards.
+    /// The time at which each place first returned this version. It must not return an older one afterwards.
     first_read: [Time; 3],
-    /// Until this time, the change may alter what an open handle at the place sees.
+    /// The time until which the change may affect open handles at each place.
     active_until: [Time; 3],
-    /// From the start of the change until its write session has certainly ended.
+    /// The interval from the start of the change until its write session has definitely ended.
     session: Span,
-    /// Whether the mount may have committed the file half written while it shut down (S43).
+    /// Whether the mount may have committed a partly written file during shutdown (S43).
     may_be_partial: bool,
 }
 
@@ -33,24 +33,24 @@ impl<'a> Version<'a> {
     fn new(change: &'a Change, timeline: &Timeline) -> Self {
         let Change { place, span, kind, outcome, .. } = *change;
         let may_be_partial = outcome != Outcome::Done && timeline.mount_restarted(place, span);
-        let durable = match (outcome, kind) {
-            (Outcome::Done, ChangeKind::Unlink | ChangeKind::ContendedUnlink) => timeline.durable(place, span),
+        let durable_by = match (outcome, kind) {
+            (Outcome::Done, ChangeKind::Unlink | ChangeKind::ContendedUnlink) => timeline.durable_by(place, span),
             (Outcome::Done, _) => Some(span.end),
             (Outcome::Failed | Outcome::Unknown, _) => None,
         };
-        let session = span.with_end(timeline.caught_up(place, span.end));
-        let active_until = Place::ALL.map(|reader| match durable {
+        let session = span.with_end(timeline.catch_up_deadline(place, span.end));
+        let active_until = Place::ALL.map(|reader| match durable_by {
             Some(_) if reader == place => span.end,
-            Some(time) => timeline.caught_up(reader, time),
+            Some(time) => timeline.catch_up_deadline(reader, time),
             None if outcome != Outcome::Failed || may_be_partial || reader == place => {
-                timeline.caught_up(reader, session.end)
+                timeline.catch_up_deadline(reader, session.end)
             }
             None => Time::START,
         });
-        let is_certain = durable.is_some() && kind != ChangeKind::ContendedUnlink;
+        let is_certain = durable_by.is_some() && kind != ChangeKind::ContendedUnlink;
         Self {
             change,
-            applied_by: durable.unwrap_or(Time::NEVER),
+            applied_by: durable_by.unwrap_or(Time::NEVER),
             visible_by: if is_certain { active_until } else { [Time::NEVER; 3] },
             first_read: [Time::NEVER; 3],
             active_until,
@@ -62,7 +62,7 @@ impl<'a> Version<'a> {
     fn is_visible_to(&self, read: &Read) -> bool {
         let place = read.place as usize;
         self.visible_by[place] < read.span.start
-            || (self.first_read[place] < read.span.start && matches!(read.seen, Seen::Content(_)))
+            || (self.first_read[place] < read.span.start && matches!(read.seen, Observation::Content(_)))
     }
 
     fn is_active_during(&self, read: &Read) -> bool {
@@ -73,20 +73,20 @@ impl<'a> Version<'a> {
         self.change.place == read.place && read.place != Place::CommandLine
     }
 
-    fn explains(&self, seen: &Seen) -> bool {
+    fn can_produce(&self, seen: &Observation) -> bool {
         seen.matches(self.change.content.as_ref()) || (self.may_be_partial && self.begins_with(seen))
     }
 
-    fn begins_with(&self, seen: &Seen) -> bool {
+    fn begins_with(&self, seen: &Observation) -> bool {
         match (seen, &self.change.content) {
-            (Seen::Content(Some(part)), Some(whole)) => part.is_prefix_of(whole),
-            (Seen::Length(Some(length)), Some(whole)) => *length <= whole.length(),
+            (Observation::Content(Some(part)), Some(whole)) => part.is_prefix_of(whole),
+            (Observation::Length(Some(length)), Some(whole)) => *length <= whole.length(),
             _ => false,
         }
     }
 }
 
-/// Checks `reads`, which are sorted by their end.
+/// Checks the reads of one key. `reads` must be sorted by end time.
 pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, verdict: &mut Verdict) {
     let initial = Change {
         key: String::new(),
@@ -103,7 +103,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
         let begun = &versions[..versions.partition_point(|version| version.change.span.start <= read.span.end)];
         let permitted = permitted(begun, read);
         let matching: Vec<usize> =
-            permitted.iter().copied().filter(|index| begun[*index].explains(&read.seen)).collect();
+            permitted.iter().copied().filter(|index| begun[*index].can_produce(&read.seen)).collect();
         if matching.is_empty() && !follows_local_append(begun, &permitted, read) {
             if may_see_changes(begun, &permitted, read) {
                 verdict.unchecked_reads += 1;
@@ -112,7 +112,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
             verdict.findings.push(finding(begun, &permitted, read));
         }
         verdict.checked_reads += 1;
-        if let ([only], Seen::Content(Some(content))) = (&matching[..], &read.seen) {
+        if let ([only], Observation::Content(Some(content))) = (&matching[..], &read.seen) {
             let version = &mut versions[*only];
             // An empty file can also be the start of a local write session.
             if version.change.outcome == Outcome::Done && content.length() > 0 {
@@ -150,7 +150,7 @@ fn opened_in_session(versions: &[Version], read: &Read) -> bool {
 
 /// Returns true if the read saw a permitted version, followed by part of an append in progress on its own mount.
 fn follows_local_append(versions: &[Version], permitted: &[usize], read: &Read) -> bool {
-    let Seen::Content(Some(seen)) = &read.seen else { return false };
+    let Observation::Content(Some(seen)) = &read.seen else { return false };
     let mut bases = permitted.iter().filter_map(|index| versions[*index].change.content.as_ref());
     let is_in_progress = |version: &Version| {
         version.change.kind == ChangeKind::Append && version.is_local_to(read) && version.is_active_during(read)
@@ -165,7 +165,7 @@ fn may_see_changes(versions: &[Version], permitted: &[usize], read: &Read) -> bo
         return false;
     }
     let active = || versions.iter().filter(|version| version.is_active_during(read));
-    if !matches!(read.seen, Seen::Content(_)) {
+    if !matches!(read.seen, Observation::Content(_)) {
         return active().any(|version| version.is_local_to(read) && version.session.overlaps(read.span));
     }
     let only_grows =
@@ -179,9 +179,9 @@ fn finding(versions: &[Version], permitted: &[usize], read: &Read) -> Finding {
     let exact = versions.iter().rfind(|version| read.seen.matches(version.change.content.as_ref()));
     let partial = versions.iter().rfind(|version| version.begins_with(&read.seen));
     let (kind, origin) = match (&read.seen, exact.or(partial)) {
-        (Seen::Listed(_), _) => (FindingKind::WrongListing, None),
-        (Seen::Length(Some(_)), _) => (FindingKind::WrongLength, exact),
-        (Seen::Content(None) | Seen::Length(None), _) => (FindingKind::LostWrite, None),
+        (Observation::Listed(_), _) => (FindingKind::WrongListing, None),
+        (Observation::Length(Some(_)), _) => (FindingKind::WrongLength, exact),
+        (Observation::Content(None) | Observation::Length(None), _) => (FindingKind::LostWrite, None),
         (_, None) => (FindingKind::MixedRead, None),
         (_, Some(origin)) if origin.change.outcome == Outcome::Failed => {
             (FindingKind::FailedWriteVisible, Some(origin))
@@ -190,7 +190,7 @@ fn finding(versions: &[Version], permitted: &[usize], read: &Read) -> Finding {
         (_, Some(origin)) if origin.change.span.start > read.opened => (FindingKind::SwitchedVersion, Some(origin)),
         (_, Some(origin)) => (FindingKind::StaleRead, Some(origin)),
     };
-    let newest = permitted.iter().rev().take(SHOWN_VERSIONS);
+    let newest = permitted.iter().rev().take(MAX_PRINTED_VERSIONS);
     let expected: Vec<String> = newest.map(|index| versions[*index].change.to_string()).collect();
     let origin = origin.map(|origin| format!(", from {}", origin.change)).unwrap_or_default();
     read_finding(kind, read, &expected.join(" or "), format!("{}{origin}", read.seen))

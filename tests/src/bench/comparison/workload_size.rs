@@ -1,36 +1,36 @@
 use std::time::Duration;
 
-/// How much each row does at most.
+/// Size and time limits of the benchmark rows.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
-pub struct Amount {
+pub struct WorkloadSize {
     /// Size of the big files.
     pub big_mib: u32,
     /// Size of the huge file.
     pub huge_mib: u32,
-    /// Size of each of the files that are written and read at the same time.
+    /// Size of each file in the rows with concurrent streams.
     pub stream_mib: u32,
-    /// Number of files of 4 KiB in each set.
+    /// Number of 4 KiB files in each set.
     pub small_files: u32,
     /// Number of files that `rsync` copies.
     pub copied_files: u32,
-    /// Number of files of 300 KiB.
+    /// Number of 300 KiB files.
     pub medium_files: u32,
-    /// Random reads of 128 KiB.
+    /// Number of random 128 KiB reads.
     pub random_reads: u32,
-    /// Random reads of 4 KiB.
+    /// Number of random 4 KiB reads.
     pub random_small_reads: u32,
-    /// Calls of `stat` in a storm.
+    /// Number of `stat` calls in the `stat-storm` row.
     pub stats: u32,
-    /// Disk space that has to be free: three copies of all that a round can write in its time.
+    /// Required free disk space: three copies of the most that a round can write.
     pub free_gib: u64,
-    /// After so long a row ends with what it has done.
+    /// Time limit of a row. A row that reaches it reports the work done so far.
     pub row_limit: Duration,
-    /// The same, for the row of the huge file.
+    /// Time limit of the `write-huge` row.
     pub huge_limit: Duration,
 }
 
-impl Amount {
-    /// What is promised to be measured.
+impl WorkloadSize {
+    /// The full workload, used for published results.
     pub const FULL: Self = Self {
         big_mib: 1024,
         huge_mib: 8192,
@@ -45,7 +45,7 @@ impl Amount {
         row_limit: Duration::from_secs(10),
         huge_limit: Duration::from_secs(30),
     };
-    /// All of it, to see that it can be done.
+    /// A reduced workload for smoke tests.
     pub const QUICK: Self = Self {
         big_mib: 64,
         huge_mib: 256,

@@ -9,17 +9,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// Connects over TCP and counts what goes through all of its connections, both ways.
+/// A TCP connector that counts the bytes sent and received on all of its connections.
 #[derive(Debug, Clone, Default)]
-pub(super) struct CountedConnector(Arc<AtomicU64>);
+pub(super) struct CountingConnector(Arc<AtomicU64>);
 
-impl CountedConnector {
+impl CountingConnector {
     pub(super) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl Connector for CountedConnector {
+impl Connector for CountingConnector {
     fn connect(&self, endpoint: &Endpoint) -> Channel {
         lazy_channel(self.clone(), endpoint)
     }
@@ -29,25 +29,25 @@ impl Connector for CountedConnector {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(CountedStream { stream, bytes }) as Box<dyn ByteStream>)
+            Ok(Box::new(CountingStream { stream, bytes }) as Box<dyn ByteStream>)
         })
     }
 }
 
-/// One of its connections.
+/// A TCP stream that adds its traffic to a shared byte counter.
 #[derive(Debug)]
-pub(super) struct CountedStream {
+pub(super) struct CountingStream {
     stream: TcpStream,
     bytes: Arc<AtomicU64>,
 }
 
-impl CountedStream {
+impl CountingStream {
     fn count(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
-impl AsyncRead for CountedStream {
+impl AsyncRead for CountingStream {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(context, into);
@@ -56,7 +56,7 @@ impl AsyncRead for CountedStream {
     }
 }
 
-impl AsyncWrite for CountedStream {
+impl AsyncWrite for CountingStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(written)) = polled {

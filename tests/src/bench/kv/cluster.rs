@@ -14,13 +14,13 @@ use super::service_client::ServiceClient;
 use crate::process::Process;
 use crate::{ClusterOptions, DevCluster};
 
-/// One of the services that are compared.
+/// A key-value service that the benchmark measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum System {
-    /// Masters of a dev cluster.
+    /// The masters of a Cairn dev cluster.
     Cairn,
-    /// etcd of the distribution.
+    /// The etcd package of the Linux distribution.
     Etcd,
 }
 
@@ -33,26 +33,26 @@ impl fmt::Display for System {
     }
 }
 
-/// A running cluster of one system.
+/// A running Cairn or etcd cluster.
 #[derive(Debug)]
-pub(super) enum Contestant {
+pub(super) enum Cluster {
     Cairn(Box<DevCluster>),
     Etcd(EtcdMembers),
 }
 
-impl Contestant {
-    /// A new cluster of so many masters or members. A dev cluster has one storage node beside, which has nothing to do.
-    pub(super) fn start(system: System, members: usize, folder: &Path) -> Result<Self, KvError> {
+impl Cluster {
+    /// Starts a cluster with `members` masters or etcd members. A Cairn cluster also has one idle storage node.
+    pub(super) fn start(system: System, members: usize, directory: &Path) -> Result<Self, KvError> {
         Ok(match system {
             System::Cairn => {
                 let options = ClusterOptions::default().masters(members).nodes(1).layout("1+0");
                 Self::Cairn(Box::new(DevCluster::start(options)))
             }
-            System::Etcd => Self::Etcd(EtcdMembers::start(folder, members)?),
+            System::Etcd => Self::Etcd(EtcdMembers::start(directory, members)?),
         })
     }
 
-    /// So many clients of the member that serves.
+    /// Connects `clients` clients to the elected master or the etcd leader.
     pub(super) async fn connect(&self, clients: usize) -> Result<Vec<ServiceClient>, KvError> {
         let leader = match self {
             Self::Cairn(cluster) => elected(cluster).await?,
@@ -68,7 +68,7 @@ impl Contestant {
         Ok(connected)
     }
 
-    /// Processes whose time counts: all masters or members.
+    /// Returns the server processes whose CPU time is measured.
     pub(super) fn processes(&self) -> Vec<Process> {
         match self {
             Self::Cairn(cluster) => cluster.master_names().iter().map(|name| cluster.process(name)).collect(),
@@ -78,12 +78,12 @@ impl Contestant {
 }
 
 async fn elected(cluster: &DevCluster) -> Result<String, KvError> {
-    const WHAT: &str = "ask who is elected";
-    let cluster_error = |said: String| KvError::Cluster { what: WHAT, said };
+    const WHAT: &str = "elected master lookup";
+    let cluster_error = |message: String| KvError::Cluster { operation: WHAT, message };
     let first = cluster.masters().split(',').next().unwrap_or_default();
     let connection =
-        channel(&TcpConnector, first, Liveness::STANDARD).map_err(|error| cluster_error(error.to_string()))?;
-    let answer = MetadataClient::new(connection).get_leader(wire::GetLeaderRequest {}).await;
-    let address = answer.map_err(KvError::refused(WHAT))?.into_inner().address;
-    if address.is_empty() { Err(cluster_error("nobody".to_owned())) } else { Ok(address) }
+        channel(&TcpConnector, first, Liveness::USUAL).map_err(|error| cluster_error(error.to_string()))?;
+    let response = MetadataClient::new(connection).get_leader(wire::GetLeaderRequest {}).await;
+    let address = response.map_err(KvError::request_failed(WHAT))?.into_inner().address;
+    if address.is_empty() { Err(cluster_error("no master is elected".to_owned())) } else { Ok(address) }
 }

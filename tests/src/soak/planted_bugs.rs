@@ -1,4 +1,4 @@
-//! Planted faults: unrecorded changes to real files that imitate bugs. Each must lead to a finding about its key.
+//! Deliberate, unrecorded file changes that imitate bugs. Each must produce a finding for its key.
 
 use super::client::{Client, Recorded};
 use super::event::{Access, ChangeKind, Outcome, Place};
@@ -39,6 +39,6 @@ pub(super) fn plant(client: &Client) -> Recorded {
     write("planted-loss")?;
     client.run(&["rm", "planted-loss"]).expect_success();
     reader::read(client, Place::CommandLine, "planted-loss")?;
-    // The file is missing, so the rename fails without a fault that excuses it.
+    // The file is missing, so the rename fails although no fault is active.
     client.rename(Place::CommandLine, "planted-loss", "planted-target", &[], false).map(drop)
 }

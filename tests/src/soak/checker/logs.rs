@@ -1,4 +1,5 @@
-//! Checks the reads of a log: a key to which several processes only append records, until the final checks delete it.
+//! Checks of the reads of a log, which is a file that several processes append records to until the final checks delete
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +7,22 @@ use super::timeline::Timeline;
 use super::{Verdict, read_finding};
 use crate::soak::clock::Time;
 use crate::soak::content::{Content, Run, Source};
-use crate::soak::event::{Change, ChangeKind, Outcome, Place, Read, Seen};
+use crate::soak::event::{Change, ChangeKind, Observation, Outcome, Place, Read};
 use crate::soak::finding::{Finding, FindingKind};
 
 /// The records that one handle appended.
 struct Batch<'a> {
     change: &'a Change,
     records: &'a [Run],
-    /// Whether something else may have committed part of the batch: another handle of the session, or a shutdown.
+    /// Whether another handle of the write session, or a shutdown, may have committed part of the batch.
     may_be_split: bool,
-    /// Indexed by [`Place`].
+    /// The time from which each [`Place`] must return the batch.
     visible_by: [Time; 3],
-    /// Until this time, readers on the batch's mount may see it uncommitted.
+    /// The time until which readers on the batch's mount may see it uncommitted.
     uncommitted_until: Time,
 }
 
-/// Checks `reads`, which are sorted by their end.
+/// Checks the reads of one log. `reads` must be sorted by end time.
 pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, verdict: &mut Verdict) {
     let appends = || changes.iter().copied().filter(|change| change.kind == ChangeKind::Records);
     let batch = |change| {
@@ -32,8 +33,12 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
             records: change.content.as_ref().map_or(&[], Content::runs),
             may_be_split: sharing > 1 || timeline.mount_restarted(place, span),
             visible_by: Place::ALL
-                .map(|reader| if reader == place { span.end } else { timeline.caught_up(reader, span.end) }),
-            uncommitted_until: if outcome == Outcome::Done { span.end } else { timeline.caught_up(place, span.end) },
+                .map(|reader| if reader == place { span.end } else { timeline.catch_up_deadline(reader, span.end) }),
+            uncommitted_until: if outcome == Outcome::Done {
+                span.end
+            } else {
+                timeline.catch_up_deadline(place, span.end)
+            },
         }
     };
     let batches: Vec<Batch> = appends().map(batch).collect();
@@ -42,7 +47,7 @@ pub(super) fn check(changes: &[&Change], reads: &[&Read], timeline: &Timeline, v
     for read in reads.iter().take_while(|read| deletion.is_none_or(|deletion| read.span.end < deletion.span.start)) {
         let finding = match &read.seen {
             seen if !seen.exists() => Some(read_finding(FindingKind::LostWrite, read, "the log", seen.to_string())),
-            Seen::Content(Some(content)) => {
+            Observation::Content(Some(content)) => {
                 let finding = check_records(&batches, read, content);
                 // Uncommitted records are visible on their mount, and move when they are reapplied on a newer version.
                 let in_session = |batch: &Batch| {

@@ -1,4 +1,4 @@
-//! Processor time that processes have used, as the kernel counts it.
+//! CPU time accounting, based on `/proc` and `getrusage`.
 
 use std::fs;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use nix::sys::time::TimeValLike;
 
 use crate::process::Process;
 
-/// The unit of the times in `/proc/stat` and `/proc/<pid>/stat`; Linux promises it to programs on every machine that this
-/// runs on.
+/// Length of a clock tick in `/proc/stat` and `/proc/<pid>/stat`. It is fixed on all supported architectures.
 const TICK_MS: u64 = 10;
-/// Where the times of user and kernel stand after the name, which may itself have spaces and parentheses.
+/// Index of `utime` in `/proc/<pid>/stat`, counted from the end of the command name, which may contain spaces and
+/// parentheses. `stime` follows.
 const USER_TICKS_FIELD: usize = 11;
-/// Where the time without work stands in `/proc/stat`, behind the name; the time that waits for a disk follows it.
+/// Index of `idle` in the first line of `/proc/stat`, counted after the label. `iowait` follows.
 const IDLE_TICKS_FIELD: usize = 3;
 
-/// Of the program that asks.
-pub(super) fn own() -> Duration {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("a process may ask for its own usage");
+/// Returns the CPU time of the current process.
+pub(super) fn of_current_process() -> Duration {
+    let usage = getrusage(UsageWho::RUSAGE_SELF).expect("getrusage failed for the current process");
     let microseconds = usage.user_time().num_microseconds() + usage.system_time().num_microseconds();
     Duration::from_micros(microseconds.unsigned_abs())
 }
 
-/// Of other processes together; of one that has ended, nothing.
+/// Returns the total CPU time of `processes`, ignoring any that have exited.
 pub(super) fn of(processes: &[Process]) -> Duration {
     let stats = processes.iter().filter_map(|process| fs::read_to_string(format!("/proc/{}/stat", process.id())).ok());
     stats.filter_map(|stat| ticks(&stat)).map(time).sum()
 }
 
-/// That all processors of this machine together have spent without work since it started, waits for disks included. What
-/// is neither this nor the time of a process went to the kernel's own threads, or to other machines on the same host.
+/// Returns the idle and I/O wait time of all CPUs since boot. Time that is neither idle nor charged to a process went
+/// to kernel threads or to other virtual machines.
 pub(super) fn idle() -> Duration {
-    let stat = fs::read_to_string("/proc/stat").expect("Linux counts the time of its processors");
-    time(idle_ticks(&stat).expect("the first line of /proc/stat has the times of all processors"))
+    let stat = fs::read_to_string("/proc/stat").expect("cannot read /proc/stat");
+    time(idle_ticks(&stat).expect("cannot parse the first line of /proc/stat"))
 }
 
 fn time(ticks: u64) -> Duration {
@@ -50,7 +50,7 @@ fn ticks(stat: &str) -> Option<u64> {
     sum_of_two(fields, USER_TICKS_FIELD)
 }
 
-/// Of a field and the next one.
+/// Returns the sum of the field at index `first` and the next field.
 fn sum_of_two(fields: &str, first: usize) -> Option<u64> {
     let mut times = fields.split_whitespace().skip(first).map(str::parse::<u64>);
     times.next()?.ok()?.checked_add(times.next()?.ok()?)
@@ -58,33 +58,33 @@ fn sum_of_two(fields: &str, first: usize) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{idle_ticks, of, own, ticks, time};
+    use super::{idle_ticks, of, of_current_process, ticks, time};
     use crate::process::Process;
 
     #[test]
-    fn user_and_kernel_time_are_found_behind_any_name() {
+    fn parses_cpu_ticks_after_any_command_name() {
         let stat = "17 (a ) b (c) S 1 17 17 0 -1 4194560 1 2 3 4 250 50 9 9 20 0 1 0 100 1 1";
         assert_eq!(ticks(stat), Some(300));
         assert_eq!(ticks("17 (a) S 1"), None);
     }
 
     #[test]
-    fn time_without_work_includes_waits_for_disks() {
+    fn idle_time_includes_iowait() {
         let stat = "cpu  100 1 20 3000 40 5 6 7 0 0\ncpu0 50 0 10 1500 20 2 3 3 0 0\n";
         assert_eq!(idle_ticks(stat), Some(3040));
         assert_eq!(idle_ticks("cpu  100 1 20 3000"), None);
     }
 
     #[test]
-    fn many_processors_are_idle_for_more_ticks_than_32_bits_hold() {
+    fn idle_ticks_can_exceed_32_bits() {
         assert_eq!(idle_ticks("cpu  100 1 20 5000000000 40 5 6 7 0 0"), Some(5_000_000_040));
     }
 
     #[test]
-    fn both_ways_to_count_see_the_same_process() {
-        let before = own();
+    fn getrusage_and_proc_stat_agree() {
+        let before = of_current_process();
         let counted = of(&[Process::new(std::process::id())]);
-        let after = own();
+        let after = of_current_process();
         let slack = time(3);
         assert!(before <= counted + slack && counted <= after + slack, "{before:?} {counted:?} {after:?}");
     }

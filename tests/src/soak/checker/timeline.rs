@@ -1,4 +1,4 @@
-//! The consequences of faults: which calls may fail, and by when a change must be visible.
+//! The effects of faults on the checker's rules: permitted call failures and visibility deadlines.
 
 use std::time::Duration;
 
@@ -6,18 +6,19 @@ use crate::soak::clock::{Span, Time};
 use crate::soak::event::{Access, ErrorCode, Event, Failure, Fault, Place};
 use crate::soak::fault_plan::FaultKind;
 
-/// Time that a mount has for its asynchronous work: applying a remote change (S50), or ending a write session after
-/// `close`. Both take milliseconds, and at most four seconds without a watch.
+/// Time allowed for a mount's asynchronous work: applying a remote change (S50), or ending a write session after
+/// `close`. Both normally take milliseconds, and at most four seconds without a watch.
 pub(in crate::soak) const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
-/// Time after an outage in which calls may still fail, because they share a write session or a lock with an earlier call.
-const AFTERMATH: Duration = Duration::from_secs(5);
-/// The session timeout of a dev cluster, and the shortest deadline of a mount (S42).
+/// Time after an outage during which calls may still fail, because they share a write session or a lock with an earlier
+/// call.
+const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// The session timeout of a dev cluster, which is also the shortest timeout of a mount (S42).
 const LONG_STOP: Duration = Duration::from_secs(10);
 
 pub(super) struct Timeline<'a> {
-    /// Sorted by start.
+    /// All faults, sorted by start time.
     faults: Vec<&'a Fault>,
-    /// Sorted by start.
+    /// All barriers, sorted by start time.
     barriers: Vec<(Place, Span)>,
     write_failures: Vec<&'a Failure>,
 }
@@ -39,13 +40,13 @@ impl<'a> Timeline<'a> {
     }
 
     /// Returns the time by which `place` has caught up with everything that happened until `time`.
-    pub(super) fn caught_up(&self, place: Place, time: Time) -> Time {
+    pub(super) fn catch_up_deadline(&self, place: Place, time: Time) -> Time {
         if place == Place::CommandLine {
             return time;
         }
         let mut limit = time + CATCH_UP_LIMIT;
         for fault in &self.faults {
-            if fault.span.overlaps(Span { start: time, end: limit }) && delays(fault, place) {
+            if fault.span.overlaps(Span { start: time, end: limit }) && delays_invalidation(fault, place) {
                 limit = limit.max(fault.span.end + CATCH_UP_LIMIT);
             }
         }
@@ -53,7 +54,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Returns the time by which a deletion is durable, or `None` if it may have been lost (S65).
-    pub(super) fn durable(&self, place: Place, deletion: Span) -> Option<Time> {
+    pub(super) fn durable_by(&self, place: Place, deletion: Span) -> Option<Time> {
         let later = &self.barriers[self.barriers.partition_point(|(_, span)| span.start <= deletion.end)..];
         let (_, barrier) = later.iter().find(|(other, _)| *other == place)?;
         let pending = deletion.with_end(barrier.end);
@@ -64,21 +65,21 @@ impl<'a> Timeline<'a> {
 
     /// Returns true if the mount's process was killed or restarted during `span`.
     pub(super) fn mount_ended(&self, place: Place, span: Span) -> bool {
-        self.hit(FaultKind::KillMount, place, span) || self.mount_restarted(place, span)
+        self.mount_had_fault(FaultKind::KillMount, place, span) || self.mount_restarted(place, span)
     }
 
     /// Returns true if the mount was shut down during `span`, which commits open files as they are (S43).
     pub(super) fn mount_restarted(&self, place: Place, span: Span) -> bool {
-        self.hit(FaultKind::RestartMount, place, span)
+        self.mount_had_fault(FaultKind::RestartMount, place, span)
     }
 
-    fn hit(&self, kind: FaultKind, place: Place, span: Span) -> bool {
+    fn mount_had_fault(&self, kind: FaultKind, place: Place, span: Span) -> bool {
         self.faults.iter().any(|fault| fault.kind == kind && fault.span.overlaps(span) && fault.target == place.name())
     }
 
     /// Returns a fault that permits this failure.
-    pub(super) fn excuse(&self, failure: &Failure) -> Option<&'a Fault> {
-        let direct = |failure: &Failure| self.faults.iter().copied().find(|fault| excuses(fault, failure));
+    pub(super) fn permitting_fault(&self, failure: &Failure) -> Option<&'a Fault> {
+        let direct = |failure: &Failure| self.faults.iter().copied().find(|fault| permits_failure(fault, failure));
         // Every handle of a failed write session returns its error (S21).
         let shares_session = |writer: &&Failure| {
             (writer.place, writer.code, &writer.key) == (failure.place, failure.code, &failure.key)
@@ -91,7 +92,7 @@ impl<'a> Timeline<'a> {
 
 /// Returns true if the fault can keep a mount from updating the kernel's caches. During an election, a call that waits
 /// for the masters can hold the kernel's lock of the directory.
-fn delays(fault: &Fault, mount: Place) -> bool {
+fn delays_invalidation(fault: &Fault, mount: Place) -> bool {
     match fault.kind {
         FaultKind::StopMount => fault.target == mount.name(),
         FaultKind::KillMaster
@@ -104,9 +105,9 @@ fn delays(fault: &Fault, mount: Place) -> bool {
     }
 }
 
-fn excuses(fault: &Fault, failure: &Failure) -> bool {
+fn permits_failure(fault: &Fault, failure: &Failure) -> bool {
     let is_target = fault.target == failure.place.name();
-    let during_call = fault.span.with_end(fault.span.end + AFTERMATH).overlaps(failure.span);
+    let during_call = fault.span.with_end(fault.span.end + OUTAGE_GRACE_PERIOD).overlaps(failure.span);
     let while_open = fault.span.overlaps(failure.in_use());
     let timed_out =
         matches!(failure.code, ErrorCode::Errno(libc::ETIMEDOUT | libc::EHOSTUNREACH) | ErrorCode::Exit(1 | 5 | 6));
@@ -114,9 +115,9 @@ fn excuses(fault: &Fault, failure: &Failure) -> bool {
     match fault.kind {
         FaultKind::KillMount | FaultKind::RestartMount => is_target && while_open,
         FaultKind::LoseMajority | FaultKind::MachineStall => during_call && (timed_out || lacks_chunks),
-        // A file is written without M - 1 nodes, and read without M.
+        // Writes tolerate the loss of M - 1 nodes, and reads the loss of M.
         FaultKind::KillTwoNodes => failure.access == Access::Write && while_open && (timed_out || lacks_chunks),
-        // The deadlines of calls in flight expire. Without a session, replaced versions of open files are collected.
+        // Calls in flight time out. Once the session expires, replaced versions of open files are garbage collected.
         FaultKind::StopMount if is_target && fault.span.duration() >= LONG_STOP => {
             let in_flight = fault.span.overlaps(failure.span);
             (in_flight && timed_out) || (failure.access == Access::Read && while_open && lacks_chunks)

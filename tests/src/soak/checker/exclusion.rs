@@ -1,4 +1,4 @@
-//! Checks mutual exclusion: locks within a mount, and races between mounts.
+//! Checks of mutual exclusion: locks within a mount, and races between mounts.
 
 use nix::libc;
 
@@ -14,7 +14,7 @@ pub(super) fn check_locks(mut locks: Vec<&Lock>, timeline: &Timeline) -> Vec<Fin
         for second in locks[index + 1..].iter().take_while(|second| second.span.start < first.span.end) {
             let conflict =
                 first.key == second.key && first.place == second.place && (first.exclusive || second.exclusive);
-            // Locks end with their mount.
+            // Locks are released when their mount exits.
             if conflict && !timeline.mount_ended(first.place, first.span) {
                 let expected = format!("no other holder during {} (S52)", first.span);
                 let seen = format!("a conflicting lock during {}", second.span);
@@ -34,9 +34,10 @@ pub(super) fn check_race(race: &Race) -> Option<Finding> {
         .then(|| Finding::new(FindingKind::RaceWithoutSingleWinner, &race.key, race.span, "one winner", seen))
 }
 
-/// Whether `failure` is the ESTALE that S52 gives a locking reader: the file was overwritten after its open, and another
-/// handle on that mount was open from before the overwrite until after the failure.
-pub(super) fn is_held_back_locker(failure: &Failure, events: &[Event]) -> bool {
+/// Returns true if `failure` is the `ESTALE` that S52 permits for a reader that takes a lock. This applies if the file
+/// was overwritten after the reader opened it, and another handle on that mount stayed open from before the overwrite
+/// until after the failure.
+pub(super) fn is_permitted_stale_lock_read(failure: &Failure, events: &[Event]) -> bool {
     let is_same_file = |key: &String, place| *key == failure.key && place == failure.place;
     let is_pinned_since = |overwritten: Span| {
         events.iter().any(|event| {

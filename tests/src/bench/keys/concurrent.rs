@@ -7,21 +7,21 @@ use cairn_fs::client::{Client, ClientError, ClientOptions};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-/// Clients, each with a session of its own.
+/// Number of clients, each with its own session.
 const CLIENTS: usize = 4;
-/// Requests that one client makes at a time: as many as a session may have without an answer.
-const AT_ONCE: usize = 64;
+/// Concurrent requests per client, which is the most that a session may have in flight.
+const REQUESTS_PER_CLIENT: usize = 64;
 
-/// Has clients do something for each number, many at a time; answers how long all of it took, without connecting.
+/// Runs `work` concurrently for each number. Returns the elapsed time, excluding connection setup.
 ///
 /// # Panics
-/// When this machine starts no threads.
-pub(super) fn for_each<F, Doing>(masters: &[String], numbers: Range<u32>, work: F) -> Result<Duration, ClientError>
+/// If the Tokio runtime cannot be created.
+pub(super) fn for_each<F, Fut>(masters: &[String], numbers: Range<u32>, work: F) -> Result<Duration, ClientError>
 where
-    F: Fn(Client, u32) -> Doing + Clone + Send + 'static,
-    Doing: Future<Output = Result<(), ClientError>> + Send,
+    F: Fn(Client, u32) -> Fut + Clone + Send + 'static,
+    Fut: Future<Output = Result<(), ClientError>> + Send,
 {
-    let runtime = Builder::new_current_thread().enable_all().build().expect("this machine starts threads");
+    let runtime = Builder::new_current_thread().enable_all().build().expect("cannot create a Tokio runtime");
     runtime.block_on(async {
         let mut clients = Vec::with_capacity(CLIENTS);
         for _ in 0..CLIENTS {
@@ -29,7 +29,7 @@ where
         }
         let (next, begun) = (Arc::new(AtomicU32::new(numbers.start)), Instant::now());
         let mut workers: JoinSet<Result<(), ClientError>> = JoinSet::new();
-        for client in clients.iter().flat_map(|client| std::iter::repeat_n(client, AT_ONCE)) {
+        for client in clients.iter().flat_map(|client| std::iter::repeat_n(client, REQUESTS_PER_CLIENT)) {
             let (client, next, work, end) = (client.clone(), Arc::clone(&next), work.clone(), numbers.end);
             workers.spawn(async move {
                 loop {

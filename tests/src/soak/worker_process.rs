@@ -1,0 +1,54 @@
+//! A soak worker process, which runs random operations until its standard input is closed.
+
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use super::client::{Client, Environment, Recorded};
+use super::event::{Event, Place};
+use super::operations::OPERATIONS;
+use super::worker::Worker;
+use super::worker_state::State;
+use crate::wait;
+
+/// The pause between two operations, in milliseconds. It lets several runs share two processors.
+const PAUSE_MILLIS: std::ops::Range<u64> = 100..500;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct WorkerConfiguration {
+    pub(super) environment: Environment,
+    /// The worker number, from 1 to `WORKERS`. The main process has number 0.
+    pub(super) number: usize,
+    pub(super) seed: u64,
+}
+
+/// Runs a worker with the configuration that the main process passed as JSON.
+pub fn run_worker(configuration: &str) {
+    let WorkerConfiguration { environment, number, seed } =
+        serde_json::from_str(configuration).expect("invalid worker configuration");
+    let input = thread::spawn(|| io::copy(&mut io::stdin(), &mut io::sink()));
+    let mut worker = Worker {
+        client: Client::new(environment, number),
+        random: StdRng::seed_from_u64(seed.wrapping_mul(1000).wrapping_add(number as u64)),
+        home: Place::MOUNTS[number % 2],
+        other_mount: Place::MOUNTS[1 - number % 2],
+        slot: (number - 1) / 2,
+        state: State::default(),
+    };
+    let operations: Vec<_> =
+        OPERATIONS.iter().filter(|operation| worker.uses_both_mounts() || !operation.needs_both_mounts).collect();
+    while !input.is_finished() {
+        let operation = operations.choose_weighted(&mut worker.random, |operation| operation.weight);
+        let operation = operation.expect("the weights are positive");
+        worker.client.record(&Event::Operation { name: operation.name.to_owned(), start: worker.client.clock().now() });
+        // The checker decides later whether a failure was permitted.
+        let _: Recorded = (operation.run)(&mut worker);
+        wait::pause(Duration::from_millis(worker.random.random_range(PAUSE_MILLIS)));
+    }
+    worker.state.finish();
+}
