@@ -168,7 +168,9 @@ pub fn parse_id(prefix: &[u8], key: &[u8]) -> Option<[u8; 16]> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DELETED, SEGMENTS, aborted, aborted_prefix, deleted, end_of, parse_id, parse_number, segment, slots, successor};
+    use super::{
+        DELETED, SEGMENTS, aborted, aborted_prefix, deleted, end_of, parse_id, parse_number, segment, slots, successor,
+    };
     use cairn_proto::ids::{SegmentId, SessionId};
 
     #[test]

@@ -26,7 +26,7 @@ use crate::jobs::{GarbageCollection, OrphanSweep, Rebalancing, Repair, RepairSet
 use crate::kv::KeyValueManager;
 use crate::ledger::Ledger;
 use crate::lineage::RollbackGuard;
-use crate::nodes::{NodeClient, NodeTiming, Nodes, NodeCommands, SegmentTokens};
+use crate::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
 use crate::scheduler::{Score, placeable_bytes};
 use crate::serials::Serials;
 use crate::sessions::{ReadReport, Sessions};
@@ -435,7 +435,8 @@ impl LeaderState {
     /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
     /// orphans on the `reviewed` nodes, which default to all responding nodes.
     pub async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
-        let mut reviewed = reviewed.unwrap_or_else(|| self.nodes.responsive_nodes().iter().map(|node| node.id).collect());
+        let mut reviewed =
+            reviewed.unwrap_or_else(|| self.nodes.responsive_nodes().iter().map(|node| node.id).collect());
         reviewed.retain(|node| self.nodes.is_registered(*node));
         self.guard.accept(&reviewed).await?;
         self.sweep_wanted.notify_one();

@@ -23,8 +23,8 @@ use tokio::time::{Instant, timeout};
 use crate::failure::Failure;
 use crate::state::State;
 use crate::store::{
-    ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, LeaderStatus, ReadError, Store, StoreSession,
-    KeyLockGuard, View,
+    ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, KeyLockGuard, LeaderStatus, ReadError, Store,
+    StoreSession, View,
 };
 
 /// Maximum time that a read waits for this master to apply a log index that the client has already seen.

@@ -10,5 +10,5 @@ mod transfer;
 pub use candidate::{Candidate, Score};
 pub use capacity::placeable_bytes;
 pub use domains::{first_level_at_risk, preserves_spread};
-pub use placement::{PlacementError, Placement, place, place_additional_chunk};
+pub use placement::{Placement, PlacementError, place, place_additional_chunk};
 pub use transfer::plan_transfer;

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::store::BackupReader;
 use cairn_proto::security::{CredentialsError, Peer, Protection};
-use cairn_proto::storage::BackupReader;
 use cairn_proto::transport::{self, Connector, Services};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, RuntimeFlavor};

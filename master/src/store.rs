@@ -6,6 +6,7 @@
 mod administration;
 pub mod apply;
 mod backup;
+mod backup_file;
 mod cancellable;
 #[cfg(test)]
 mod cluster_tests;
@@ -28,6 +29,7 @@ mod versioned;
 mod view;
 
 pub use administration::AdministrationError;
+pub use backup_file::{BackupFileError, BackupReader, BackupWriter};
 pub use commands::command::Command;
 pub use commands::commit_error::{CommitError, Committed};
 pub use commands::operation::{Expected, Operation};

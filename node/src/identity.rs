@@ -1,8 +1,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use cairn_disk::replace_file;
 use cairn_proto::ids::{ClusterId, IncarnationId, NodeId};
-use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
 use crate::devices::{DeviceError, KnownDevice};

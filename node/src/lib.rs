@@ -42,7 +42,7 @@ pub use devices::{Device, DeviceError, DeviceOptions};
 pub use fatal::FatalSignal;
 pub use identity::{FORMAT_VERSION, Identity, IdentityError};
 pub use locality::Locality;
-pub use metrics::{NodeMetricsHandle, NodeMetrics};
+pub use metrics::{NodeMetrics, NodeMetricsHandle};
 pub use node_directory::NodeDirectory;
 pub use registration::JoinError;
 pub use server::{RunError, RunningNode, run_with};

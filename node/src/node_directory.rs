@@ -1,8 +1,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use cairn_disk::create_data_dir;
 use cairn_proto::ids::{ClusterId, DeviceId, IncarnationId};
-use cairn_proto::storage::create_data_dir;
 
 use crate::device_config::DeviceConfig;
 use crate::devices::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::RateLimit;
-use cairn_proto::security::{CredentialsError, Acceptor};
+use cairn_proto::security::{Acceptor, CredentialsError};
 use cairn_proto::transport::{self, Services};
 use cairn_proto::wire::chunks_server::ChunksServer;
 use cairn_proto::wire::node_control_server::NodeControlServer;
@@ -26,7 +26,7 @@ use crate::registration::{JoinError, Registration};
 use crate::relay::Relays;
 use crate::scrub::Scrubbers;
 use crate::service::{ChunkService, ControlService};
-use crate::store::{BULK_FROM_BYTES, Compression, WalSyncMode, MemoryShares, Store, StoreError, StoreOptions};
+use crate::store::{BULK_FROM_BYTES, Compression, MemoryShares, Store, StoreError, StoreOptions, WalSyncMode};
 use crate::stores::{DeviceStore, Stores};
 
 /// Maximum number of streams per connection. A client keeps one stream open for each file that it writes.
@@ -211,8 +211,11 @@ fn open_device(
 async fn serve(listener: TcpListener, node: Arc<Node>, door: Option<Acceptor>, stop: CancellationToken) {
     let chunks = ChunksServer::new(ChunkService::new(Arc::clone(&node))).message_limit(BULK_MESSAGE_LIMIT_BYTES);
     let control = NodeControlServer::new(ControlService::new(node));
-    let services =
-        Services::default().with(chunks).with(control).with_acceptor(door).with_liveness(transport::Liveness::NODE_CLIENTS);
+    let services = Services::default()
+        .with(chunks)
+        .with(control)
+        .with_acceptor(door)
+        .with_liveness(transport::Liveness::NODE_CLIENTS);
     transport::serve_tcp(services, STREAMS_PER_CONNECTION, transport::tcp_incoming(listener), stop, SHUTDOWN_TIMEOUT)
         .await;
 }

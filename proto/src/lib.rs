@@ -7,6 +7,7 @@ pub mod records;
 mod refusal;
 pub mod security;
 mod stats_versions;
+#[doc(hidden)]
 pub mod storage;
 pub mod transport;
 pub mod values;

@@ -11,7 +11,7 @@ use cairn_proto::{Refusal, wire};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::validity::{EXPIRY_LIMIT_MS, is_permanent_administrator, format_time};
+use super::validity::{EXPIRY_LIMIT_MS, format_time, is_permanent_administrator};
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};
 use crate::keys;

@@ -16,7 +16,11 @@ fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 16])
 }
 
-async fn set_intent(world: &TestCluster, number: u8, wanted: NodeState) -> Result<wire::NodeInfo, crate::failure::Failure> {
+async fn set_intent(
+    world: &TestCluster,
+    number: u8,
+    wanted: NodeState,
+) -> Result<wire::NodeInfo, crate::failure::Failure> {
     world.leader.administration().set_intent(id(number), wanted, Duration::from_mins(10)).await
 }
 

@@ -1,8 +1,8 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::store::BackupReader;
 use cairn_proto::ids::ClusterId;
-use cairn_proto::storage::BackupReader;
 use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::store::BackupWriter;
+use cairn_disk::{create_data_dir, parent_of, sync_dir};
 use cairn_proto::ids::ClusterId;
-use cairn_proto::storage::{BackupWriter, create_data_dir, parent_of, sync_dir};
 use cairn_proto::{VERSION, wire};
 use tokio::sync::mpsc;
 use tokio::time::sleep;

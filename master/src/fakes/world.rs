@@ -79,7 +79,8 @@ impl TestCluster {
             clock: Arc::new(SystemClock),
             node_client: Arc::new(nodes.clone()),
         };
-        let establishing = initialize_settings(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
+        let establishing =
+            initialize_settings(&Ledger::new(Arc::clone(&around.store), epoch), &settings.cluster).now_or_never();
         establishing.expect("the in-memory store should respond immediately").unwrap();
         let leader = Arc::new(LeaderState::load(&around, epoch, settings.clone()).unwrap());
         Self { store, nodes, leader, settings }

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 
 use super::paged_list::{HasSegmentId, PagedList};
 use crate::inventory::{ListedChunk, cursor_before, list_page, list_range};
-use crate::nodes::{Nodes, NodeCommands};
+use crate::nodes::{NodeCommands, Nodes};
 
 /// Number of chunks per listing request. At most one page per node is buffered.
 const CHUNKS_PER_PAGE: u32 = 512;

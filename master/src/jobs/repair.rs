@@ -220,7 +220,8 @@ impl Repair {
         let page = state.page(keys::REPAIRS, start, RECORDS_PER_ROUND)?;
         let now = self.clock.now();
         for (key, _) in &page {
-            let id = keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
+            let id =
+                keys::parse_id(keys::REPAIRS, key).ok_or_else(|| damaged(key, &"invalid segment id in the key"))?;
             let id = SegmentId::from_bytes(id);
             if self.queue.lock().has(id) {
                 continue;

@@ -15,7 +15,7 @@ use super::events::EventLog;
 use super::health::NodeTiming;
 use super::joined_nodes::JoinedNodes;
 use super::{
-    AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeTable, NodeCommands, PlaceState, PlaceStates,
+    AbsentChunks, Admissions, DamagedChunk, Member, NodeCommandError, NodeCommands, NodeTable, PlaceState, PlaceStates,
 };
 use crate::clock::Clock;
 use crate::failure::{Failure, StateError};

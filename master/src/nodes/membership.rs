@@ -183,7 +183,8 @@ impl Nodes {
     pub async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
         let mut in_flight: JoinSet<NodeId> = JoinSet::new();
         let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
-        let mut wait_for_first_round: HashSet<NodeId> = self.table.pick(|member| wanted(member).then_some(member.node.id));
+        let mut wait_for_first_round: HashSet<NodeId> =
+            self.table.pick(|member| wanted(member).then_some(member.node.id));
         let mut beats = HeartbeatSchedule::new(self.clock.now(), self.timing.heartbeat);
         for id in &wait_for_first_round {
             beats.poll_now(*id, self.clock.now());

@@ -122,7 +122,7 @@ fn chunks_with_holes(layout: &Layout, holes: usize) -> impl Iterator<Item = bool
 
 #[cfg(test)]
 mod tests {
-    use super::{Candidate, PlacementError, Placement, Score, format_missing, place};
+    use super::{Candidate, Placement, PlacementError, Score, format_missing, place};
     use cairn_codec::Layout;
     use cairn_proto::ids::NodeId;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};

@@ -64,7 +64,9 @@ impl NodeAdmin for NodeAdminService {
 
     async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
         let id = node(&request.into_inner().node)?;
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.administration().drain_plan_response(id).await }).await
+        self.0
+            .read(|leader: Arc<LeaderState>| async move { leader.administration().drain_plan_response(id).await })
+            .await
     }
 
     async fn set_node_intent(
@@ -84,7 +86,9 @@ impl NodeAdmin for NodeAdminService {
 
     async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {
         let id = node(&request.into_inner().node)?;
-        self.0.read(|leader: Arc<LeaderState>| async move { leader.administration().removal_plan_response(id).await }).await
+        self.0
+            .read(|leader: Arc<LeaderState>| async move { leader.administration().removal_plan_response(id).await })
+            .await
     }
 
     async fn get_rebalance(

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_proto::storage::{BackupFileError, BackupReader};
+use crate::store::{BackupFileError, BackupReader};
 use cairn_proto::wire::snapshot_piece::Piece;
 use tokio_util::sync::CancellationToken;
 

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::leader_state::Settings;
 use crate::ledger::Ledger;
 use crate::nodes::{Member, Nodes};
-use crate::scheduler::{Candidate, PlacementError, Placement, Score, place, place_additional_chunk, plan_transfer};
+use crate::scheduler::{Candidate, Placement, PlacementError, Score, place, place_additional_chunk, plan_transfer};
 use crate::serials::Serials;
 use crate::sessions::Sessions;
 use crate::state::State;
@@ -197,8 +197,9 @@ impl TransactionOpener {
     ) -> Result<Placement, PlacementError> {
         let (mut candidates, mut missing) = self.nodes.candidates();
         let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
-        missing
-            .extend(late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)));
+        missing.extend(
+            late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
+        );
         let wanted: Vec<Candidate> =
             candidates.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
         let room = layout.cell_size_bytes() as u64;

@@ -2,8 +2,8 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cairn_disk::{create_data_dir, sync_dir};
 use cairn_proto::ids::{DeviceId, NodeId};
-use cairn_proto::storage::{create_data_dir, sync_dir};
 use fail::fail_point;
 
 use super::device_file::DeviceFile;

@@ -1,8 +1,8 @@
 use std::fs;
 use std::path::Path;
 
+use cairn_disk::replace_file;
 use cairn_proto::ids::{DeviceId, NodeId};
-use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::DEVICE_FORMAT;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::ids::{IncarnationId, NodeId};
 use cairn_proto::records;
-use cairn_proto::transport::{Connector, DirectChannel, PeerFailure, InvalidAddress, Liveness, FailureDetector};
+use cairn_proto::transport::{Connector, DirectChannel, FailureDetector, InvalidAddress, Liveness, PeerFailure};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use cairn_proto::{BULK_MESSAGE_LIMIT_BYTES, Refusal, WireRefusal, wire};
 use lru::LruCache;
@@ -76,8 +76,10 @@ impl NodeLocator {
         let bulk = monitored_channel(&self.connectors.nodes, &found.address)?;
         let client = ChunksClient::new(bulk.clone()).message_limit(BULK_MESSAGE_LIMIT_BYTES);
         let probed = monitored_channel(&self.connectors.nodes, &found.address)?;
-        let connection =
-            NodeConnection { client, vigil: Arc::new(FailureDetector::over(probed.clone(), HANG_TIMEOUT).with_bulk([bulk])) };
+        let connection = NodeConnection {
+            client,
+            vigil: Arc::new(FailureDetector::over(probed.clone(), HANG_TIMEOUT).with_bulk([bulk])),
+        };
         self.known.lock().put(node, CachedNode { incarnation, connection: connection.clone(), probed });
         Ok(connection)
     }

@@ -3,7 +3,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_proto::storage::{ManifestWatcher, check_manifest, truncate_torn_record, remove_manifest_mark};
+use cairn_disk::{ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
 use fail::fail_point;
 use parking_lot::Mutex;
 use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, LIVE_SST_FILES_SIZE};

@@ -115,7 +115,12 @@ impl Drop for Writer {
     }
 }
 
-fn write_batches(database: &Arc<Database>, mut requests: mpsc::Receiver<Request>, syncing: WalSyncMode, fatal: &FatalSignal) {
+fn write_batches(
+    database: &Arc<Database>,
+    mut requests: mpsc::Receiver<Request>,
+    syncing: WalSyncMode,
+    fatal: &FatalSignal,
+) {
     while let Some(first) = requests.blocking_recv() {
         let gathered = collect_batch(first, &mut requests);
         let outcome = match fatal.cause() {
@@ -144,7 +149,12 @@ fn collect_batch(first: Request, requests: &mut mpsc::Receiver<Request>) -> Vec<
     gathered
 }
 
-fn write(database: &Database, requests: &[Request], syncing: WalSyncMode, fatal: &FatalSignal) -> Result<(), StoreError> {
+fn write(
+    database: &Database,
+    requests: &[Request],
+    syncing: WalSyncMode,
+    fatal: &FatalSignal,
+) -> Result<(), StoreError> {
     let bytes = requests.iter().flat_map(|request| &request.changes).map(|change| change.size_bytes() + 16).sum();
     let mut batch = WriteBatch::with_capacity_bytes(bytes);
     for change in requests.iter().flat_map(|request| &request.changes) {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Digest, Frame};
 use cairn_node::FatalSignal;
 use cairn_node::store::{
-    BULK_FROM_BYTES, Cells, Compression, WalSyncMode, MemoryShares, Position, Store, StoreError, StoreOptions, Tally,
-    Target,
+    BULK_FROM_BYTES, Cells, Compression, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target,
+    WalSyncMode,
 };
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 use proptest::prelude::ProptestConfig;

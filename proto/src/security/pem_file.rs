@@ -6,7 +6,7 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 
 use super::redaction::looks_like_credentials;
-use crate::storage::{parent_of, sync_dir};
+use cairn_disk::{parent_of, sync_dir};
 
 /// Maximum number of bytes read from a credentials file, far more than a valid one has.
 const LIMIT_BYTES: u64 = 1 << 20;

@@ -6,7 +6,7 @@
 mod memory_limit;
 
 use cairn_master::backups::verify_backup;
-use cairn_proto::storage::BackupReader;
+use cairn_master::store::BackupReader;
 use tokio_util::sync::CancellationToken;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

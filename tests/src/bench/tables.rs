@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_codec::{CellId, Frame};
 use cairn_node::FatalSignal;
 use cairn_node::store::{
-    Compression, WalSyncMode, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target,
+    Compression, MemoryShares, Position, Store, StoreError, StoreOptions, Tally, Target, WalSyncMode,
 };
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 

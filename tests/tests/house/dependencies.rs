@@ -3,13 +3,14 @@
 use crate::SourceTree;
 
 /// Each workspace member with the workspace crates that it may depend on.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 6] = [
-    ("proto", &["cairn-codec"]),
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 7] = [
+    ("proto", &["cairn-codec", "cairn-disk"]),
+    ("proto/disk", &[]),
     ("codec", &[]),
-    ("master", &["cairn-proto", "cairn-codec"]),
-    ("node", &["cairn-proto", "cairn-codec"]),
-    ("fs", &["cairn-proto", "cairn-codec", "cairn-master", "cairn-node"]),
-    ("tests", &["cairn-proto", "cairn-codec", "cairn-master", "cairn-node", "cairn-fs"]),
+    ("master", &["cairn-proto", "cairn-disk", "cairn-codec"]),
+    ("node", &["cairn-proto", "cairn-disk", "cairn-codec"]),
+    ("fs", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-master", "cairn-node"]),
+    ("tests", &["cairn-proto", "cairn-disk", "cairn-codec", "cairn-master", "cairn-node", "cairn-fs"]),
 ];
 
 const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];

@@ -11,7 +11,7 @@ use super::recovery::recovery_warnings;
 use super::{Health, ProblemKind};
 use crate::cli::cluster::QueryArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, sort_by_name, console, locality, master_state, node_state, number, plain_table, plural, size,
+    ExitStatus, Failure, console, locality, master_state, node_state, number, plain_table, plural, size, sort_by_name,
 };
 
 /// JSON output of `cairn status`.

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 
+use cairn_disk::{AtomicFile, create_data_dir, parent_of};
 use cairn_proto::records::Key;
-use cairn_proto::storage::{AtomicFile, create_data_dir, parent_of};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 

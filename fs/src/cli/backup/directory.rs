@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use cairn_proto::storage::create_data_dir;
+use cairn_disk::create_data_dir;
 
 use crate::cli::output::{Failure, console};
 

@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use cairn_proto::storage::{AtomicFile, parent_of, sync_dir};
+use cairn_disk::{AtomicFile, parent_of, sync_dir};
 use serde::Serialize;
 
 use super::list_format::{FORMAT, Frame, Header, Record};

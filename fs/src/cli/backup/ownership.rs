@@ -3,8 +3,8 @@
 use std::fs;
 use std::io::{self, Write};
 
+use cairn_disk::{AtomicFile, sync_dir};
 use cairn_proto::ids::ClusterId;
-use cairn_proto::storage::{AtomicFile, sync_dir};
 
 use super::directory::BackupDirectory;
 use super::key_snapshot::LIST_PAGE_SIZE;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
-use cairn_proto::storage::parent_of;
+use cairn_disk::parent_of;
 use cairn_proto::wire::NodeState;
 use clap::Args;
 use futures_util::{StreamExt, stream};

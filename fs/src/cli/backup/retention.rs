@@ -7,8 +7,8 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
+use cairn_disk::sync_dir;
 use cairn_proto::ids::BlobId;
-use cairn_proto::storage::sync_dir;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{BackupDirectory, is_temporary, list_time};

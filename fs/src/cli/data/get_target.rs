@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use cairn_disk::AtomicFile;
 use cairn_proto::records::Attributes;
-use cairn_proto::storage::AtomicFile;
 
 use crate::cli::output::{Failure, console};
 

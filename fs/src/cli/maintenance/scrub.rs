@@ -9,7 +9,7 @@ use comfy_table::Cell;
 use serde::Serialize;
 
 use crate::cli::cluster::{ClusterArguments, QueryArguments};
-use crate::cli::output::{ExitStatus, Failure, sort_by_name, console, duration, number, plain_table};
+use crate::cli::output::{ExitStatus, Failure, console, duration, number, plain_table, sort_by_name};
 use crate::client::Client;
 
 /// Arguments of `cairn scrub`.

@@ -3,8 +3,8 @@ use std::path::{Path, PathBuf};
 
 use cairn_master::backups::BackupContents;
 use cairn_master::clock::{SystemClock, WallClock};
+use cairn_master::store::{BackupReader, BackupWriter};
 use cairn_proto::VERSION;
-use cairn_proto::storage::{BackupReader, BackupWriter};
 use cairn_proto::wire::BackupHeader;
 use clap::Args;
 use serde::Serialize;

@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use cairn_proto::storage::BackupReader;
+use cairn_master::store::BackupReader;
 use clap::Args;
 use serde::Serialize;
 

@@ -1,9 +1,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use cairn_disk::parent_of;
 use cairn_master::backups::{BackupContents, verify_backup};
 use cairn_master::store::UnpackError;
-use cairn_proto::storage::{BackupFileError, BackupReader, parent_of};
+use cairn_master::store::{BackupFileError, BackupReader};
 use clap::Args;
 use serde::Serialize;
 use tokio::task::spawn_blocking;

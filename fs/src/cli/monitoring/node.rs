@@ -1,4 +1,4 @@
-use cairn_node::{NodeMetricsHandle, NodeMetrics};
+use cairn_node::{NodeMetrics, NodeMetricsHandle};
 use cairn_proto::wire::{Device, GetStatsResponse};
 
 use super::{MetricsSnapshot, MonitoredDaemon};

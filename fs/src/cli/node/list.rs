@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cli::cluster::ClusterArguments;
 use crate::cli::output::{
-    ExitStatus, Failure, sort_by_name, console, duration, locality, node_state, number, plain_table, size,
+    ExitStatus, Failure, console, duration, locality, node_state, number, plain_table, size, sort_by_name,
 };
 
 /// Minimum length of an abbreviated node id in the text output.

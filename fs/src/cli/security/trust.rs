@@ -90,7 +90,9 @@ impl TrustArguments {
             }
             let authorities = file.authorities().iter().map(AuthorityCertificate::id).collect();
             let line = TrustLine { file: path.display().to_string(), authorities };
-            console::print_result(self.json, &line, || format!("{} trusts {}", line.file, line.authorities.join(", ")))?;
+            console::print_result(self.json, &line, || {
+                format!("{} trusts {}", line.file, line.authorities.join(", "))
+            })?;
         }
         Ok(ExitStatus::Done)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::security::Rejection;
-use cairn_proto::transport::{AnyMessage, RpcClient, Connector, DirectChannel, Liveness, Method, WireMessage};
+use cairn_proto::transport::{AnyMessage, Connector, DirectChannel, Liveness, Method, RpcClient, WireMessage};
 use cairn_proto::{Refusal, WireRefusal};
 use futures_util::future::join_all;
 use parking_lot::Mutex;

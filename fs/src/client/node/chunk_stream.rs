@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_codec::{CellId, Frame, Layout};
-use cairn_proto::transport::{PeerFailure, MessageStream};
+use cairn_proto::transport::{MessageStream, PeerFailure};
 use cairn_proto::{Refusal, WireRefusal, wire};
 
 use cairn_proto::ids::SegmentId;

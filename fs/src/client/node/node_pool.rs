@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_proto::BULK_MESSAGE_LIMIT_BYTES;
 use cairn_proto::ids::{NodeId, SegmentId};
-use cairn_proto::transport::{Connector, DirectChannel, PeerFailure, Liveness, FailureDetector};
+use cairn_proto::transport::{Connector, DirectChannel, FailureDetector, Liveness, PeerFailure};
 use cairn_proto::wire::chunks_client::ChunksClient;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -97,7 +97,8 @@ impl NodePool {
         let connect = || DirectChannel::new(Arc::clone(&self.connector), address, Liveness::MONITORED);
         let (small, bulk_reads, bulk_writes) = (connect()?, connect()?, connect()?);
         let made = Arc::new(NodeConnections {
-            vigil: FailureDetector::over(small.clone(), STALL_TIMEOUT).with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
+            vigil: FailureDetector::over(small.clone(), STALL_TIMEOUT)
+                .with_bulk([bulk_reads.clone(), bulk_writes.clone()]),
             small,
             bulk_reads,
             bulk_writes,

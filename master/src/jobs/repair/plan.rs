@@ -8,7 +8,7 @@ use cairn_proto::wire::{self, NodeState};
 use super::Damage;
 use super::damage::empty_chunks_on_draining_nodes;
 use crate::failure::{Failure, StateError};
-use crate::garbage::{add_garbage, read_garbage_places, place_record};
+use crate::garbage::{add_garbage, place_record, read_garbage_places};
 use crate::inventory::started_rebuild;
 use crate::keys;
 use crate::nodes::PlaceState;

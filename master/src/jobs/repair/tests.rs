@@ -173,10 +173,7 @@ async fn repair_of_unreadable_segment_waits_until_enough_nodes_return() {
         world.nodes.with(*number, |node| node.up = false);
     }
     repair_after(&world, DEAD).await;
-    assert_eq!(
-        (nodes_of(&segment_of(&world, "a").await), world.leader.repair().pending()),
-        (before.clone(), 1)
-    );
+    assert_eq!((nodes_of(&segment_of(&world, "a").await), world.leader.repair().pending()), (before.clone(), 1));
     world.nodes.with(before[0], |node| node.up = true);
     repair_after(&world, Duration::from_secs(6)).await;
     let left = async || {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use cairn_proto::transport::{ReservedAddress, Liveness, Services, TcpConnector, channel, serve_all};
+use cairn_proto::transport::{Liveness, ReservedAddress, Services, TcpConnector, channel, serve_all};
 use cairn_proto::wire::raft_client::RaftClient;
 use tempfile::TempDir;
 use tokio::net::TcpListener;

@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use cairn_proto::storage::{ManifestError, ManifestWatcher, check_manifest, truncate_torn_record, remove_manifest_mark};
+use cairn_disk::{ManifestError, ManifestWatcher, check_manifest, remove_manifest_mark, truncate_torn_record};
 use rocksdb::{
     BlockBasedOptions, DB, DBRecoveryMode, IteratorMode, LogLevel, Options, ReadOptions, WriteOptions, properties,
 };

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use cairn_proto::storage::{DATA_DIR_MODE, parent_of, sync_dir};
+use cairn_disk::{DATA_DIR_MODE, parent_of, sync_dir};
 use nix::sys::statvfs::statvfs;
 
 /// Creates an owner-only directory and syncs its parent. Does nothing if the directory exists.

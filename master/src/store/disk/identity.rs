@@ -2,8 +2,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use cairn_disk::replace_file;
 use cairn_proto::ids::{ClusterId, MasterId};
-use cairn_proto::storage::replace_file;
 use serde::{Deserialize, Serialize};
 
 /// Directory format while a master runs, and the newest supported format. In format 2, the log is incomplete without

@@ -23,7 +23,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_proto::storage::sync_dir;
+use cairn_disk::sync_dir;
 
 use super::durable_files::remove_if_present;
 use layout::SegmentHeader;

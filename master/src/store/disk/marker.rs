@@ -2,7 +2,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_proto::storage::{replace_file, sync_dir};
+use cairn_disk::{replace_file, sync_dir};
 
 /// A file in a master's directory that prevents the master from starting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use cairn_proto::storage::{BackupReader, sync_dir};
+use crate::store::BackupReader;
+use cairn_disk::sync_dir;
 use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 

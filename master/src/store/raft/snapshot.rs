@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use cairn_proto::storage::sync_dir;
+use cairn_disk::sync_dir;
 use cairn_proto::wire;
 use tokio_util::sync::CancellationToken;
 

@@ -2,7 +2,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use cairn_proto::storage::sync_dir;
+use cairn_disk::sync_dir;
 use cairn_proto::wire;
 use cairn_proto::wire::snapshot_piece::Piece;
 use tokio_util::sync::CancellationToken;

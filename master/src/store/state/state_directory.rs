@@ -2,7 +2,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_proto::storage::sync_dir;
+use cairn_disk::sync_dir;
 use uuid::Uuid;
 
 use crate::store::disk::durable_files::{create_dir, rename_dir};

@@ -7,7 +7,7 @@ use super::write_capacity::WriteCapacity;
 use super::{Problem, ProblemKind};
 use crate::cli::admin::disk_space::{low_disk_warnings, outdated_master_warnings, shortage};
 use crate::cli::admin::recovery::recovery_warnings;
-use crate::cli::output::{sort_by_name, plural, size};
+use crate::cli::output::{plural, size, sort_by_name};
 
 /// Percentage of free space below which a cluster is nearly full. The `CairnFillsUp` alert uses the same threshold.
 const NEARLY_FULL_PERCENT: u64 = 10;

@@ -191,7 +191,9 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use super::{CURRENT_FILE, MARK_FILE, ManifestError, ManifestMark, check_manifest, remove_manifest_mark, manifest_name};
+    use super::{
+        CURRENT_FILE, MARK_FILE, ManifestError, ManifestMark, check_manifest, manifest_name, remove_manifest_mark,
+    };
 
     /// Creates a fake database with only a manifest and a CURRENT file.
     fn database(dir: &Path, number: u64, size_bytes: usize) {

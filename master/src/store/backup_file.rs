@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use super::{AtomicFile, parent_of, sync_dir};
-use crate::{MESSAGE_LIMIT_BYTES, wire};
+use cairn_disk::{AtomicFile, parent_of, sync_dir};
+use cairn_proto::{MESSAGE_LIMIT_BYTES, wire};
 
 /// Magic bytes at the start of a master backup. The last byte is the format version.
 const MAGIC: &[u8; 8] = b"cairnmb\x01";
@@ -143,8 +143,8 @@ mod tests {
     use std::fs;
 
     use super::{BackupFileError, BackupReader, BackupWriter};
-    use crate::wire;
-    use crate::wire::snapshot_piece::Piece;
+    use cairn_proto::wire;
+    use cairn_proto::wire::snapshot_piece::Piece;
 
     fn piece(data: &'static [u8]) -> wire::SnapshotPiece {
         wire::SnapshotPiece { piece: Some(Piece::Data(data.into())) }

@@ -100,7 +100,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::ManifestWatcher;
-    use crate::storage::check_manifest;
+    use crate::check_manifest;
 
     /// A short polling interval, so that marks and manifest changes interleave in every order.
     const PERIOD: Duration = Duration::from_micros(100);
