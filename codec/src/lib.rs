@@ -8,6 +8,7 @@ mod digest;
 mod frame;
 mod geometry;
 mod layout;
+mod tally;
 
 pub use cell_id::CellId;
 pub use coder::Coder;
@@ -17,3 +18,4 @@ pub use digest::{Digest, cell_digest, row_digest};
 pub use frame::{DamagedFrame, FRAME_HEADER_BYTES, Frame, FrameHeader, WrongCell, write_header};
 pub use geometry::{ChunkSize, Piece, RowPosition};
 pub use layout::{InvalidLayout, Layout, MAX_CELL_BYTES, MAX_CHUNKS, MIN_CELL_BYTES};
+pub use tally::{CellMark, Tally};

@@ -36,10 +36,11 @@ mod reservation;
 mod settings;
 mod space;
 mod staging;
-mod tally;
 mod verification;
 mod writer;
 
+pub(crate) use cairn_codec::CellMark;
+pub use cairn_codec::Tally;
 pub use cells::Cells;
 pub use error::StoreError;
 pub use families::RecordFamily;
@@ -49,8 +50,6 @@ pub use placement::BULK_FROM_BYTES;
 pub use repair::{CellStatus, ChunkRepair, Inspector};
 pub use settings::{Compression, MemoryShares};
 pub use space::Usage;
-pub(crate) use tally::CellMark;
-pub use tally::Tally;
 pub use verification::{ScanStep, TableReport, VerifyResult};
 pub use writer::WalSyncMode;
 

@@ -4,5 +4,5 @@ mod row_encoder;
 mod row_gather;
 pub(crate) mod wire_layout;
 
-pub(crate) use row_encoder::{CellMark, EncodedCell, cell_id, encode_row};
+pub(crate) use row_encoder::{EncodedCell, cell_id, encode_row};
 pub(crate) use row_gather::{ChunkHealth, GatherStep, RowGather};

@@ -2,7 +2,6 @@
 
 mod blob_commit;
 mod blob_writer;
-mod chunk_account;
 mod outgoing_stream;
 mod restorer;
 mod segment_writer;

@@ -3,10 +3,10 @@ use cairn_codec::Digest;
 use cairn_proto::ids::{SessionId, TransactionId};
 use prost::Message;
 
+use super::Tally;
 use super::error::StoreError;
 use super::key::Position;
 use super::placement::{BulkLocation, Placement};
-use super::tally::Tally;
 
 /// The format byte that precedes the protobuf message. Records with any other value are rejected.
 const FORMAT: u8 = 1;
@@ -122,9 +122,9 @@ mod tests {
     use cairn_proto::ids::{SessionId, TransactionId};
 
     use super::ChunkRecord;
+    use crate::store::Tally;
     use crate::store::key::Position;
     use crate::store::placement::{BulkLocation, Placement};
-    use crate::store::tally::Tally;
 
     fn record() -> ChunkRecord {
         ChunkRecord {

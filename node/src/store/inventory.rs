@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use cairn_proto::ids::{SegmentId, TransactionId};
 
-use super::tally::Tally;
+use super::Tally;
 
 /// An inventory entry for one sealed chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]

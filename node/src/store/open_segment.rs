@@ -18,7 +18,7 @@ use super::key::{Position, chunks};
 use super::placement::{BulkLocation, Placement};
 use super::reservation::Reservation;
 use super::staging::{StagingArea, StagingFile};
-use super::tally::{CellMark, Tally};
+use super::{CellMark, Tally};
 use crate::fatal::FatalSignal;
 
 /// Maximum number of changes that a seal adds to the batch of cells.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use cairn_proto::ids::SegmentId;
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, LiveFile, ReadOptions};
 
+use super::CellMark;
 use super::cells::Cells;
 use super::chunk_record::ChunkRecord;
 use super::database::{Database, read_failure};
@@ -16,7 +17,6 @@ use super::key::{Position, end_of_cells, first_cell, position_of, segment_of};
 use super::placement::BulkLocation;
 use super::reclaim::flush;
 use super::settings::Rocks;
-use super::tally::CellMark;
 use super::{Store, Tally, generations, settings};
 
 /// Number of bytes read in one scan step, and between two pauses while verifying a chunk.

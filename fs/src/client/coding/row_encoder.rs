@@ -1,20 +1,6 @@
 use bytes::{Bytes, BytesMut};
-use cairn_codec::{CellId, Coder, Digest, FRAME_HEADER_BYTES, Layout, cell_digest, write_header};
+use cairn_codec::{CellId, CellMark, Coder, FRAME_HEADER_BYTES, Layout, write_header};
 use cairn_proto::ids::SegmentId;
-
-/// What identifies the content of a cell in the accounts of its chunk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CellMark {
-    pub(crate) id: CellId,
-    pub(crate) length: u32,
-    pub(crate) crc: u32,
-}
-
-impl CellMark {
-    pub(crate) fn digest(&self) -> Digest {
-        cell_digest(&self.id, self.length, self.crc)
-    }
-}
 
 /// A framed cell that is ready to be sent.
 #[derive(Debug, Clone)]
@@ -63,7 +49,7 @@ fn data_frame(payload: &[u8]) -> BytesMut {
 fn finish(id: CellId, mut frame: BytesMut) -> EncodedCell {
     let crc = write_header(&mut frame, &id);
     let length = u32::try_from(frame.len() - FRAME_HEADER_BYTES).expect("a cell is at most 4 MiB");
-    EncodedCell { mark: CellMark { id, length, crc }, frame: frame.freeze() }
+    EncodedCell { mark: CellMark::new(id, length, crc), frame: frame.freeze() }
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use cairn_codec::Coder;
-use cairn_proto::records::{INLINE_DATA_LIMIT_BYTES, InlineData, Segment};
+use cairn_codec::{CellMark, Coder, Tally};
+use cairn_proto::records::{Chunk, ChunkPlace, INLINE_DATA_LIMIT_BYTES, InlineData, Segment};
 use cairn_proto::wire;
 use futures_util::future::join_all;
 use lru::LruCache;
@@ -19,14 +19,13 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use self::replacement::{REPLACEMENTS_LIMIT, Replacement};
 use super::blob_commit::BlobCommit;
-use super::chunk_account::ChunkAccount;
 use super::outgoing_stream::QueuedCell;
 use super::sent_rows::SentRows;
 use super::target_state::TargetState;
 use super::target_stream::TargetStream;
 use super::used_nodes::UsedNodes;
 use crate::client::client_session::{ClientSession, OpenTransaction};
-use crate::client::coding::{CellMark, ChunkHealth, EncodedCell, encode_row, wire_layout};
+use crate::client::coding::{ChunkHealth, EncodedCell, encode_row, wire_layout};
 use crate::client::error::ClientError;
 use crate::client::node::{PlannedTarget, TargetFailure, WriteTarget};
 use crate::client::shared::Connection;
@@ -41,7 +40,7 @@ pub(crate) struct UnsealedSegment {
     pub(crate) transaction: Arc<OpenTransaction>,
     pub(crate) coder: Coder,
     pub(crate) targets: Vec<TargetState>,
-    pub(crate) accounts: Vec<ChunkAccount>,
+    pub(crate) tallies: Vec<Tally>,
     pub(crate) rows: SentRows,
     pub(crate) has_rewritten_rows: bool,
     pub(crate) used_nodes: UsedNodes,
@@ -76,7 +75,7 @@ impl UnsealedSegment {
         let layout = *coder.layout();
         let targets: Vec<_> =
             targets.into_iter().map(|planned| planned.map_or(TargetState::Hole, TargetState::from)).collect();
-        let accounts = vec![ChunkAccount::default(); layout.chunks()];
+        let tallies = vec![Tally::EMPTY; layout.chunks()];
         let (rows, remembered) = (SentRows::new(layout), LruCache::new(REMEMBERED_ROWS));
         let used_nodes = UsedNodes::of(&targets);
         let unsealed = Self {
@@ -85,7 +84,7 @@ impl UnsealedSegment {
             transaction,
             coder,
             targets,
-            accounts,
+            tallies,
             rows,
             has_rewritten_rows: false,
             used_nodes,
@@ -116,8 +115,8 @@ impl UnsealedSegment {
     }
 
     pub(crate) fn losses(&self) -> Vec<Loss> {
-        let chunks = self.targets.iter().zip(&self.accounts).enumerate();
-        let with_cells = chunks.filter(|(_, (_, account))| account.cells > 0);
+        let chunks = self.targets.iter().zip(&self.tallies).enumerate();
+        let with_cells = chunks.filter(|(_, (_, tally))| tally.cells > 0);
         let loss = |(chunk, (state, _)): (usize, (&TargetState, _))| {
             let name = state.target().map_or_else(|| format!("chunk {chunk}"), |target| target.name.clone());
             Some(Loss { name, failure: state.failure()? })
@@ -224,16 +223,16 @@ impl UnsealedSegment {
         // There is no await from here to the send, so cancellation cannot leave the totals and the queues inconsistent.
         let cells = encode_row(&self.coder, self.transaction.segment, row, &data);
         for mark in &replaced {
-            self.accounts[usize::from(mark.id.chunk)].remove(mark);
+            self.tallies[usize::from(mark.id.chunk)].remove(mark);
         }
         for cell in &cells {
-            self.accounts[cell.chunk()].add(&cell.mark);
+            self.tallies[cell.chunk()].add(&cell.mark);
         }
         self.rows.insert(row, data.len());
         self.has_rewritten_rows |= old_length.is_some();
         self.remembered.put(row, cells.iter().map(|cell| cell.mark).collect());
         self.send(row, cells, queue_permits, budget);
-        let sent = self.accounts.iter().map(|account| account.length_bytes).max().unwrap_or(0);
+        let sent = self.tallies.iter().map(|tally| tally.length_bytes).max().unwrap_or(0);
         self.transaction.sent_bytes_per_node.store(sent, Ordering::Relaxed);
         let mut replacements_left = REPLACEMENTS_LIMIT;
         self.replace_lost_targets(&mut replacements_left).await
@@ -315,7 +314,7 @@ impl UnsealedSegment {
         let (id, transaction) = (self.transaction.segment, self.transaction.id);
         let segment =
             |chunks| Segment { id, layout, length_bytes, chunks, contents: None, uses: 0, version: 0, transaction };
-        let unplaced = self.accounts.iter().map(|account| account.record(None)).collect();
+        let unplaced = self.tallies.iter().map(|tally| chunk_record(tally, None)).collect();
         let encoded_commit = commit.map(|commit| commit.encode_with(segment(unplaced))).unwrap_or_default();
         let mut replacements_left = REPLACEMENTS_LIMIT;
         loop {
@@ -325,9 +324,9 @@ impl UnsealedSegment {
             }
             self.replace_lost_targets(&mut replacements_left).await?;
         }
-        let chunks = self.targets.iter().zip(&self.accounts).map(|(state, account)| {
+        let chunks = self.targets.iter().zip(&self.tallies).map(|(state, tally)| {
             let place = state.live_target().map(WriteTarget::place);
-            account.record(place)
+            chunk_record(tally, place)
         });
         Ok(segment(chunks.collect()))
     }
@@ -343,9 +342,9 @@ impl UnsealedSegment {
     }
 
     async fn seal_started(&mut self, encoded_commit: &Bytes) {
-        let seals = self.targets.iter_mut().zip(&self.accounts).map(async |(state, account)| {
+        let seals = self.targets.iter_mut().zip(&self.tallies).map(async |(state, tally)| {
             if let TargetState::Started(target, stream) = state {
-                let expected = account.record(Some(target.place()));
+                let expected = chunk_record(tally, Some(target.place()));
                 if let Some(token) = stream.seal(expected.clone(), encoded_commit.clone()).await {
                     *state = TargetState::Sealed { target: target.clone(), chunk: expected, token };
                 }
@@ -364,4 +363,10 @@ fn pad_with_zeros(data: Bytes, length: usize) -> Bytes {
     filled.extend_from_slice(&data);
     filled.resize(length, 0);
     filled.freeze()
+}
+
+/// Returns the metadata record of a chunk stored at `place`. A chunk without cells has no place.
+fn chunk_record(tally: &Tally, place: Option<ChunkPlace>) -> Chunk {
+    let place = place.filter(|_| tally.cells > 0);
+    Chunk { place, cells: tally.cells, length_bytes: tally.length_bytes, digest: *tally.digest.as_bytes() }
 }

@@ -146,7 +146,7 @@ impl UnsealedSegment {
         }
         let used = self.used_nodes.get(node);
         let is_missing = |chunk: &usize| self.targets[*chunk].failure().is_some();
-        let has_cells = |chunk: usize| self.accounts[chunk].cells > 0;
+        let has_cells = |chunk: usize| self.tallies[chunk].cells > 0;
         if let Some(used) = used.filter(|used| used.boot == boot) {
             // Cells of the broken stream may still arrive; a higher attempt makes the node refuse them.
             let attempt = used.attempt.checked_add(if has_cells(used.chunk) { ATTEMPTS_PER_SENDER } else { 0 })?;
@@ -209,7 +209,7 @@ impl UnsealedSegment {
         let Some(Replacement { chunk, target, stream, .. }) = self.replacement.take() else { return };
         if is_stored {
             tracing::info!(segment = %self.transaction.segment, chunk, node = target.name, "restored an unsealed chunk");
-            let has_cells = self.accounts[chunk].cells > 0;
+            let has_cells = self.tallies[chunk].cells > 0;
             self.targets[chunk] =
                 if has_cells { TargetState::Started(target, stream) } else { TargetState::Unstarted(target) };
         } else if target.chunk.attempt > 0 {
@@ -220,7 +220,7 @@ impl UnsealedSegment {
 
     /// Returns whether enough chunks are left to rebuild the others.
     pub(crate) fn is_restorable(&self) -> bool {
-        let is_gone = |chunk: &usize| self.accounts[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
+        let is_gone = |chunk: &usize| self.tallies[*chunk].cells > 0 && self.health(*chunk) == ChunkHealth::Gone;
         let layout = self.coder.layout();
         (0..layout.chunks()).filter(is_gone).count() <= layout.chunks() - layout.data()
     }
