@@ -10,7 +10,7 @@ pub(crate) use world::{TestCluster, inline_commit_request, refusal, settings, wr
 
 use std::sync::Arc;
 
-use crate::ledger::Ledger;
+use crate::state::ledger::Ledger;
 use crate::store::{CLUSTER_KEY, Command, Epoch, MemoryStore, RECORD_FORMAT, Store};
 use cairn_proto::ids::{BootId, ClusterId, IncarnationId, NodeId};
 use cairn_proto::records::Node;

@@ -1,44 +1,35 @@
-//! The metadata service of Cairn. See `DESIGN.md`.
+//! The Cairn master: the metadata service, replicated with Raft. `DESIGN.md` describes how it works.
+//!
+//! The modules are layers. Each imports only from the layers before it: `clock`, `store`, `state`, `cluster`, `metadata`,
+//! `maintenance`, `server`.
 
-pub mod access;
-pub mod administration;
-pub mod adoption;
-pub mod backups;
-pub mod blobs;
 pub mod clock;
-pub mod cluster_settings;
-mod config;
-mod environment;
-pub mod failure;
-pub mod fsck;
-mod garbage;
-pub mod group;
-pub mod inventory;
-pub mod jobs;
-pub mod keys;
-pub mod kv;
-pub mod leader_state;
-pub mod leadership;
-mod lease;
-pub mod ledger;
-pub mod lineage;
-pub mod nodes;
-pub mod records;
-pub mod scheduler;
-mod serials;
-mod server;
-pub mod service;
-pub mod sessions;
-pub mod state;
-pub mod status;
-pub mod store;
-mod stripes;
-pub mod transactions;
-pub mod watching;
-
+mod cluster;
 #[cfg(test)]
 mod fakes;
+mod maintenance;
+mod metadata;
+mod server;
+mod state;
+pub mod store;
 
-pub use config::{BackupConfig, Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
-pub use environment::Environment;
-pub use server::{ListeningMaster, Master, RunError, plan_recovery, recover, restore, run_in};
+pub use cluster::cluster_settings::setting_texts;
+pub use cluster::nodes::NodeTiming;
+pub use cluster::scheduler::Score;
+pub use maintenance::jobs::RepairSettings;
+pub use metadata::access::format_time;
+pub use metadata::blobs::Pattern;
+pub use server::backups::{BackupContents, BackupStatus, verify_backup};
+pub use server::config::{BackupConfig, Config, InvalidConfig, LogConfig, MemberConfig, TimingConfig};
+pub use server::daemon::{ListeningMaster, Master, RunError, plan_recovery, recover, restore, run_in};
+pub use server::environment::Environment;
+pub use server::leader_state::Settings;
+pub use state::keys;
+
+/// Former location of the background jobs.
+#[doc(hidden)]
+pub mod jobs {
+    /// The former name of the repair job.
+    #[deprecated(note = "the repair job is no longer part of the public interface")]
+    pub type Reconstruction = crate::maintenance::jobs::Repair;
+}

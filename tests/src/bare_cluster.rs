@@ -60,12 +60,12 @@ pub struct BareCluster {
     layout: String,
     short_logs: bool,
     short_timeouts: bool,
-    held: Vec<HeldAddress>,
+    held: Vec<ReservedAddress>,
     root: TempDir,
 }
 
-fn hold_address() -> HeldAddress {
-    HeldAddress::on_loopback().expect("failed to reserve a loopback port")
+fn hold_address() -> ReservedAddress {
+    ReservedAddress::on_loopback().expect("failed to reserve a loopback port")
 }
 
 /// Creates a temporary cluster directory under the cargo target directory.

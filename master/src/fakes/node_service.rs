@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::FakeNodes;
-use crate::nodes::NodeClient;
+use crate::cluster::nodes::NodeClient;
 
 /// A gRPC server for one fake storage node.
 pub(crate) struct FakeNodeService {

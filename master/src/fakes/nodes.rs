@@ -7,7 +7,7 @@ use cairn_proto::{Refusal, StatsVersions, WireRefusal, wire};
 use parking_lot::Mutex;
 use tonic::{Status, async_trait};
 
-use crate::nodes::NodeClient;
+use crate::cluster::nodes::NodeClient;
 
 /// The state of one fake storage node.
 pub(crate) struct FakeNode {

@@ -9,14 +9,14 @@ use futures_util::FutureExt;
 
 use super::{FakeNodes, elected_store};
 use crate::clock::SystemClock;
-use crate::cluster_settings::initialize_settings;
-use crate::failure::Failure;
-use crate::jobs::RepairSettings;
-use crate::leader_state::{Dependencies, LeaderState, Settings};
-use crate::ledger::Ledger;
-use crate::nodes::NodeTiming;
-use crate::scheduler::Score;
+use crate::cluster::cluster_settings::initialize_settings;
+use crate::cluster::nodes::NodeTiming;
+use crate::cluster::scheduler::Score;
+use crate::maintenance::jobs::RepairSettings;
+use crate::server::leader_state::{Dependencies, LeaderState, Settings};
 use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::ledger::Ledger;
 use crate::store::{Epoch, LeaderStatus, MemoryStore, Store};
 
 /// An elected master with an in-memory store and fake storage nodes. Tests that use it run on paused time.

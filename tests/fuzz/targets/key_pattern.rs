@@ -5,7 +5,7 @@
 #[path = "../memory_limit.rs"]
 mod memory_limit;
 
-use cairn_master::blobs::Pattern;
+use cairn_master::Pattern;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let text = String::from_utf8_lossy(input);

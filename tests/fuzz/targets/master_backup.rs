@@ -5,8 +5,8 @@
 #[path = "../memory_limit.rs"]
 mod memory_limit;
 
-use cairn_master::backups::verify_backup;
 use cairn_master::store::BackupReader;
+use cairn_master::verify_backup;
 use tokio_util::sync::CancellationToken;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

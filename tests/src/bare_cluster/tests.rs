@@ -15,7 +15,7 @@ fn daemon_ports_are_reserved_before_start() {
     let listen_addresses = listen_addresses(cluster.root());
     assert_eq!(listen_addresses.len(), 5);
     for address in listen_addresses {
-        assert_eq!(HeldAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert_eq!(ReservedAddress::hold(address).unwrap_err().kind(), ErrorKind::AddrInUse);
     }
 }
 

@@ -2,11 +2,11 @@ use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 
+use cairn_master::NodeTiming;
+use cairn_master::RepairSettings;
+use cairn_master::Score;
+use cairn_master::Settings;
 use cairn_master::clock::SystemClock;
-use cairn_master::jobs::RepairSettings;
-use cairn_master::leader_state::Settings;
-use cairn_master::nodes::NodeTiming;
-use cairn_master::scheduler::Score;
 use cairn_master::store::{LogLimits, ReplicatedStore, StoreOptions};
 use cairn_master::{Master, TimingConfig};
 use cairn_proto::wire::ClusterSettings;

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use cairn_codec::Layout;
-use cairn_master::cluster_settings::texts;
+use cairn_master::setting_texts;
 use cairn_proto::values;
 use cairn_proto::wire::{self, ClusterSettings};
 use clap::{Args, Subcommand};
@@ -132,7 +132,9 @@ impl ShowArguments {
     fn show(&self, settings: &ClusterSettings) -> Result<ExitStatus, Failure> {
         let words = || {
             let mut table = plain_table(&["SETTING", "VALUE"]);
-            for (name, text) in texts(&ClusterSettings { log_deletions: Some(settings.log_deletions()), ..*settings }) {
+            for (name, text) in
+                setting_texts(&ClusterSettings { log_deletions: Some(settings.log_deletions()), ..*settings })
+            {
                 table.add_row([name, &text]);
             }
             table.trim_fmt()
@@ -165,7 +167,7 @@ impl From<&SettingValues> for ClusterSettings {
 
 impl From<&ClusterSettings> for SettingsOutput {
     fn from(settings: &ClusterSettings) -> Self {
-        let texts = texts(settings);
+        let texts = setting_texts(settings);
         let text = |wanted: &str| {
             let found = texts.iter().find(|(name, _)| *name == wanted);
             found.map_or_else(|| "unknown".to_owned(), |(_, text)| text.clone())

@@ -1,7 +1,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use cairn_master::backups::BackupContents;
+use cairn_master::BackupContents;
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_master::store::{BackupReader, BackupWriter};
 use cairn_proto::VERSION;

@@ -1,4 +1,4 @@
-use cairn_master::backups::BackupContents;
+use cairn_master::BackupContents;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::AccessKey;
 use serde::Serialize;

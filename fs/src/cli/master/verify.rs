@@ -2,9 +2,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cairn_disk::parent_of;
-use cairn_master::backups::{BackupContents, verify_backup};
 use cairn_master::store::UnpackError;
 use cairn_master::store::{BackupFileError, BackupReader};
+use cairn_master::{BackupContents, verify_backup};
 use clap::Args;
 use serde::Serialize;
 use tokio::task::spawn_blocking;

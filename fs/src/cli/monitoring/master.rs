@@ -1,8 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_master::BackupStatus;
 use cairn_master::Config;
-use cairn_master::backups::BackupStatus;
 use cairn_master::store::{MemberStatus, ReplicatedStore};
 use cairn_proto::wire;
 use futures_util::future::{try_join, try_join3};

@@ -1,4 +1,4 @@
-use cairn_master::access::format_time;
+use cairn_master::format_time;
 use cairn_proto::ids::AccessKeyId;
 use cairn_proto::wire::{AccessKey, Grant};
 use clap::Args;

@@ -19,7 +19,7 @@ use super::entry_convert::{encode_proposal, proposal_from_wire, proposal_to_wire
 use super::group::Group;
 use super::peers::TrafficClass;
 use super::{InvalidMessage, LoggedCommand, RequestError};
-use crate::lease::keeper::LeaseStore;
+use crate::store::lease::keeper::LeaseStore;
 
 #[async_trait]
 impl LeaseStore for Group {

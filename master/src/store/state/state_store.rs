@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use super::state_database::{StateDatabase, index_of};
 use super::state_directory::StateDirectory;
 use super::state_view::StateView;
-use crate::lease::{AppliedLease, LeaseRecord};
 use crate::store::apply::{AppliedState, Write, decode_lease};
 use crate::store::disk::durable_files::create_dir;
+use crate::store::lease::{AppliedLease, LeaseRecord};
 use crate::store::{
     CLUSTER_KEY, Change, ChangeHistory, KnownMasters, LEASE_KEY, RECORD_FORMAT, ReadError, RecentCommands, View,
 };

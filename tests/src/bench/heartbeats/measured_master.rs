@@ -66,7 +66,7 @@ impl MeasuredMaster {
 
     fn wait_until_ready(&self) -> Result<(), HeartbeatsError> {
         new_runtime()?.block_on(async {
-            let channel = transport::channel(&TcpConnector, &self.address, Liveness::USUAL);
+            let channel = transport::channel(&TcpConnector, &self.address, Liveness::STANDARD);
             let mut admin = NodeAdminClient::new(channel.map_err(|error| HeartbeatsError::Master(error.to_string()))?);
             loop {
                 if admin.list_nodes(wire::ListNodesRequest {}).await.is_ok() {

@@ -24,7 +24,7 @@ pub(super) struct CairnClient {
 impl CairnClient {
     /// Opens a session on the elected master. Must be called within a Tokio runtime.
     pub(super) async fn connect(elected: &str) -> Result<Self, KvError> {
-        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::USUAL).map_err(|error| {
+        let connection = DirectChannel::new(Arc::new(TcpConnector), elected, Liveness::STANDARD).map_err(|error| {
             KvError::Cluster { operation: "cannot connect to the elected master", message: error.to_string() }
         })?;
         let mut metadata = MetadataClient::new(connection.clone());

@@ -82,7 +82,7 @@ async fn elected(cluster: &DevCluster) -> Result<String, KvError> {
     let cluster_error = |message: String| KvError::Cluster { operation: WHAT, message };
     let first = cluster.masters().split(',').next().unwrap_or_default();
     let connection =
-        channel(&TcpConnector, first, Liveness::USUAL).map_err(|error| cluster_error(error.to_string()))?;
+        channel(&TcpConnector, first, Liveness::STANDARD).map_err(|error| cluster_error(error.to_string()))?;
     let response = MetadataClient::new(connection).get_leader(wire::GetLeaderRequest {}).await;
     let address = response.map_err(KvError::request_failed(WHAT))?.into_inner().address;
     if address.is_empty() { Err(cluster_error("no master is elected".to_owned())) } else { Ok(address) }

@@ -52,7 +52,7 @@ pub(super) async fn is_leader(member: &str) -> Result<Option<bool>, KvError> {
 }
 
 fn connection(member: &str) -> Result<DirectChannel, KvError> {
-    DirectChannel::new(Arc::new(TcpConnector), member, Liveness::USUAL).map_err(|error: InvalidAddress| {
+    DirectChannel::new(Arc::new(TcpConnector), member, Liveness::STANDARD).map_err(|error: InvalidAddress| {
         KvError::Cluster { operation: "cannot connect to etcd", message: error.to_string() }
     })
 }

@@ -1,0 +1,9 @@
+//! The elected master's view of the cluster: storage nodes, client sessions, open writes, placement and settings.
+
+pub(crate) mod cluster_settings;
+pub(crate) mod nodes;
+pub(crate) mod scheduler;
+pub(crate) mod sessions;
+pub(crate) mod status;
+pub(crate) mod striped_locks;
+pub(crate) mod transactions;

@@ -1,0 +1,91 @@
+use std::sync::Arc;
+
+use cairn_proto::{Refusal, wire};
+
+use super::{describe, merge_settings};
+use crate::cluster::nodes::Nodes;
+use crate::cluster::scheduler::PlacementError;
+use crate::state::failure::{Failure, StateError};
+use crate::state::keys;
+use crate::state::ledger::{Ledger, RequestId};
+use crate::state::settings_record::ClusterSettings;
+use crate::state::{State, encode};
+use crate::store::StoreSession;
+
+/// Initializes each unset cluster setting from `configured`, or else from its default. In a new or format 1 cluster,
+/// all settings are unset. On success, the record is durable on a majority of masters.
+pub(crate) async fn initialize_settings(ledger: &Ledger, configured: &wire::ClusterSettings) -> Result<(), Failure> {
+    let plan = |session: &mut StoreSession| {
+        let recorded = State(session).message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
+        let defaults = merge_settings(configured, &ClusterSettings::default().into());
+        let whole = merge_settings(&recorded.unwrap_or_default(), &defaults);
+        if recorded != Some(whole) {
+            ClusterSettings::try_from(whole)?;
+            session.put(keys::SETTINGS, encode(&whole));
+        }
+        Ok(())
+    };
+    ledger.transact(plan).await.map(drop)
+}
+
+/// Returns all settings, including those that [`ClusterSettings`] omits.
+pub(crate) fn current(state: &State<'_>) -> Result<wire::ClusterSettings, StateError> {
+    let recorded = state.message::<wire::ClusterSettings>(keys::SETTINGS)?.map(|found| found.record);
+    Ok(merge_settings(&recorded.unwrap_or_default(), &state.cluster_settings()?.into()))
+}
+
+/// Handles requests that read or change the cluster settings.
+pub(crate) struct SettingsManager {
+    ledger: Ledger,
+    nodes: Arc<Nodes>,
+}
+
+impl SettingsManager {
+    /// Creates the settings manager for one election.
+    pub(crate) fn new(ledger: Ledger, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, nodes }
+    }
+
+    /// Returns the settings by a linearizable read.
+    pub(crate) async fn get(&self) -> Result<wire::GetSettingsResponse, Failure> {
+        let view = self.ledger.linearizable_view().await?;
+        Ok(wire::GetSettingsResponse { settings: Some(current(&State(view.as_ref()))?) })
+    }
+
+    /// Changes the settings that the request specifies.
+    pub(crate) async fn change(
+        &self,
+        request: wire::ChangeSettingsRequest,
+    ) -> Result<wire::ChangeSettingsResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let change = request.change.unwrap_or_default();
+        self.nodes.wait_for_first_round().await;
+        let changed = self.ledger.transact_once(id, |session| self.plan_change(session, &change)).await?;
+        tracing::info!(settings = describe(&changed.settings.unwrap_or_default()), "changed the cluster settings");
+        Ok(changed)
+    }
+
+    fn plan_change(
+        &self,
+        session: &mut StoreSession,
+        change: &wire::ClusterSettings,
+    ) -> Result<wire::ChangeSettingsResponse, Failure> {
+        let before = State(session).cluster_settings()?;
+        let settings = merge_settings(change, &current(&State(session))?);
+        let after = ClusterSettings::try_from(settings)?;
+        if after.layout.chunks() > before.layout.chunks() {
+            self.check_nodes(after.layout.chunks())?;
+        }
+        session.put(keys::SETTINGS, encode(&settings));
+        Ok(wire::ChangeSettingsResponse { settings: Some(settings), applied_index: 0 })
+    }
+
+    /// Fails if fewer than `needed` nodes accept writes.
+    fn check_nodes(&self, needed: usize) -> Result<(), Refusal> {
+        let (serving, missing) = self.nodes.candidates();
+        if serving.len() >= needed {
+            return Ok(());
+        }
+        Err(PlacementError::TooFewNodes { needed, serving: serving.len(), missing }.into())
+    }
+}

@@ -1,0 +1,37 @@
+//! The master's view of the storage nodes: their records, their health, and the commands sent to them.
+
+mod absent_chunks;
+mod admissions;
+mod client;
+mod commands;
+mod device_space;
+mod events;
+mod grpc_client;
+mod health;
+mod heartbeat_schedule;
+mod intent;
+mod join_decision;
+mod joined_nodes;
+mod manager;
+mod member;
+mod membership;
+mod place_state;
+mod segment_tokens;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use absent_chunks::AbsentChunks;
+pub(crate) use admissions::Admissions;
+pub(crate) use client::NodeClient;
+pub(crate) use commands::{ALL_SESSIONS, NodeCommandError, NodeCommands};
+pub(crate) use grpc_client::GrpcNodeClient;
+pub(crate) use health::DamagedChunk;
+pub use health::NodeTiming;
+pub(crate) use intent::{Intent, decide_intent};
+pub(crate) use join_decision::{JoinDecision, decide_join};
+pub(crate) use manager::Nodes;
+pub(crate) use member::Member;
+pub(crate) use place_state::{PlaceState, PlaceStates};
+pub(crate) use segment_tokens::SegmentTokens;
+pub(crate) use table::NodeTable;

@@ -1,0 +1,186 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{BootId, ClusterId, SegmentId, SessionId};
+use cairn_proto::records::Node;
+use cairn_proto::{WireRefusal, wire};
+use tokio::time::timeout;
+
+use super::{NodeClient, SegmentTokens};
+use crate::state::lineage::RollbackGuard;
+use crate::store::Epoch;
+
+/// Timeout for admitting a session. It is short because a client is waiting to open a file.
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A reserved session id that selects the chunks of all sessions in a listing.
+pub(crate) const ALL_SESSIONS: SessionId = SessionId(0);
+/// Timeout for the commands of background jobs.
+const JOB_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An error from a command to a node. Unless the node refused, the command may still have taken effect.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeCommandError {
+    /// The node refused the command, or the RPC failed.
+    #[error(transparent)]
+    Refused(#[from] WireRefusal),
+    /// The node did not respond in time.
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
+
+/// Sends the elected master's commands to nodes. Each command carries the master's epochs, so that nodes can refuse
+/// commands from earlier masters, and the node incarnation that it is meant for.
+#[derive(Clone)]
+pub struct NodeCommands {
+    client: Arc<dyn NodeClient>,
+    cluster: ClusterId,
+    lease_epoch: Epoch,
+    guard: Arc<RollbackGuard>,
+    tokens: Arc<SegmentTokens>,
+}
+
+async fn with_timeout<T>(
+    deadline: Duration,
+    call: impl Future<Output = Result<T, WireRefusal>>,
+) -> Result<T, NodeCommandError> {
+    Ok(timeout(deadline, call).await.map_err(|_| NodeCommandError::Timeout(deadline))??)
+}
+
+impl NodeCommands {
+    /// Creates a sender that uses `lease_epoch` and the cluster epoch from `guard`.
+    pub fn new(
+        client: Arc<dyn NodeClient>,
+        cluster: ClusterId,
+        lease_epoch: Epoch,
+        guard: Arc<RollbackGuard>,
+        tokens: Arc<SegmentTokens>,
+    ) -> Self {
+        Self { client, cluster, lease_epoch, guard, tokens }
+    }
+
+    /// Returns the guard that detects whether nodes have seen newer metadata than this master has.
+    pub fn guard(&self) -> &Arc<RollbackGuard> {
+        &self.guard
+    }
+
+    /// Returns the signer of the tokens that authorize reads on nodes.
+    pub fn tokens(&self) -> &Arc<SegmentTokens> {
+        &self.tokens
+    }
+
+    /// Returns the cluster id.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    fn order(&self, node: &Node) -> wire::Order {
+        wire::Order {
+            cluster: self.cluster.to_wire(),
+            cluster_epoch: self.guard.cluster_epoch(),
+            lease_epoch: self.lease_epoch.0,
+            incarnation: node.incarnation.to_wire(),
+            record_version: 0,
+            state: None,
+        }
+    }
+
+    /// Builds the header of a command that is based on the metadata at log index `record_version`.
+    fn order_at_index(&self, node: &Node, record_version: u64) -> wire::Order {
+        wire::Order { record_version, ..self.order(node) }
+    }
+
+    /// Requests a node's devices, boot id and health, omitting what is unchanged since `known_version`.
+    ///
+    /// With version 0, the node reports the last state mark that it received. This master sends its own mark only in
+    /// later requests, so that the old mark is read before it is overwritten.
+    pub async fn get_stats(
+        &self,
+        node: &Node,
+        known_version: u64,
+        deadline: Duration,
+    ) -> Result<wire::GetStatsResponse, NodeCommandError> {
+        let state = if known_version == 0 { None } else { self.guard.mark() };
+        let order = wire::Order { state, ..self.order(node) };
+        let request =
+            wire::GetStatsRequest { order: Some(order), known_version, token_keys: self.tokens.verification_keys() };
+        with_timeout(deadline, self.client.get_stats(&node.address, request)).await
+    }
+
+    /// Allows a session to write to a node. Returns the boot id for which the admission is valid.
+    pub async fn admit(&self, node: &Node, session: SessionId) -> Result<BootId, NodeCommandError> {
+        with_timeout(ADMIT_TIMEOUT, self.client.admit(&node.address, self.order(node), session)).await
+    }
+
+    /// Revokes a session on a node.
+    pub async fn revoke(&self, node: &Node, session: SessionId) -> Result<(), NodeCommandError> {
+        with_timeout(JOB_TIMEOUT, self.client.revoke(&node.address, self.order(node), session)).await
+    }
+
+    /// Deletes a node's chunks of `segments`, based on the metadata at log index `decided_at`. The node keeps chunks
+    /// that were rebuilt for a later log index.
+    pub async fn delete(&self, node: &Node, segments: &[SegmentId], decided_at: u64) -> Result<(), NodeCommandError> {
+        with_timeout(JOB_TIMEOUT, self.client.delete(&node.address, self.order_at_index(node, decided_at), segments))
+            .await
+    }
+
+    /// Lists a node's sealed chunks of one session, or of [`ALL_SESSIONS`].
+    pub async fn list(
+        &self,
+        node: &Node,
+        session: SessionId,
+        start_after: Option<SegmentId>,
+        limit: u32,
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
+        self.list_as(node, session, start_after, limit, false).await
+    }
+
+    /// Lists a node's sealed chunks of all sessions, with the commits that their writers were about to send.
+    pub async fn list_with_commits(
+        &self,
+        node: &Node,
+        start_after: Option<SegmentId>,
+        limit: u32,
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
+        self.list_as(node, ALL_SESSIONS, start_after, limit, true).await
+    }
+
+    async fn list_as(
+        &self,
+        node: &Node,
+        session: SessionId,
+        start_after: Option<SegmentId>,
+        limit: u32,
+        with_commits: bool,
+    ) -> Result<wire::ListBlobsResponse, NodeCommandError> {
+        let request = wire::ListBlobsRequest {
+            order: Some(self.order(node)),
+            session: session.0,
+            start_after: start_after.map(SegmentId::to_wire).unwrap_or_default(),
+            limit,
+            with_commits,
+        };
+        with_timeout(JOB_TIMEOUT, self.client.list(&node.address, request)).await
+    }
+
+    /// Starts a scrub of all chunks on a node.
+    pub async fn start_scrub(
+        &self,
+        node: &Node,
+        bytes_per_second: u64,
+        deadline: Duration,
+    ) -> Result<(), NodeCommandError> {
+        with_timeout(deadline, self.client.start_scrub(&node.address, self.order(node), bytes_per_second)).await
+    }
+
+    /// Rebuilds a chunk on a node, based on the metadata at log index `decided_at`. Returns the chunk as stored.
+    pub async fn rebuild(
+        &self,
+        node: &Node,
+        request: wire::RebuildChunkRequest,
+        decided_at: u64,
+        progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
+    ) -> Result<wire::Chunk, WireRefusal> {
+        let request = wire::RebuildChunkRequest { order: Some(self.order_at_index(node, decided_at)), ..request };
+        self.client.rebuild(&node.address, request, progress).await
+    }
+}

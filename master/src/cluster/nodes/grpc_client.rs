@@ -1,0 +1,112 @@
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{BootId, SegmentId, SessionId};
+use cairn_proto::transport::{Connector, Liveness, channel};
+use cairn_proto::wire::node_control_client::NodeControlClient;
+use cairn_proto::{WireRefusal, wire};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::{Status, async_trait};
+
+use super::NodeClient;
+
+/// Maximum number of cached connections. When it is reached, the whole cache is cleared.
+const CONNECTIONS_LIMIT: usize = 4096;
+
+/// Timeout between the progress reports of a rebuild. A healthy node reports more often than this.
+const REBUILD_PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The gRPC implementation of [`NodeClient`], with one connection per node.
+#[derive(Debug)]
+pub(crate) struct GrpcNodeClient {
+    connector: Arc<dyn Connector>,
+    connections: Mutex<HashMap<String, NodeControlClient>>,
+}
+
+impl GrpcNodeClient {
+    /// Creates a client. Connections are opened on first use.
+    pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
+        Self { connector, connections: Mutex::default() }
+    }
+
+    fn client_for(&self, address: &str) -> Result<NodeControlClient, Status> {
+        let mut connections = self.connections.lock();
+        if let Some(client) = connections.get(address) {
+            return Ok(client.clone());
+        }
+        if connections.len() >= CONNECTIONS_LIMIT {
+            connections.clear();
+        }
+        let channel = channel(&*self.connector, address, Liveness::STANDARD)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let client = NodeControlClient::new(channel);
+        connections.insert(address.to_owned(), client.clone());
+        Ok(client)
+    }
+}
+
+#[async_trait]
+impl NodeClient for GrpcNodeClient {
+    async fn get_stats(
+        &self,
+        address: &str,
+        request: wire::GetStatsRequest,
+    ) -> Result<wire::GetStatsResponse, WireRefusal> {
+        Ok(self.client_for(address)?.get_stats(request).await?.into_inner())
+    }
+
+    async fn admit(&self, address: &str, order: wire::Order, session: SessionId) -> Result<BootId, WireRefusal> {
+        let request = wire::CreateBlobRequest { order: Some(order), session: session.0 };
+        let response = self.client_for(address)?.create_blob(request).await?.into_inner();
+        Ok(BootId::from_wire(&response.boot).map_err(|error| Status::internal(error.to_string()))?)
+    }
+
+    async fn revoke(&self, address: &str, order: wire::Order, session: SessionId) -> Result<(), WireRefusal> {
+        let request = wire::RevokeSessionRequest { order: Some(order), session: session.0 };
+        self.client_for(address)?.revoke_session(request).await?;
+        Ok(())
+    }
+
+    async fn delete(&self, address: &str, order: wire::Order, segments: &[SegmentId]) -> Result<(), WireRefusal> {
+        let segments = segments.iter().map(|segment| segment.to_wire()).collect();
+        self.client_for(address)?.delete_blob(wire::DeleteBlobRequest { order: Some(order), segments }).await?;
+        Ok(())
+    }
+
+    async fn list(
+        &self,
+        address: &str,
+        request: wire::ListBlobsRequest,
+    ) -> Result<wire::ListBlobsResponse, WireRefusal> {
+        Ok(self.client_for(address)?.list_blobs(request).await?.into_inner())
+    }
+
+    async fn start_scrub(&self, address: &str, order: wire::Order, bytes_per_second: u64) -> Result<(), WireRefusal> {
+        let request = wire::StartScrubRequest { order: Some(order), bytes_per_second };
+        self.client_for(address)?.start_scrub(request).await?;
+        Ok(())
+    }
+
+    async fn rebuild(
+        &self,
+        address: &str,
+        request: wire::RebuildChunkRequest,
+        progress: &(dyn Fn(wire::RebuildChunkResponse) + Send + Sync),
+    ) -> Result<wire::Chunk, WireRefusal> {
+        let silent =
+            |_| Status::deadline_exceeded(format!("no progress report for {} s", REBUILD_PROGRESS_TIMEOUT.as_secs()));
+        let mut client = self.client_for(address)?;
+        let mut answers =
+            timeout(REBUILD_PROGRESS_TIMEOUT, client.rebuild_chunk(request)).await.map_err(silent)??.into_inner();
+        while let Some(answer) = timeout(REBUILD_PROGRESS_TIMEOUT, answers.message()).await.map_err(silent)?? {
+            let rebuilt = answer.chunk.clone();
+            progress(answer);
+            if let Some(chunk) = rebuilt {
+                return Ok(chunk);
+            }
+        }
+        Err(Status::internal("the response ended before the rebuild finished").into())
+    }
+}

@@ -1,0 +1,438 @@
+//! The operations that keep [`Nodes`] up to date: joins, shutdowns, changes of the intended state and heartbeats. All
+//! writes of node records and node events are here.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{BootId, ClusterId, NodeId, SegmentId};
+use cairn_proto::records::Node;
+use cairn_proto::wire::{NodeEventKind, NodeState};
+use cairn_proto::{Refusal, WireRefusal, wire};
+use fail::fail_point;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::events::{Conditions, EventContext, EventLog, PendingEvent, events_for_change};
+use super::health::{DamagedChunk, Stats, VolatileStats};
+use super::heartbeat_schedule::HeartbeatSchedule;
+use super::manager::Nodes;
+use super::{Intent, JoinDecision, Member, NodeCommandError, decide_intent, decide_join};
+use crate::state::failure::Failure;
+use crate::state::keys;
+use crate::state::{State, Stored, encode};
+use crate::store::StoreSession;
+
+/// Maximum number of registered nodes.
+const NODES_LIMIT: usize = 4096;
+/// Timeout for checking whether a moved node still responds at its old address.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Minimum interval between logged changes of a node's conditions. It limits the Raft commands caused by a node that
+/// keeps filling up and freeing space.
+const CONDITION_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of damaged chunks kept from one response. A node reports the rest once these are repaired.
+const DAMAGED_CHUNKS_LIMIT: usize = 256;
+
+/// A validated heartbeat response.
+enum HeartbeatReply {
+    Full(BootId, Stats),
+    /// Only the frequently changing stats were sent. The rest is unchanged since `version`.
+    Unchanged {
+        version: u64,
+        volatile: VolatileStats,
+    },
+}
+
+impl Nodes {
+    /// Registers a new node or records a node's restart. The record is durable when this returns.
+    pub async fn join(&self, cluster: Option<ClusterId>, joining: wire::NodeInfo) -> Result<ClusterId, Failure> {
+        let _guard = self.record_lock.lock().await;
+        let id = NodeId::from_wire(&joining.id).map_err(Refusal::from)?;
+        let address = joining.address.clone();
+        let joined = self.register(id, cluster, joining).await;
+        // `NotReady` is not logged, because the node retries automatically.
+        if let Err(Failure::Refused(refusal)) = &joined
+            && !matches!(refusal, Refusal::NotReady { .. })
+        {
+            self.log_refused_join(id, &address, refusal).await;
+        }
+        joined
+    }
+
+    async fn register(
+        &self,
+        id: NodeId,
+        cluster: Option<ClusterId>,
+        joining: wire::NodeInfo,
+    ) -> Result<ClusterId, Failure> {
+        loop {
+            let recorded = self.read_record(id)?;
+            if recorded.is_none() && self.registered().len() >= NODES_LIMIT {
+                let why = format!("the limit of {NODES_LIMIT} registered nodes is reached; remove a node first");
+                return Err(Refusal::NotReady { why }.into());
+            }
+            let before = recorded.as_ref().map(|recorded| &recorded.record);
+            let node = match decide_join(self.orders.cluster(), cluster, before, joining.clone())? {
+                JoinDecision::AlreadyRegistered(node) => return Ok(self.complete_join(node)),
+                JoinDecision::Register(node) => node,
+                JoinDecision::RegisterUnlessAlive(node) => {
+                    self.refuse_if_alive(before, &node).await?;
+                    node
+                }
+            };
+            if self.write_record(&node, recorded.as_ref()).await? {
+                tracing::info!(node = %node.name, id = %node.id, address = %node.address, "node joined");
+                return Ok(self.complete_join(node));
+            }
+        }
+    }
+
+    fn complete_join(&self, node: Node) -> ClusterId {
+        let id = node.id;
+        self.table.join(node, self.clock.now(), self.clock.unix_ms());
+        self.newly_joined.add(id);
+        self.orders.cluster()
+    }
+
+    /// Fails if the same node still responds at its recorded address, which means that its data was copied.
+    async fn refuse_if_alive(&self, recorded: Option<&Node>, joining: &Node) -> Result<(), Failure> {
+        let Some(recorded) = recorded else { return Ok(()) };
+        let Ok(answer) = self.orders.get_stats(recorded, 0, PROBE_TIMEOUT).await else { return Ok(()) };
+        let found = answer.node.unwrap_or_default();
+        if found.id == recorded.id.as_bytes().as_slice() && found.boot != joining.boot.as_bytes().as_slice() {
+            let why = format!(
+                "node {} is already running at {}; check whether its data directory was copied",
+                recorded.id, recorded.address
+            );
+            return Err(Refusal::InvalidRequest { why }.into());
+        }
+        Ok(())
+    }
+
+    /// Records that a node is shutting down, optionally for a planned maintenance. Does nothing if `boot` is not the
+    /// node's current boot.
+    pub async fn leave(&self, id: NodeId, boot: BootId, maintenance: Option<Duration>) -> Result<(), Failure> {
+        if self.table.get(id).is_none_or(|member| member.boot() != boot) {
+            return Ok(());
+        }
+        self.table.update(id, |member| member.health.mark_stopping());
+        if let Some(duration) = maintenance {
+            self.set_intent(id, Intent::Stop { duration }).await?;
+        }
+        self.record_state(id).await
+    }
+
+    /// Sets a node's intended state. The record is durable when this returns.
+    pub async fn set_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
+        let _guard = self.record_lock.lock().await;
+        self.apply_intent(id, intent).await
+    }
+
+    /// Returns a node to service if its maintenance has expired and was not renewed in the meantime.
+    async fn end_maintenance(&self, id: NodeId) -> Result<(), Failure> {
+        let _guard = self.record_lock.lock().await;
+        if self.table.get(id).is_some_and(|member| member.maintenance_has_expired(self.clock.now())) {
+            self.apply_intent(id, Intent::Active).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_intent(&self, id: NodeId, intent: Intent) -> Result<wire::NodeInfo, Failure> {
+        loop {
+            let unknown = || Refusal::InvalidRequest { why: format!("unknown node {id}") };
+            let recorded = self.read_record(id)?.ok_or_else(unknown)?;
+            let node = decide_intent(&recorded.record, intent, self.clock.unix_ms())?;
+            if node != recorded.record {
+                if !self.write_record(&node, Some(&recorded)).await? {
+                    continue;
+                }
+                fail_point!("node-intent-recorded");
+                let intended = node.intended_state.as_str_name();
+                tracing::info!(node = %node.name, id = %node.id, intended, "changed a node's intended state");
+            }
+            self.table.apply_intent(node, self.clock.now(), self.clock.unix_ms());
+            return Ok(self.info(id).ok_or_else(unknown)?);
+        }
+    }
+
+    /// Reverts the removal of a node by restoring the intended state in `before`.
+    pub async fn reinstate(&self, before: &Node) -> Result<(), Failure> {
+        let _guard = self.record_lock.lock().await;
+        while let Some(recorded) = self.read_record(before.id)? {
+            let node = Node {
+                intended_state: before.intended_state,
+                drained_from_bytes: before.drained_from_bytes,
+                ..recorded.record.clone()
+            };
+            if self.write_record(&node, Some(&recorded)).await? {
+                self.table.apply_intent(node, self.clock.now(), self.clock.unix_ms());
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the log index of the last write to a node's record, and the record.
+    pub fn versioned_record(&self, id: NodeId) -> Result<Option<(u64, Node)>, Failure> {
+        Ok(self.read_record(id)?.map(|found| (found.version, found.record)))
+    }
+
+    /// Polls every node with heartbeat requests until `stop` is cancelled. Each node has at most one request in flight,
+    /// and a slow node does not delay the others.
+    pub async fn run_heartbeats(self: Arc<Self>, stop: CancellationToken) {
+        let mut in_flight: JoinSet<NodeId> = JoinSet::new();
+        let wanted = |member: &Member| member.node.intended_state != NodeState::Removed;
+        let mut wait_for_first_round: HashSet<NodeId> =
+            self.table.pick(|member| wanted(member).then_some(member.node.id));
+        let mut beats = HeartbeatSchedule::new(self.clock.now(), self.timing.heartbeat);
+        for id in &wait_for_first_round {
+            beats.poll_now(*id, self.clock.now());
+        }
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = sleep_until_due(beats.next_wake()) => self.poll_due(&mut beats, &mut in_flight),
+                joined = self.newly_joined.next() => joined.iter().for_each(|id| beats.poll_now(*id, self.clock.now())),
+                Some(done) = in_flight.join_next() => match done {
+                    Ok(id) => {
+                        beats.complete(id, self.clock.now());
+                        wait_for_first_round.remove(&id);
+                    }
+                    Err(error) => {
+                        tracing::error!(%error, "heartbeat task failed");
+                        beats.complete_all(self.clock.now());
+                        wait_for_first_round.clear();
+                    }
+                },
+            }
+            if wait_for_first_round.is_empty() {
+                self.first_round_done.send_if_modified(|done| !std::mem::replace(done, true));
+            }
+        }
+    }
+
+    fn poll_due(self: &Arc<Self>, beats: &mut HeartbeatSchedule, in_flight: &mut JoinSet<NodeId>) {
+        let now = self.clock.now();
+        for id in beats.take_due(now) {
+            if self.is_registered(id) {
+                let nodes = Arc::clone(self);
+                in_flight.spawn(async move {
+                    nodes.poll_node(id).await;
+                    id
+                });
+            } else {
+                // Keep a removed node on the schedule, because the removal may still be reverted.
+                beats.complete(id, now);
+            }
+        }
+    }
+
+    /// Updates the node records from the heartbeat results until `stop` is cancelled. Runs separately from the
+    /// heartbeats, so that a slow commit does not make a node appear unresponsive.
+    pub async fn run_record_updates(self: Arc<Self>, stop: CancellationToken) {
+        let mut ticks = tokio::time::interval(self.timing.heartbeat);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = ticks.tick() => self.record_changes().await,
+            }
+        }
+    }
+
+    /// Polls every node once and records the resulting changes.
+    #[cfg(test)]
+    pub(crate) async fn round(&self) {
+        let ids: Vec<NodeId> = self.table.pick(|member| Some(member.node.id));
+        futures_util::future::join_all(ids.iter().map(|id| self.poll_node(*id))).await;
+        self.first_round_done.send_replace(true);
+        self.record_changes().await;
+    }
+
+    /// Sends one heartbeat request to a node. A response from a different node or incarnation counts as a miss, because
+    /// that process has to join first.
+    async fn poll_node(&self, id: NodeId) {
+        let Some(Member { node, health, .. }) = self.table.get(id) else { return };
+        let answer = self.orders.get_stats(&node, health.known_version(), self.timing.suspect).await;
+        match &answer {
+            Ok(answer) => self.orders.guard().compare(&node.name, answer.told.as_ref()),
+            // A format 1 node refuses a stale epoch instead of reporting its state mark.
+            Err(NodeCommandError::Refused(WireRefusal::Refused(Refusal::StaleOrder { .. }))) => {
+                self.orders.guard().notice(&node.name, 0);
+            }
+            Err(_) => {}
+        }
+        let reply = answer.map_err(|error| error.to_string()).and_then(|answer| validate_reply(&node, answer));
+        let now = self.clock.now();
+        match reply {
+            Ok(reply) => self.table.update(id, |member| {
+                if member.node.incarnation == node.incarnation {
+                    apply_reply(member, reply, now);
+                }
+            }),
+            Err(error) => {
+                tracing::debug!(node = %node.name, %error, "heartbeat failed");
+                self.table.update(id, |member| member.health.record_failure());
+            }
+        }
+    }
+
+    /// Writes changed node states to the node records, and changed conditions to the event logs.
+    async fn record_changes(&self) {
+        self.record_states().await;
+        self.log_conditions().await;
+    }
+
+    async fn record_states(&self) {
+        let now = self.clock.now();
+        let changed = |member: &Member| {
+            let is_over = member.maintenance_has_expired(now);
+            let has_changed = member.recordable_state(now, &self.timing) != member.node.state;
+            (is_over || has_changed).then(|| (member.node.id, member.node.name.clone(), is_over))
+        };
+        let changed: Vec<_> = self.table.pick(changed);
+        for (id, name, is_over) in changed {
+            if is_over && let Err(error) = self.end_maintenance(id).await {
+                tracing::warn!(node = %name, %error, "cannot record the end of a maintenance");
+            }
+            if let Err(error) = self.record_state(id).await {
+                tracing::warn!(node = %name, %error, "cannot record the state of a node");
+            }
+        }
+    }
+
+    /// Writes a node's current state to its record if the two differ.
+    async fn record_state(&self, id: NodeId) -> Result<(), Failure> {
+        let _guard = self.record_lock.lock().await;
+        loop {
+            let Some(member) = self.table.get(id) else { return Ok(()) };
+            let recorded = self.read_record(id)?;
+            let Some(before) = recorded.as_ref() else { return Ok(()) };
+            let state = member.recordable_state(self.clock.now(), &self.timing);
+            if before.record.state == state {
+                self.table.update(id, |member| member.node.state = state);
+                return Ok(());
+            }
+            let node = Node { state, ..before.record.clone() };
+            if self.write_record(&node, recorded.as_ref()).await? {
+                tracing::info!(node = %node.name, id = %node.id, state = state.as_str_name(), "node state changed");
+                self.table.update(id, |member| member.node.state = state);
+                return Ok(());
+            }
+        }
+    }
+
+    fn read_record(&self, id: NodeId) -> Result<Option<Stored<Node>>, Failure> {
+        let view = self.ledger.view()?;
+        Ok(State(view.as_ref()).node(id)?)
+    }
+
+    /// Writes a node's record and the resulting events if the stored record still equals `read`. Returns false
+    /// otherwise, in which case a new view shows the current record.
+    async fn write_record(&self, node: &Node, read: Option<&Stored<Node>>) -> Result<bool, Failure> {
+        let context = |member: &Member| EventContext {
+            stopping: member.health.is_stopping(),
+            joins_soon: member.boot() != node.boot,
+        };
+        let context = self.table.look(node.id, context).unwrap_or_default();
+        let events = events_for_change(read.map(|read| &read.record), node, context);
+        let plan = |session: &mut StoreSession| {
+            let unchanged = State(session).node(node.id)?.as_ref() == read;
+            if unchanged {
+                session.put(keys::node(node.id), encode(&wire::NodeInfo::from(node)));
+                EventLog::append(session, node.id, &events, self.clock.unix_ms())?;
+            }
+            Ok(unchanged)
+        };
+        Ok(self.ledger.transact(plan).await?.result)
+    }
+
+    /// Logs a refused join request that used the id of a registered node. Repeated identical refusals are logged once.
+    async fn log_refused_join(&self, id: NodeId, address: &str, refusal: &Refusal) {
+        let detail = format!("refused a join request from {address}: {refusal}");
+        let event = PendingEvent::new(NodeEventKind::Refused, detail);
+        let plan = |session: &mut StoreSession| {
+            let state = State(session);
+            if state.node(id)?.is_some() && !EventLog::read(state, id)?.is_duplicate(&event) {
+                EventLog::append(session, id, std::slice::from_ref(&event), self.clock.unix_ms())?;
+            }
+            Ok(())
+        };
+        if let Err(error) = self.ledger.transact(plan).await {
+            tracing::warn!(node = %id, %error, "cannot record a refused join in the node's event log");
+        }
+    }
+
+    /// Logs an event for each node that has started or stopped reporting damage or refusing writes.
+    async fn log_conditions(&self) {
+        let now = self.clock.now();
+        let to_note: Vec<NodeId> = self.table.pick(|member| conditions_changed(member, now).then_some(member.node.id));
+        for id in to_note {
+            if let Err(error) = self.log_conditions_of(id, now).await {
+                tracing::warn!(node = %id, %error, "cannot record a node's condition in its event log");
+            }
+        }
+    }
+
+    async fn log_conditions_of(&self, id: NodeId, now: Instant) -> Result<(), Failure> {
+        let Some(Some(stats)) = self.table.look(id, |member| member.health.stats().cloned()) else { return Ok(()) };
+        let conditions = Conditions::of(&stats);
+        let plan = |session: &mut StoreSession| {
+            let unlogged_events = conditions.unlogged_events(&stats, &EventLog::read(State(session), id)?);
+            Ok(EventLog::append(session, id, &unlogged_events, self.clock.unix_ms())?)
+        };
+        self.ledger.transact(plan).await?;
+        self.table.update(id, |member| member.logged_conditions = Some((conditions, now)));
+        Ok(())
+    }
+}
+
+async fn sleep_until_due(at: Option<Instant>) {
+    match at {
+        Some(at) => sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn apply_reply(member: &mut Member, reply: HeartbeatReply, now: Instant) {
+    match reply {
+        HeartbeatReply::Full(boot, stats) => {
+            member.set_boot(boot);
+            member.health.record_response(now, stats);
+        }
+        HeartbeatReply::Unchanged { version, volatile } => {
+            member.health.record_unchanged_response(now, version, volatile);
+        }
+    }
+}
+
+fn validate_reply(node: &Node, answer: wire::GetStatsResponse) -> Result<HeartbeatReply, String> {
+    let wire::GetStatsResponse { sealed_chunks, refusing_writes, scrub, traffic, version, .. } = answer;
+    let (scrub, traffic) = (scrub.unwrap_or_default(), traffic.unwrap_or_default());
+    let volatile = VolatileStats { sealed_chunks, scrub, traffic };
+    if answer.unchanged {
+        return Ok(HeartbeatReply::Unchanged { version, volatile });
+    }
+    let info = answer.node.ok_or("the heartbeat response has no node information")?;
+    if info.id != node.id.as_bytes().as_slice() || info.incarnation != node.incarnation.as_bytes().as_slice() {
+        return Err("a different node or incarnation responded at this address".to_owned());
+    }
+    let boot = BootId::from_wire(&info.boot).map_err(|error| error.to_string())?;
+    let damaged = |damaged: wire::DamagedChunk| {
+        let segment = SegmentId::from_wire(&damaged.segment).ok()?;
+        Some(DamagedChunk { segment, chunk: damaged.chunk_index as usize })
+    };
+    let damaged_chunks = answer.damaged.into_iter().take(DAMAGED_CHUNKS_LIMIT).filter_map(damaged).collect();
+    let (program, devices) = (info.program, info.devices);
+    Ok(HeartbeatReply::Full(boot, Stats { program, devices, refusing_writes, volatile, damaged_chunks, version }))
+}
+
+/// Returns true if the node's conditions have not been logged since the election, or have changed and
+/// `CONDITION_LOG_INTERVAL` has passed.
+fn conditions_changed(member: &Member, now: Instant) -> bool {
+    let Some(stats) = member.health.stats() else { return false };
+    member.logged_conditions.is_none_or(|(logged_conditions, at)| {
+        logged_conditions != Conditions::of(stats) && now.saturating_duration_since(at) >= CONDITION_LOG_INTERVAL
+    })
+}

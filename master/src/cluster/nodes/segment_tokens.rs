@@ -1,0 +1,157 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use cairn_proto::ids::SegmentId;
+use cairn_proto::records::Segment;
+use cairn_proto::wire::TokenKeys;
+use tokio::sync::{Mutex, Notify};
+use tokio_util::sync::CancellationToken;
+
+use crate::state::failure::{Failure, StateError};
+use crate::state::keys;
+use crate::state::ledger::Ledger;
+use crate::state::{State, encode};
+use crate::store::StoreSession;
+
+/// Key rotation interval. A token is valid for one to two intervals, or less after an election.
+const PERIOD: Duration = Duration::from_hours(1);
+/// Delay before retrying a key rotation that could not be recorded.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// Time allowed for a new key to reach all responsive nodes.
+const KEY_PROPAGATION_DELAY: Duration = Duration::from_secs(10);
+/// Number of revocations needed to replace all keys. The first revocation keeps the next signing key.
+const REVOCATIONS: u32 = 2;
+
+/// Signs the tokens that authorize reads on storage nodes, if the nodes require tokens. The keys are stored in the
+/// metadata, so tokens stay valid across an election.
+pub struct SegmentTokens {
+    ledger: Ledger,
+    enabled: bool,
+    keys: ArcSwap<TokenKeys>,
+    changing: Mutex<()>,
+    keys_compromised: Notify,
+}
+
+impl SegmentTokens {
+    /// Loads the recorded keys. If `enabled` is false, tokens are disabled and no keys are used.
+    pub fn load(ledger: Ledger, enabled: bool) -> Result<Self, StateError> {
+        let keys = if enabled { recorded(&State(ledger.view()?.as_ref()))? } else { TokenKeys::default() };
+        Ok(Self {
+            ledger,
+            enabled,
+            keys: ArcSwap::from_pointee(keys),
+            changing: Mutex::default(),
+            keys_compromised: Notify::new(),
+        })
+    }
+
+    /// Returns the keys that nodes use to verify tokens, or `None` if tokens are disabled.
+    pub fn verification_keys(&self) -> Option<TokenKeys> {
+        self.enabled.then(|| TokenKeys::clone(&self.keys.load()))
+    }
+
+    /// Returns the token for a segment, or empty bytes if tokens are disabled.
+    pub fn token(&self, segment: SegmentId) -> Bytes {
+        self.keys.load().sign(segment).unwrap_or_default()
+    }
+
+    /// Returns one token per segment, or an empty list if tokens are disabled.
+    pub fn of(&self, segments: &[Segment]) -> Vec<Bytes> {
+        let keys = self.keys.load();
+        segments.iter().filter_map(|segment| keys.sign(segment.id)).collect()
+    }
+
+    /// Invalidates all tokens issued so far. The change is durable when this returns, and reaches the nodes with their
+    /// next heartbeat.
+    pub async fn revoke(&self) -> Result<(), Failure> {
+        self.change(TokenKeys::revoked).await
+    }
+
+    /// Schedules the replacement of all keys, because a removed node knows them all, including the next signing key.
+    /// The last old key is replaced only after its successor has reached the other nodes, so that reads continue.
+    pub fn replace_all(&self) {
+        self.keys_compromised.notify_one();
+    }
+
+    /// Rotates the key immediately and then periodically, and replaces all keys on request, until `stop` is cancelled.
+    pub async fn run_key_rotation(self: Arc<Self>, stop: CancellationToken) {
+        let mut revocations = 0_u32;
+        loop {
+            let change = if revocations > 0 { TokenKeys::revoked } else { TokenKeys::renewed };
+            let pause = match self.change(change).await {
+                Ok(()) => {
+                    revocations = revocations.saturating_sub(1);
+                    if revocations > 0 { KEY_PROPAGATION_DELAY } else { PERIOD }
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot rotate the read token key; will retry");
+                    RETRY_AFTER
+                }
+            };
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.keys_compromised.notified() => revocations = REVOCATIONS,
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn change(&self, change: fn(&TokenKeys, [u8; 32]) -> TokenKeys) -> Result<(), Failure> {
+        if !self.enabled {
+            return Ok(());
+        }
+        // The lock keeps the keys in memory in the same order as the recorded keys.
+        let _changing = self.changing.lock().await;
+        let secret = rand::random();
+        let plan = |session: &mut StoreSession| {
+            let keys = change(&recorded(&State(session))?, secret);
+            session.put(keys::TOKEN_KEYS, encode(&keys));
+            Ok(keys)
+        };
+        let keys = self.ledger.transact(plan).await?.result;
+        self.keys.store(Arc::new(keys));
+        Ok(())
+    }
+}
+
+fn recorded(state: &State<'_>) -> Result<TokenKeys, StateError> {
+    Ok(state.message(keys::TOKEN_KEYS)?.map(|found| found.record).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cairn_proto::ids::SegmentId;
+    use tokio_util::sync::CancellationToken;
+
+    use super::{KEY_PROPAGATION_DELAY, PERIOD, SegmentTokens};
+    use crate::fakes::ledger;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_token_keys_are_replaced_after_node_removal() {
+        let tokens = Arc::new(SegmentTokens::load(ledger(), true).unwrap());
+        let stop = CancellationToken::new();
+        let renewing = tokio::spawn(Arc::clone(&tokens).run_key_rotation(stop.clone()));
+        tokio::time::sleep(3 * PERIOD).await;
+        let known = tokens.verification_keys().unwrap();
+        tokens.replace_all();
+        tokio::time::sleep(KEY_PROPAGATION_DELAY / 2).await;
+        let others = tokens.verification_keys().unwrap();
+        tokio::time::sleep(KEY_PROPAGATION_DELAY).await;
+
+        let segment = SegmentId::generate();
+        let now = tokens.verification_keys().unwrap();
+        assert!(
+            others.accept(segment, &tokens.token(segment)),
+            "the remaining nodes should already have the new signing key"
+        );
+        let forged = [known.clone(), known.renewed([1; 32])].map(|keys| keys.sign(segment).unwrap());
+        assert!(forged.iter().all(|token| known.accept(segment, token)));
+        assert!(!forged.iter().any(|token| now.accept(segment, token)));
+        stop.cancel();
+        renewing.await.unwrap();
+    }
+}

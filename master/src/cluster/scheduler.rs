@@ -1,0 +1,15 @@
+//! Chunk placement: pure functions that choose nodes from a list of candidates and a random number generator.
+
+mod candidate;
+mod capacity;
+mod domains;
+mod placement;
+mod spread;
+mod transfer;
+
+pub(crate) use candidate::Candidate;
+pub use candidate::Score;
+pub(crate) use capacity::placeable_bytes;
+pub(crate) use domains::{first_level_at_risk, preserves_spread};
+pub(crate) use placement::{Placement, PlacementError, place, place_additional_chunk};
+pub(crate) use transfer::plan_transfer;

@@ -1,0 +1,11 @@
+//! Client sessions. Opening and ending a session are replicated commands; heartbeats are tracked only in memory.
+
+mod manager;
+mod session;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use manager::Sessions;
+pub(crate) use session::{ReadReport, Session};
+pub(crate) use table::SessionTable;

@@ -1,0 +1,158 @@
+use std::collections::HashSet;
+use std::time::Duration;
+
+use cairn_proto::ids::{SegmentId, SessionId};
+use tokio::time::Instant;
+
+/// A heartbeat's report of the segments that the client may still read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ReadReport {
+    /// The log index up to which the report is complete.
+    pub as_of_index: u64,
+    /// Segments that open handles may still read.
+    pub open_segments: HashSet<SegmentId>,
+}
+
+/// The elected master's in-memory state of a live session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Session {
+    /// The timeout that the client was given when it opened the session. Elections do not change it.
+    timeout: Duration,
+    /// If longer than `timeout`, an overdue session keeps its open files and ends only after this long without a
+    /// heartbeat.
+    open_file_timeout: Duration,
+    /// The time of the last heartbeat, or of the election if that was later.
+    last_heartbeat: Instant,
+    /// Whether a command that ends the session is in flight. Heartbeats are then refused.
+    ending: bool,
+    report: ReadReport,
+    /// Whether the session predates this election and has not sent a heartbeat since.
+    is_unreported: bool,
+}
+
+impl Session {
+    /// Creates a session whose timeout starts at `now`. A client cannot have seen blobs that were deleted before it
+    /// registered, so the session starts with an empty report as of its own log index.
+    pub(crate) fn new(id: SessionId, timeout: Duration, now: Instant) -> Self {
+        let report = ReadReport { as_of_index: id.0, open_segments: HashSet::new() };
+        Self {
+            timeout,
+            open_file_timeout: Duration::ZERO,
+            last_heartbeat: now,
+            ending: false,
+            report,
+            is_unreported: false,
+        }
+    }
+
+    /// Creates a session that was loaded from its record at an election.
+    pub(crate) fn loaded(id: SessionId, timeout: Duration, now: Instant) -> Self {
+        Self { is_unreported: true, ..Self::new(id, timeout, now) }
+    }
+
+    /// Lets the session keep its open files for `open_file_timeout` without a heartbeat.
+    #[must_use]
+    pub(crate) fn with_open_file_timeout(self, open_file_timeout: Duration) -> Self {
+        Self { open_file_timeout, ..self }
+    }
+
+    /// Returns whether the session is overdue and lasts only to keep its open files.
+    pub(crate) fn is_dormant(&self, now: Instant) -> bool {
+        self.open_file_timeout > self.timeout && self.is_overdue(now)
+    }
+
+    /// Returns whether both the session timeout and the open file timeout have passed.
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.last_heartbeat) >= self.timeout.max(self.open_file_timeout)
+    }
+
+    /// Returns whether the session has sent no heartbeat since the election, and `period` has not yet passed.
+    pub(crate) fn is_awaited(&self, now: Instant, period: Duration) -> bool {
+        self.is_unreported && now.saturating_duration_since(self.last_heartbeat) < period
+    }
+
+    /// Records a heartbeat, and its report unless a newer report is known. Returns false if the session is ending.
+    pub(crate) fn record_heartbeat(&mut self, now: Instant, report: ReadReport) -> bool {
+        if self.ending {
+            return false;
+        }
+        self.last_heartbeat = now;
+        self.is_unreported = false;
+        if report.as_of_index >= self.report.as_of_index {
+            self.report = report;
+        }
+        true
+    }
+
+    /// Returns whether the session timeout has passed since the last heartbeat.
+    pub(crate) fn is_overdue(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.last_heartbeat) >= self.timeout
+    }
+
+    /// Returns whether a command that ends the session is in flight.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.ending
+    }
+
+    /// Sets whether a command that ends the session is in flight.
+    pub(crate) fn set_ending(&mut self, ending: bool) {
+        self.ending = ending;
+    }
+
+    /// Returns whether the client has seen the deletion at log `index` and reads none of `segments`.
+    pub(crate) fn has_released(&self, index: u64, segments: &[SegmentId]) -> bool {
+        self.report.as_of_index >= index && !self.reads_any(segments)
+    }
+
+    /// Returns whether the latest report lists any of `segments`.
+    pub(crate) fn reads_any(&self, segments: &[SegmentId]) -> bool {
+        segments.iter().any(|segment| self.report.open_segments.contains(segment))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ReadReport, Session};
+    use cairn_proto::ids::{SegmentId, SessionId};
+    use std::time::Duration;
+    use tokio::time::Instant;
+
+    const TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn report(as_of_index: u64, open: &[SegmentId]) -> ReadReport {
+        ReadReport { as_of_index, open_segments: open.iter().copied().collect() }
+    }
+
+    #[test]
+    fn session_is_overdue_after_its_timeout() {
+        let start = Instant::now();
+        let mut session = Session::new(SessionId(5), TIMEOUT, start);
+        assert!(!session.is_overdue(start + Duration::from_secs(29)));
+        assert!(session.is_overdue(start + TIMEOUT));
+        assert!(session.record_heartbeat(start + Duration::from_secs(29), report(9, &[])));
+        assert!(!session.is_overdue(start + Duration::from_secs(58)));
+    }
+
+    #[test]
+    fn a_heartbeat_does_not_revive_an_ending_session() {
+        let now = Instant::now();
+        let mut session = Session::new(SessionId(5), TIMEOUT, now);
+        session.set_ending(true);
+        assert!(!session.record_heartbeat(now, report(9, &[])));
+    }
+
+    #[test]
+    fn deleted_segment_is_released_only_by_a_later_report() {
+        let now = Instant::now();
+        let segment = SegmentId::generate();
+        let mut session = Session::new(SessionId(5), TIMEOUT, now);
+        assert!(session.has_released(5, &[segment]), "deleted before the client registered");
+        assert!(!session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(6, &[segment]));
+        assert!(!session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(7, &[]));
+        assert!(session.has_released(6, &[segment]));
+        session.record_heartbeat(now, report(6, &[segment]));
+        assert!(session.has_released(6, &[segment]), "an older report must not replace a newer one");
+    }
+}

@@ -1,0 +1,12 @@
+//! Cluster-wide usage and redundancy statistics for `cairn status` and `statfs`.
+
+mod census;
+mod census_cache;
+mod domains;
+mod holdings;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use census_cache::CensusCache;
+pub(crate) use domains::{Domains, Level};
+pub(crate) use holdings::{ChunkTotals, Holdings};

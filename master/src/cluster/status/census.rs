@@ -1,0 +1,138 @@
+use std::collections::BTreeMap;
+
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+
+use super::{Domains, Holdings, Level};
+use crate::cluster::nodes::AbsentChunks;
+use crate::state::failure::StateError;
+use crate::state::keys;
+use crate::state::records::RepairRecord;
+use crate::state::{State, decode, decode_blob};
+
+/// Maximum number of lost blobs that are listed by key.
+const LOST_KEYS_LIMIT: usize = 100;
+
+/// Statistics computed from all records of one metadata view.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Census {
+    /// Number of keys.
+    pub keys: u64,
+    /// Total size of all live blobs.
+    pub stored_bytes: u64,
+    /// Number of live blobs, by the number of chunks that their weakest segment can still lose.
+    pub redundancy: BTreeMap<u32, u64>,
+    /// Number of live blobs that are currently unreadable.
+    pub lost_blobs: u64,
+    /// The keys under which the first lost blobs were committed.
+    pub lost_keys: Vec<String>,
+    /// For each failure domain level, the number of readable blobs that the loss of one domain would make unreadable.
+    pub levels: Vec<(Level, u64)>,
+    /// Number of segments whose repair record lists a missing chunk.
+    pub pending_repairs: u64,
+    /// The chunks recorded on each node.
+    pub holdings: Holdings,
+}
+
+/// Computes the statistics of a view. An empty blob counts as having the full redundancy of the cluster's layout.
+pub(crate) fn compute_census(
+    state: &State<'_>,
+    domains: &Domains,
+    absent: &AbsentChunks,
+) -> Result<Census, StateError> {
+    let code = state.cluster_settings()?.layout.code();
+    let spare_when_empty = u32::try_from(code).expect("a layout has at most 255 chunks");
+    let levels = domains.levels().iter().map(|level| (level.clone(), 0)).collect();
+    let mut census = Census { levels, holdings: Holdings::read(state)?, ..Census::default() };
+    state.each(keys::KEYS, |_, _| {
+        census.keys += 1;
+        Ok(())
+    })?;
+    state.each(keys::REPAIRS, |key, found| {
+        // A repair record without missing chunks describes a move.
+        let record: RepairRecord = decode(key, &found.record)?;
+        census.pending_repairs += u64::from(!record.chunks.is_empty());
+        Ok(())
+    })?;
+    state.each(keys::BLOBS, |key, found| {
+        let blob = decode_blob(key, &found.record)?;
+        if blob.state == BlobState::Live {
+            census.stored_bytes += blob.size_bytes;
+            census.count(&blob, health_of(state, &blob, domains, absent)?, spare_when_empty);
+        }
+        Ok(())
+    })?;
+    Ok(census)
+}
+
+impl Census {
+    fn count(&mut self, blob: &Blob, health: BlobHealth, spare_when_empty: u32) {
+        match health {
+            BlobHealth::Lost => {
+                self.lost_blobs += 1;
+                if self.lost_keys.len() < LOST_KEYS_LIMIT {
+                    self.lost_keys.push(blob.key.to_string());
+                }
+            }
+            BlobHealth::Empty => *self.redundancy.entry(spare_when_empty).or_default() += 1,
+            BlobHealth::Readable { spare, endangered } => {
+                *self.redundancy.entry(spare).or_default() += 1;
+                for ((_, count), is_endangered) in self.levels.iter_mut().zip(endangered) {
+                    *count += u64::from(is_endangered);
+                }
+            }
+        }
+    }
+}
+
+/// The redundancy of one blob.
+enum BlobHealth {
+    /// A segment has too few chunks left to be read.
+    Lost,
+    /// The blob has no data.
+    Empty,
+    /// The blob is readable.
+    Readable {
+        /// Number of chunks that the blob's weakest segment can still lose.
+        spare: u32,
+        /// For each level, whether the loss of one domain would make the blob unreadable.
+        endangered: Vec<bool>,
+    },
+}
+
+fn health_of(
+    state: &State<'_>,
+    blob: &Blob,
+    domains: &Domains,
+    absent: &AbsentChunks,
+) -> Result<BlobHealth, StateError> {
+    let mut health = BlobHealth::Empty;
+    let mut before = None;
+    for extent in &blob.extents {
+        if before.replace(extent.segment) == Some(extent.segment) {
+            continue;
+        }
+        let segment = state.segment(extent.segment)?;
+        let Some((spare, endangered)) = segment.and_then(|found| spare_of_segment(&found.record, domains, absent))
+        else {
+            return Ok(BlobHealth::Lost);
+        };
+        health = match health {
+            BlobHealth::Readable { spare: least, endangered: worst } => BlobHealth::Readable {
+                spare: least.min(spare),
+                endangered: worst.into_iter().zip(endangered).map(|(one, other)| one || other).collect(),
+            },
+            BlobHealth::Empty | BlobHealth::Lost => BlobHealth::Readable { spare, endangered },
+        };
+    }
+    Ok(health)
+}
+
+/// Returns the number of chunks that a segment can still lose and, for each level, whether the loss of one domain would
+/// make it unreadable. Returns `None` if the segment is unreadable. An empty chunk never counts as missing.
+fn spare_of_segment(segment: &Segment, domains: &Domains, absent: &AbsentChunks) -> Option<(u32, Vec<bool>)> {
+    let is_there = |place: &ChunkPlace| domains.has(place) && !absent.has(segment.id, *place);
+    let there = segment.chunks.iter().filter(|chunk| chunk.cells == 0 || chunk.place.as_ref().is_some_and(is_there));
+    let spare = u32::try_from(there.count()).ok()?.checked_sub(segment.layout.data)?;
+    let endangered = domains.max_chunks_per_domain(segment).into_iter().map(|most| most > spare as usize).collect();
+    Some((spare, endangered))
+}

@@ -1,0 +1,123 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::Refusal;
+use cairn_proto::wire::NodeState;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use super::Domains;
+use super::census::{Census, compute_census};
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::ledger::Ledger;
+
+/// Minimum pause between censuses, as a multiple of the last one's duration. Counting thus uses at most a fifth of one
+/// thread.
+const PAUSE_FACTOR: u32 = 4;
+/// If the last census took longer than this, requests get the cached result while a new census runs in the background.
+const BACKGROUND_THRESHOLD: Duration = Duration::from_millis(250);
+/// Maximum time that a request waits for a census before it fails with `NotReady`. Clients time out after 2 s.
+const WAIT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// A census with its completion time and duration.
+struct TimedCensus {
+    census: Census,
+    at: Instant,
+    cost: Duration,
+}
+
+/// Computes a census on demand and caches it for a time proportional to its cost.
+pub(crate) struct CensusCache {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    nodes: Arc<Nodes>,
+    last: Mutex<Option<TimedCensus>>,
+    compute_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+enum CachedCensus {
+    Fresh(Census),
+    Stale(Census),
+    Unusable,
+}
+
+impl CensusCache {
+    /// Creates an empty cache.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, nodes, last: Mutex::default(), compute_lock: Arc::default() }
+    }
+
+    /// Returns a recent census. Its maximum age is proportional to the time that a census takes.
+    pub(crate) async fn census(self: &Arc<Self>) -> Result<Census, Failure> {
+        match self.last() {
+            CachedCensus::Fresh(census) => return Ok(census),
+            CachedCensus::Stale(census) => {
+                if let Ok(compute_lock) = Arc::clone(&self.compute_lock).try_lock_owned() {
+                    self.spawn_census(compute_lock);
+                }
+                return Ok(census);
+            }
+            CachedCensus::Unusable => {}
+        }
+        timeout(WAIT_TIMEOUT, self.wait_for_census()).await.unwrap_or_else(|_| {
+            let why =
+                "the master is still counting files, as it does after each election; try again shortly".to_owned();
+            Err(Refusal::NotReady { why }.into())
+        })
+    }
+
+    async fn wait_for_census(self: &Arc<Self>) -> Result<Census, Failure> {
+        let compute_lock = Arc::clone(&self.compute_lock).lock_owned().await;
+        match self.last() {
+            CachedCensus::Fresh(census) | CachedCensus::Stale(census) => Ok(census),
+            CachedCensus::Unusable => self.spawn_census(compute_lock).await.map_err(|_| stopping_refusal())?,
+        }
+    }
+
+    /// Starts a census in its own task. The task continues if the request is cancelled, so that the next request can
+    /// use the result.
+    fn spawn_census(self: &Arc<Self>, compute_lock: OwnedMutexGuard<()>) -> JoinHandle<Result<Census, Failure>> {
+        let cache = Arc::clone(self);
+        tokio::spawn(async move {
+            let _guard = compute_lock;
+            cache.compute().await.inspect_err(|error| tracing::warn!(%error, "cannot compute cluster statistics"))
+        })
+    }
+
+    fn last(&self) -> CachedCensus {
+        match &*self.last.lock() {
+            Some(taken) if self.clock.now() < taken.at + taken.cost * PAUSE_FACTOR => {
+                CachedCensus::Fresh(taken.census.clone())
+            }
+            Some(taken) if taken.cost > BACKGROUND_THRESHOLD => CachedCensus::Stale(taken.census.clone()),
+            _ => CachedCensus::Unusable,
+        }
+    }
+
+    async fn compute(&self) -> Result<Census, Failure> {
+        let start = self.clock.now();
+        let view = self.ledger.view()?;
+        let (domains, absent) = (self.domains(), self.nodes.absent_chunks().clone());
+        let counting = tokio::task::spawn_blocking(move || compute_census(&State(view.as_ref()), &domains, &absent));
+        let census = counting.await.map_err(|_| stopping_refusal())??;
+        let at = self.clock.now();
+        *self.last.lock() = Some(TimedCensus { census: census.clone(), at, cost: at.saturating_duration_since(start) });
+        Ok(census)
+    }
+
+    /// Returns the failure domains of all nodes that are neither dead nor removed.
+    fn domains(&self) -> Domains {
+        let members = self.nodes.members_with_state();
+        let counted = members.into_iter().filter(|(_, state)| !matches!(state, NodeState::Dead | NodeState::Removed));
+        Domains::of(counted.map(|(member, _)| (member.place(), member.locality())))
+    }
+}
+
+fn stopping_refusal() -> Refusal {
+    Refusal::NotReady { why: "this master is stopping".to_owned() }
+}

@@ -1,0 +1,78 @@
+use std::collections::HashMap;
+
+use cairn_proto::ids::{IncarnationId, NodeId};
+use cairn_proto::records::{ChunkPlace, Segment};
+
+/// A node's locality labels, widest failure domain first.
+pub(crate) type Locality = Vec<(String, String)>;
+
+/// The identity of a failure domain: its label prefix, plus the node id if the node has no label for the level.
+type DomainKey<'a> = (Option<NodeId>, &'a [(String, String)]);
+
+/// The failure domains of the nodes whose chunks are available.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Domains {
+    nodes: HashMap<NodeId, (IncarnationId, Vec<usize>)>,
+    levels: Vec<Level>,
+}
+
+/// One level of failure domains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Level {
+    /// The label key that defines this level, such as `rack`.
+    pub label: String,
+    /// Number of domains at this level.
+    pub domains: usize,
+}
+
+impl Domains {
+    /// Builds the domains from each node's current place and locality. A domain is a prefix of the labels. A node forms
+    /// a domain of its own at each level for which it has no label.
+    pub(crate) fn of(nodes: impl IntoIterator<Item = (ChunkPlace, Locality)>) -> Self {
+        let nodes: Vec<(ChunkPlace, Locality)> = nodes.into_iter().collect();
+        let depth = nodes.iter().map(|(_, locality)| locality.len()).max().unwrap_or(0);
+        let mut known: Vec<HashMap<DomainKey<'_>, usize>> = vec![HashMap::new(); depth];
+        let mut places = HashMap::new();
+        for (place, locality) in &nodes {
+            let domain = |(level, known): (usize, &mut HashMap<_, usize>)| {
+                let prefix = &locality[..locality.len().min(level + 1)];
+                let own = Some(place.node).filter(|_| locality.len() <= level);
+                let next = known.len();
+                *known.entry((own, prefix)).or_insert(next)
+            };
+            let domains = known.iter_mut().enumerate().map(domain).collect();
+            places.insert(place.node, (place.incarnation, domains));
+        }
+        let label =
+            |level: usize| nodes.iter().find_map(|(_, locality)| locality.get(level)).map(|(key, _)| key.clone());
+        let level = |(level, known): (usize, &HashMap<_, _>)| Level {
+            label: label(level).unwrap_or_default(),
+            domains: known.len(),
+        };
+        let levels = known.iter().enumerate().map(level).collect();
+        Self { nodes: places, levels }
+    }
+
+    /// Returns the levels, widest first.
+    pub(crate) fn levels(&self) -> &[Level] {
+        &self.levels
+    }
+
+    /// Returns true if `place` is the current incarnation of an available node.
+    pub(crate) fn has(&self, place: &ChunkPlace) -> bool {
+        self.nodes.get(&place.node).is_some_and(|(incarnation, _)| *incarnation == place.incarnation)
+    }
+
+    /// Returns, for each level, the largest number of the segment's chunks in a single domain.
+    pub(crate) fn max_chunks_per_domain(&self, segment: &Segment) -> Vec<usize> {
+        let mut counts: Vec<HashMap<usize, usize>> = vec![HashMap::new(); self.levels.len()];
+        let places = segment.chunks.iter().filter(|chunk| chunk.cells > 0).filter_map(|chunk| chunk.place);
+        for place in places.filter(|place| self.has(place)) {
+            let (_, domains) = &self.nodes[&place.node];
+            for (counts, domain) in counts.iter_mut().zip(domains) {
+                *counts.entry(*domain).or_default() += 1;
+            }
+        }
+        counts.iter().map(|counts| counts.values().copied().max().unwrap_or(0)).collect()
+    }
+}

@@ -1,0 +1,28 @@
+//! Open write transactions, which exist only in memory.
+//!
+//! After an election, client heartbeats restore their space reservations and key locks. Whether a transaction may
+//! commit depends only on replicated records.
+
+mod abort;
+mod open_request;
+mod opener;
+mod redundancy;
+mod replace_request;
+mod reservation;
+mod segment_nodes;
+mod table;
+#[cfg(test)]
+mod tests;
+mod tracker;
+mod transaction;
+
+pub(crate) use abort::{AbortRequest, TransactionAborter};
+pub(crate) use open_request::OpenRequest;
+pub(crate) use opener::PlacementPolicy;
+pub(crate) use opener::TransactionOpener;
+pub(crate) use redundancy::RedundancyCheck;
+pub(crate) use replace_request::ReplaceRequest;
+pub(crate) use segment_nodes::SegmentNodes;
+pub(crate) use table::{BeginOutcome, TransactionTable};
+pub(crate) use tracker::{TransactionReport, TransactionTracker};
+pub(crate) use transaction::OpenTransaction;

@@ -1,0 +1,310 @@
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{BootId, IncarnationId, NodeId, SegmentId, TransactionId};
+use cairn_proto::late_node::NOT_ANSWERING;
+use cairn_proto::records::{ChunkPlace, Key, Precondition, wire_layout};
+use cairn_proto::{Refusal, wire};
+use futures_util::future::join_all;
+
+use super::{BeginOutcome, OpenRequest, OpenTransaction, ReplaceRequest, SegmentNodes, TransactionTable};
+use crate::clock::Clock;
+use crate::cluster::nodes::{Member, Nodes};
+use crate::cluster::scheduler::{
+    Candidate, Placement, PlacementError, Score, place, place_additional_chunk, plan_transfer,
+};
+use crate::cluster::sessions::Sessions;
+use crate::cluster::striped_locks::StripedLocks;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::ledger::Ledger;
+use crate::state::serials::Serials;
+use crate::state::settings_record::ClusterSettings;
+
+/// Maximum number of placement attempts when chosen nodes fail to admit the session.
+const MAX_PLACEMENT_ATTEMPTS: usize = 4;
+
+/// The settings that determine where new segments are placed.
+pub(crate) struct PlacementPolicy {
+    pub(crate) score: Score,
+    pub(crate) datacenter_labels: Vec<String>,
+}
+
+/// Opens transactions and replaces their lost nodes.
+///
+/// Opening checks the precondition, locks the key, places the chunks, reserves space and has the nodes admit the
+/// session. It writes to the Raft log only when a new range of serials is needed.
+pub(crate) struct TransactionOpener {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    serials: Arc<Serials>,
+    sessions: Arc<Sessions>,
+    nodes: Arc<Nodes>,
+    table: Arc<TransactionTable>,
+    score: Score,
+    datacenter_labels: Vec<String>,
+    opening: StripedLocks,
+}
+
+impl TransactionOpener {
+    /// Creates the opener for one election.
+    pub(crate) fn new(
+        ledger: Ledger,
+        clock: Arc<dyn Clock>,
+        serials: Arc<Serials>,
+        sessions: Arc<Sessions>,
+        nodes: Arc<Nodes>,
+        table: Arc<TransactionTable>,
+        PlacementPolicy { score, datacenter_labels }: PlacementPolicy,
+    ) -> Self {
+        let opening = StripedLocks::default();
+        Self { ledger, clock, serials, sessions, nodes, table, score, datacenter_labels, opening }
+    }
+
+    /// Opens a transaction. A retry gets the same response while the transaction is open.
+    pub(crate) async fn open(&self, request: OpenRequest) -> Result<wire::OpenTransactionResponse, Failure> {
+        let id = request.transaction;
+        self.sessions.table().check(id.session)?;
+        let _opening = self.opening.lock(id).await;
+        let exclusive = request.precondition == Precondition::Absent;
+        let claim = match self.table.begin(id, &request.key, exclusive)? {
+            BeginOutcome::Existing(open) => return Ok(previous_response(id, &request.key, *open)?),
+            BeginOutcome::New(claim) => claim,
+        };
+        self.ledger.check_free_space()?;
+        // The key is locked from here on, so no other exclusive writer can create it after this check.
+        let cluster = self.check_precondition(&request)?;
+        self.nodes.wait_for_first_round().await;
+        let layout = request.layout.unwrap_or(cluster.layout);
+        let placed = self.place_segment(&request, &layout).await?;
+        let further = self.open_in_advance(&request, &layout).await;
+        let wire::OpenedSegment { segment, targets, relayed, file } = placed.clone();
+        let layout_answer = Some(wire_layout(&layout));
+        let response =
+            wire::OpenTransactionResponse { segment, layout: layout_answer, targets, further, relayed, file };
+        claim.finish(OpenTransaction {
+            exclusive,
+            response: Some(response.clone()),
+            ..self.new_transaction(&request.key, &layout, &placed)?
+        });
+        // If the session ended concurrently, its cleanup ran before these transactions were added.
+        self.sessions.table().check(id.session).inspect_err(|_| self.table.remove_session(id.session))?;
+        Ok(response)
+    }
+
+    /// Opens up to `request.further` transactions in advance, stopping at the first failure. Unused ones are dropped
+    /// later, because heartbeats do not report them.
+    async fn open_in_advance(&self, request: &OpenRequest, layout: &Layout) -> Vec<wire::OpenedSegment> {
+        let mut further = Vec::new();
+        let TransactionId { session, sequence } = request.transaction;
+        let numbers = (1..=u64::from(request.further)).map_while(|ahead| sequence.checked_add(ahead));
+        for id in numbers.map(|sequence| TransactionId { session, sequence }) {
+            match self.open_one_in_advance(id, request, layout).await {
+                Ok(opened) => further.push(opened),
+                Err(error) => {
+                    tracing::debug!(transaction = %id, %error, "cannot open a transaction in advance");
+                    break;
+                }
+            }
+        }
+        further
+    }
+
+    async fn open_one_in_advance(
+        &self,
+        id: TransactionId,
+        request: &OpenRequest,
+        layout: &Layout,
+    ) -> Result<wire::OpenedSegment, Failure> {
+        let BeginOutcome::New(claim) = self.table.begin(id, &request.key, false)? else {
+            return Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }.into());
+        };
+        let placed = self.place_segment(request, layout).await?;
+        claim.finish(self.new_transaction(&request.key, layout, &placed)?);
+        Ok(placed)
+    }
+
+    /// Places a new segment on nodes that have admitted the session.
+    async fn place_segment(&self, request: &OpenRequest, layout: &Layout) -> Result<wire::OpenedSegment, Failure> {
+        let targets = self.choose_targets(request, layout).await?;
+        let targets = targets.iter().map(|target| self.target_info(*target)).collect::<Result<Vec<_>, _>>()?;
+        let relayed = self.transfer_plan(request, layout, &targets);
+        let file = self.serials.next().await?;
+        Ok(wire::OpenedSegment { segment: SegmentId::generate().to_wire(), targets, relayed, file })
+    }
+
+    /// Returns the transfer plan. Only replicas can be relayed between nodes; the client must send each erasure-coded
+    /// chunk itself.
+    fn transfer_plan(
+        &self,
+        request: &OpenRequest,
+        layout: &Layout,
+        targets: &[wire::NodeInfo],
+    ) -> Vec<wire::RelayedChunk> {
+        if layout.data() > 1 {
+            return Vec::new();
+        }
+        let labels = |target: &wire::NodeInfo| {
+            let pairs = target.locality.iter().map(|label| (label.key.clone(), label.value.clone()));
+            (!target.id.is_empty()).then(|| pairs.collect())
+        };
+        let places: Vec<Option<Vec<(String, String)>>> = targets.iter().map(labels).collect();
+        let narrow = |chunk: usize| u32::try_from(chunk).expect("a layout has at most 255 chunks");
+        plan_transfer(&request.locality, &places, &self.datacenter_labels)
+            .into_iter()
+            .map(|relayed| wire::RelayedChunk { chunk: narrow(relayed.chunk), via_chunk: narrow(relayed.via) })
+            .collect()
+    }
+
+    /// Checks the precondition and the overwrite policy. Returns the cluster settings that were used.
+    fn check_precondition(&self, request: &OpenRequest) -> Result<ClusterSettings, Failure> {
+        let view = self.ledger.view()?;
+        let entry = State(view.as_ref()).entry(&request.key)?.map(|found| found.record);
+        request.precondition.check(&request.key, entry.as_ref())?;
+        let cluster = State(view.as_ref()).cluster_settings()?;
+        cluster.overwrite.check_open(&request.key, entry.as_ref(), request.precondition)?;
+        Ok(cluster)
+    }
+
+    /// Chooses a node for each chunk and has it admit the session. Repeats the placement without the nodes that fail.
+    async fn choose_targets(
+        &self,
+        request: &OpenRequest,
+        layout: &Layout,
+    ) -> Result<Vec<Option<(NodeId, BootId)>>, Failure> {
+        let mut failed: HashSet<NodeId> = HashSet::new();
+        for _ in 0..MAX_PLACEMENT_ATTEMPTS {
+            let placement = self.place(request, layout, &failed).map_err(Refusal::from)?;
+            let admitted = join_all(placement.iter().map(|chunk| self.admit(request.transaction, *chunk))).await;
+            if let Ok(targets) = admitted.iter().copied().collect::<Result<Vec<_>, _>>() {
+                return Ok(targets);
+            }
+            failed.extend(admitted.into_iter().filter_map(Result::err));
+        }
+        Err(Refusal::NotReady {
+            why: "cannot open the file for writing: the chosen nodes failed repeatedly".to_owned(),
+        }
+        .into())
+    }
+
+    async fn admit(&self, id: TransactionId, chunk: Option<NodeId>) -> Result<Option<(NodeId, BootId)>, NodeId> {
+        let Some(node) = chunk else { return Ok(None) };
+        let boot = self.nodes.admit(id.session, node).await.map_err(|_| node)?;
+        Ok(Some((node, boot)))
+    }
+
+    /// Places the chunks on nodes outside `failed`. Uses nodes in `request.avoid` only if placement fails without them.
+    fn place(
+        &self,
+        request: &OpenRequest,
+        layout: &Layout,
+        failed: &HashSet<NodeId>,
+    ) -> Result<Placement, PlacementError> {
+        let (mut candidates, mut missing) = self.nodes.candidates();
+        let late = candidates.extract_if(.., |candidate| failed.contains(&candidate.node));
+        missing.extend(
+            late.filter_map(|late| self.nodes.table().get(late.node)).map(|late| late.format_unwritable(NOT_ANSWERING)),
+        );
+        let wanted: Vec<Candidate> =
+            candidates.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+        let room = layout.cell_size_bytes() as u64;
+        let random = &mut rand::rng();
+        place(&wanted, &missing, layout, room, self.score, random)
+            .or_else(|_| place(&candidates, &missing, layout, room, self.score, random))
+    }
+
+    fn target_info(&self, target: Option<(NodeId, BootId)>) -> Result<wire::NodeInfo, Refusal> {
+        let Some((node, boot)) = target else { return Ok(wire::NodeInfo::default()) };
+        let info = self
+            .nodes
+            .info(node)
+            .ok_or_else(|| Refusal::NotReady { why: format!("node {node} is no longer registered") })?;
+        Ok(wire::NodeInfo { boot: boot.to_wire(), ..info })
+    }
+
+    fn new_transaction(
+        &self,
+        key: &Key,
+        layout: &Layout,
+        placed: &wire::OpenedSegment,
+    ) -> Result<OpenTransaction, Refusal> {
+        let mut at = Vec::with_capacity(placed.targets.len());
+        for target in placed.targets.iter().filter(|target| !target.id.is_empty()) {
+            let (node, incarnation) = (NodeId::from_wire(&target.id)?, IncarnationId::from_wire(&target.incarnation)?);
+            at.push(ChunkPlace { node, incarnation });
+        }
+        Ok(OpenTransaction {
+            segment: SegmentId::from_wire(&placed.segment)?,
+            key: key.clone(),
+            exclusive: false,
+            places: at,
+            nodes: Some(Arc::new(SegmentNodes::from_targets(&placed.targets)?)),
+            sent_bytes: 0,
+            cell_size_bytes: layout.cell_size_bytes() as u64,
+            response: None,
+            last_reported: self.clock.now(),
+        })
+    }
+
+    /// Chooses a replacement node for an open transaction and adds it to the transaction's locations. If the commit
+    /// does not use the node, its chunk becomes garbage.
+    pub(crate) async fn replace(&self, request: &ReplaceRequest) -> Result<wire::NodeInfo, Failure> {
+        let transaction = request.open.id;
+        self.nodes.wait_for_first_round().await;
+        let boot_of = |node: NodeId| self.nodes.table().look(node, Member::boot);
+        let used = request.open.nodes.iter().copied();
+        let (reusable, mut failed): (HashSet<NodeId>, HashSet<NodeId>) = used
+            .filter(|node| request.may_have_cells(*node, boot_of(*node)))
+            .partition(|node| request.is_reusable(*node));
+        for _ in 0..MAX_PLACEMENT_ATTEMPTS {
+            let node = self.choose_replacement(request, &failed, &reusable)?;
+            let Ok(boot) = self.nodes.admit(transaction.session, node).await else {
+                failed.insert(node);
+                continue;
+            };
+            let info = self.target_info(Some((node, boot)))?;
+            let place = self.nodes.table().get(node).map(|member| member.place());
+            if place.is_none_or(|place| !self.table.add_place(transaction, request.open.segment, place)) {
+                return Err(Refusal::InvalidRequest { why: format!("transaction {transaction} is not open") }.into());
+            }
+            return Ok(info);
+        }
+        Err(Refusal::NotReady { why: "cannot replace the lost node: the chosen nodes failed repeatedly".to_owned() }
+            .into())
+    }
+
+    /// Chooses a replacement node outside `failed`. Prefers nodes that the client has not asked to avoid, and uses a
+    /// `reusable` node only as a last resort.
+    fn choose_replacement(
+        &self,
+        request: &ReplaceRequest,
+        failed: &HashSet<NodeId>,
+        reusable: &HashSet<NodeId>,
+    ) -> Result<NodeId, Refusal> {
+        let (mut candidates, missing) = self.nodes.candidates();
+        candidates.retain(|candidate| !failed.contains(&candidate.node));
+        let empty: Vec<Candidate> =
+            candidates.iter().filter(|candidate| !reusable.contains(&candidate.node)).cloned().collect();
+        let wanted: Vec<Candidate> =
+            empty.iter().filter(|candidate| !request.avoid.contains(&candidate.node)).cloned().collect();
+        let kept = self.nodes.existing_holders(request.kept.iter().copied());
+        let room = self.table.get(request.open.id).map_or(0, |open| open.reserved_bytes());
+        let random = &mut rand::rng();
+        place_additional_chunk(&kept, &wanted, &missing, room, self.score, random)
+            .or_else(|_| place_additional_chunk(&kept, &empty, &missing, room, self.score, random))
+            .or_else(|_| place_additional_chunk(&kept, &candidates, &missing, room, self.score, random))
+            .map_err(Refusal::from)
+    }
+}
+
+fn previous_response(
+    id: TransactionId,
+    key: &Key,
+    open: OpenTransaction,
+) -> Result<wire::OpenTransactionResponse, Refusal> {
+    match open.response {
+        Some(response) if open.key == *key => Ok(response),
+        _ => Err(Refusal::InvalidRequest { why: format!("transaction {id} is already open") }),
+    }
+}

@@ -1,0 +1,57 @@
+use cairn_proto::ids::{BootId, NodeId, SessionId};
+use cairn_proto::{Refusal, wire};
+
+use super::TransactionReport;
+use super::abort::NODES_LIMIT;
+use super::open_request::MAX_AVOIDED_NODES;
+
+/// A request to replace a node that failed during a write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ReplaceRequest {
+    /// The transaction, with every node that the client sent cells to.
+    pub open: TransactionReport,
+    /// The transaction's nodes that keep their chunks.
+    pub kept: Vec<NodeId>,
+    /// Nodes on which this client's requests recently failed.
+    pub avoid: Vec<NodeId>,
+    /// The boot ids of the nodes when they received cells. Empty for format 1 clients.
+    pub boots: Vec<BootId>,
+}
+
+impl TryFrom<wire::ReplaceTargetRequest> for ReplaceRequest {
+    type Error = Refusal;
+
+    fn try_from(request: wire::ReplaceTargetRequest) -> Result<Self, Refusal> {
+        let invalid = |why: &str| Refusal::InvalidRequest { why: why.to_owned() };
+        let is_too_long = request.kept_nodes.len().max(request.avoid_nodes.len()) > MAX_AVOIDED_NODES;
+        if is_too_long || request.boots.len() > NODES_LIMIT {
+            return Err(invalid("the replacement request lists too many nodes"));
+        }
+        let open = request.open.ok_or_else(|| invalid("the replacement request specifies no transaction"))?;
+        let ids = |nodes: &[bytes::Bytes]| nodes.iter().map(|id| NodeId::from_wire(id)).collect::<Result<_, _>>();
+        Ok(Self {
+            open: open.try_into()?,
+            kept: ids(&request.kept_nodes)?,
+            avoid: ids(&request.avoid_nodes)?,
+            boots: request.boots.iter().map(|boot| BootId::from_wire(boot)).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl ReplaceRequest {
+    /// Returns the session that owns the transaction.
+    pub(crate) fn session(&self) -> SessionId {
+        self.open.id.session
+    }
+
+    /// Returns whether a node that received cells may still have them in its current `boot`. A restart drops unsealed
+    /// cells.
+    pub(super) fn may_have_cells(&self, node: NodeId, boot: Option<BootId>) -> bool {
+        self.kept.contains(&node) || self.boots.is_empty() || boot.is_none_or(|boot| self.boots.contains(&boot))
+    }
+
+    /// Returns whether the client can send a lost chunk to this node again, although the node has not restarted.
+    pub(super) fn is_reusable(&self, node: NodeId) -> bool {
+        !self.kept.contains(&node) && self.open.roles.as_ref().is_some_and(|roles| roles.is_reusable(node))
+    }
+}

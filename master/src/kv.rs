@@ -1,8 +1,0 @@
-//! The public key-value service: small values, linearizable, each change applied exactly once.
-
-mod list;
-mod manager;
-#[cfg(test)]
-mod tests;
-
-pub use manager::KeyValueManager;

@@ -1,0 +1,7 @@
+//! Background jobs and administrative operations: repair, garbage collection, drains, fsck and orphan recovery.
+
+pub(crate) mod administration;
+pub(crate) mod adoption;
+pub(crate) mod fsck;
+pub(crate) mod inventory;
+pub(crate) mod jobs;

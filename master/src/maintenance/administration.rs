@@ -1,0 +1,11 @@
+//! Node administration: listing nodes, planning drains and removals, and changing a node's intended state.
+
+mod drain_plan;
+mod manager;
+mod removal;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use drain_plan::{DrainPlan, DrainPlanner};
+pub(crate) use manager::NodeAdministration;
+pub(crate) use removal::{RemovalBlocker, RemovalCost, compute_removal_cost};

@@ -1,0 +1,315 @@
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use rand::Rng;
+
+use crate::cluster::scheduler::{Candidate, Score, first_level_at_risk, place_additional_chunk};
+use crate::cluster::status::ChunkTotals;
+
+/// Maximum number of blocking files that an error message lists by key.
+const MAX_LISTED_FILES: usize = 3;
+
+/// The reason why a node cannot be drained. Each message includes the next step for the operator.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DrainBlocker {
+    /// Too few writable nodes would remain to place every chunk of a new segment.
+    #[error("too few writable nodes would remain ({left}, but layout {layout} needs {needed}); add a node first")]
+    TooFewNodes {
+        /// Number of writable nodes that would remain.
+        left: usize,
+        /// Number of chunks in the default layout.
+        needed: usize,
+        /// The default layout.
+        layout: String,
+    },
+    /// Every other writable node already holds a chunk of the same segment.
+    #[error(
+        "some files already have a chunk on every other node ({files} in total, including {}); add a node \
+         first, or rewrite these files so that they use layout {layout}",
+        .keys.join(", ")
+    )]
+    NoOtherNode {
+        /// Number of affected files.
+        files: u64,
+        /// Quoted keys of the first few affected files.
+        keys: Vec<String>,
+        /// The default layout.
+        layout: String,
+    },
+    /// The other nodes lack free space.
+    #[error(
+        "the other nodes lack free space for {chunks} of this node's chunks ({bytes} bytes); add a node or \
+         delete files first"
+    )]
+    NoSpace {
+        /// Number of chunks that fit on no other node.
+        chunks: u64,
+        /// Total size of the chunks that do not fit.
+        bytes: u64,
+    },
+    /// Some segments would no longer survive the loss of one failure domain.
+    #[error(
+        "{segments} of this node's segments would no longer survive the loss of one {label}; add a node in \
+         another {label} first"
+    )]
+    FailureDomainAtRisk {
+        /// Number of affected segments.
+        segments: u64,
+        /// Label key of the failure domain level, such as `rack`.
+        label: String,
+    },
+}
+
+/// The result of simulating a drain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DrainPlan {
+    /// Chunks stored on the node to drain.
+    pub held: ChunkTotals,
+    /// Free space on the other writable nodes before the drain.
+    pub free_bytes: u64,
+    /// Chunks that each target node would receive.
+    pub targets: BTreeMap<NodeId, ChunkTotals>,
+    /// The reason why the drain is impossible, if any.
+    pub blocker: Option<DrainBlocker>,
+}
+
+/// Simulates the drain of a node, one segment at a time.
+pub(crate) struct DrainPlanner<R> {
+    leaving: ChunkPlace,
+    /// The other writable nodes, with the free space that remains after the moves planned so far.
+    writable: Vec<Candidate>,
+    /// All nodes, for looking up their failure domains.
+    known: HashMap<NodeId, Candidate>,
+    random: R,
+    held: ChunkTotals,
+    targets: BTreeMap<NodeId, ChunkTotals>,
+    /// Segments whose chunk has no eligible target node.
+    segments_without_target: HashSet<SegmentId>,
+    blocked_files: u64,
+    blocked_keys: Vec<String>,
+    without_space: ChunkTotals,
+    at_risk_by_level: BTreeMap<usize, u64>,
+}
+
+impl<R: Rng> DrainPlanner<R> {
+    /// Creates a planner that moves the chunks at `leaving` to the `writable` nodes. `known` lists all nodes.
+    pub(crate) fn new(leaving: ChunkPlace, mut writable: Vec<Candidate>, known: Vec<Candidate>, random: R) -> Self {
+        writable.retain(|node| node.node != leaving.node);
+        Self {
+            leaving,
+            writable,
+            known: known.into_iter().map(|node| (node.node, node)).collect(),
+            random,
+            held: ChunkTotals::default(),
+            targets: BTreeMap::new(),
+            segments_without_target: HashSet::new(),
+            blocked_files: 0,
+            blocked_keys: Vec::new(),
+            without_space: ChunkTotals::default(),
+            at_risk_by_level: BTreeMap::new(),
+        }
+    }
+
+    /// Plans the move of the segment's chunk, if the segment has one on the draining node.
+    pub(crate) fn add(&mut self, segment: &Segment) {
+        let with_cells = || segment.chunks.iter().filter(|chunk| chunk.cells > 0);
+        let Some(chunk) = with_cells().find(|chunk| chunk.place == Some(self.leaving)) else { return };
+        add_chunk(&mut self.held, chunk.length_bytes);
+        let named: Vec<NodeId> =
+            segment.chunks.iter().filter_map(|chunk| chunk.place).map(|place| place.node).collect();
+        let others: Vec<Candidate> = with_cells()
+            .filter_map(|chunk| chunk.place)
+            .filter(|place| *place != self.leaving)
+            .filter_map(|place| self.known.get(&place.node).cloned())
+            .collect();
+        let free: Vec<Candidate> = self.writable.iter().filter(|node| !named.contains(&node.node)).cloned().collect();
+        if free.is_empty() {
+            self.segments_without_target.insert(segment.id);
+            return;
+        }
+        let placed = place_additional_chunk(&others, &free, &[], chunk.length_bytes, Score::WorstFit, &mut self.random);
+        let Ok(target) = placed else {
+            add_chunk(&mut self.without_space, chunk.length_bytes);
+            return;
+        };
+        add_chunk(self.targets.entry(target).or_default(), chunk.length_bytes);
+        self.check_spread(&others, target, segment.layout.code as usize);
+        for node in self.writable.iter_mut().filter(|node| node.node == target) {
+            node.fill(chunk.length_bytes);
+        }
+    }
+
+    /// Returns true if a segment has no target node, so that the blobs must be scanned for the affected files.
+    pub(crate) fn needs_blob_scan(&self) -> bool {
+        !self.segments_without_target.is_empty()
+    }
+
+    /// Counts the blob if it uses a segment without a target node. A deleted blob does not block the drain, because
+    /// garbage collection removes its chunks.
+    pub(crate) fn add_blob(&mut self, blob: &Blob) {
+        let is_stuck = blob.extents.iter().any(|extent| self.segments_without_target.contains(&extent.segment));
+        if blob.state == BlobState::Live && is_stuck {
+            self.blocked_files += 1;
+            if self.blocked_keys.len() < MAX_LISTED_FILES {
+                self.blocked_keys.push(format!("{:?}", blob.key.as_str()));
+            }
+        }
+    }
+
+    fn check_spread(&mut self, others: &[Candidate], target: NodeId, spare: usize) {
+        let with = |node: NodeId| -> Vec<&Candidate> { others.iter().chain(self.known.get(&node)).collect() };
+        if let Some(level) = first_level_at_risk(&with(self.leaving.node), &with(target), spare) {
+            *self.at_risk_by_level.entry(level).or_default() += 1;
+        }
+    }
+
+    /// Returns the plan. `layout` is the cluster's layout for new segments.
+    pub(crate) fn finish(self, layout: &Layout) -> DrainPlan {
+        DrainPlan {
+            held: self.held,
+            free_bytes: self.writable.iter().map(|node| node.free_bytes).sum::<u64>() + self.planned_bytes(),
+            blocker: self.blocker(layout),
+            targets: self.targets,
+        }
+    }
+
+    fn planned_bytes(&self) -> u64 {
+        self.targets.values().map(|held| held.bytes).sum()
+    }
+
+    fn blocker(&self, layout: &Layout) -> Option<DrainBlocker> {
+        let (left, needed) = (self.writable.len(), layout.chunks());
+        if left < needed {
+            return Some(DrainBlocker::TooFewNodes { left, needed, layout: layout.to_string() });
+        }
+        if self.blocked_files > 0 {
+            let (files, keys) = (self.blocked_files, self.blocked_keys.clone());
+            return Some(DrainBlocker::NoOtherNode { files, keys, layout: layout.to_string() });
+        }
+        if self.without_space.chunks > 0 {
+            let ChunkTotals { chunks, bytes } = self.without_space;
+            return Some(DrainBlocker::NoSpace { chunks, bytes });
+        }
+        let (level, segments) = self.at_risk_by_level.first_key_value()?;
+        let labels = self.known.values().filter_map(|node| node.locality.get(*level));
+        let label = labels.map(|(key, _)| key.clone()).min().unwrap_or_default();
+        Some(DrainBlocker::FailureDomainAtRisk { segments: *segments, label })
+    }
+}
+
+fn add_chunk(held: &mut ChunkTotals, bytes: u64) {
+    held.chunks += 1;
+    held.bytes += bytes;
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_codec::Layout;
+    use cairn_proto::ids::{BlobId, IncarnationId, NodeId, SegmentId, SessionId, TransactionId};
+    use cairn_proto::records::{Blob, BlobState, Chunk, ChunkPlace, Extent, Key, Segment};
+    use cairn_proto::wire;
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
+    use super::{Candidate, DrainBlocker, DrainPlan, DrainPlanner};
+
+    fn place(number: u8) -> ChunkPlace {
+        ChunkPlace { node: NodeId::from_bytes([number; 16]), incarnation: IncarnationId::from_bytes([1; 16]) }
+    }
+
+    /// Returns a 2+1 segment with a 10-byte chunk on each of `nodes`.
+    fn segment(nodes: [u8; 3]) -> Segment {
+        let chunk = |number| Chunk { place: Some(place(number)), cells: 1, length_bytes: 10, digest: [7; 32] };
+        Segment {
+            id: SegmentId::generate(),
+            layout: wire::Layout { data: 2, code: 1, cell_size_bytes: 4096, stripe_size_bytes: 1 << 20 },
+            length_bytes: 20,
+            chunks: nodes.map(chunk).to_vec(),
+            contents: None,
+            uses: 1,
+            version: 1,
+            transaction: TransactionId { session: SessionId(1), sequence: 1 },
+        }
+    }
+
+    fn node(number: u8, free_bytes: u64, datacenter: Option<&str>) -> Candidate {
+        let locality = datacenter.map(|name| ("dc".to_owned(), name.to_owned())).into_iter().collect();
+        let (node, largest_free_bytes) = (place(number).node, free_bytes);
+        Candidate { node, free_bytes, largest_free_bytes, limit_bytes: 100, locality }
+    }
+
+    fn blob_of(segment: &Segment, state: BlobState) -> Blob {
+        Blob {
+            id: BlobId::generate(),
+            serial: 1,
+            key: Key::try_from("wide").unwrap(),
+            size_bytes: 20,
+            extents: vec![Extent { segment: segment.id, first_row: 0, rows: 1, length_bytes: 20 }],
+            digest: [0; 32],
+            state,
+            created_at_ms: 0,
+            writer_killed_by_signal: 0,
+            session: SessionId(1),
+        }
+    }
+
+    /// Plans the drain of node 1.
+    fn plan(nodes: &[Candidate], segments: &[Segment]) -> DrainPlan {
+        let random = StdRng::seed_from_u64(1);
+        let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), random);
+        for segment in segments {
+            planner.add(segment);
+            planner.add_blob(&blob_of(segment, BlobState::Live));
+        }
+        planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap())
+    }
+
+    #[test]
+    fn drain_targets_have_free_space_and_no_chunk_of_the_segment() {
+        let nodes = [node(1, 0, None), node(2, 50, None), node(3, 50, None), node(4, 15, None), node(5, 14, None)];
+        let segments = [segment([1, 2, 3]), segment([1, 2, 3]), segment([2, 3, 4])];
+        let plan = plan(&nodes, &segments);
+        assert_eq!((plan.held.chunks, plan.held.bytes, plan.free_bytes), (2, 20, 129));
+        assert_eq!(plan.targets.keys().copied().collect::<Vec<_>>(), [place(4).node, place(5).node]);
+        assert_eq!(plan.blocker, None);
+    }
+
+    #[test]
+    fn drain_is_blocked_by_too_few_nodes() {
+        let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None)];
+        let too_few = plan(&nodes, &[]).blocker;
+        assert_eq!(too_few, Some(DrainBlocker::TooFewNodes { left: 2, needed: 3, layout: "2+1".to_owned() }));
+        let mut wide = segment([1, 2, 3]);
+        wide.chunks.push(Chunk { place: Some(place(4)), ..wide.chunks[0].clone() });
+        let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None), node(4, 50, None)];
+        let keys = vec!["\"wide\"".to_owned()];
+        let stuck = DrainBlocker::NoOtherNode { files: 1, keys, layout: "2+1".to_owned() };
+        assert_eq!(plan(&nodes, std::slice::from_ref(&wide)).blocker, Some(stuck));
+
+        let mut planner = DrainPlanner::new(place(1), nodes.to_vec(), nodes.to_vec(), StdRng::seed_from_u64(1));
+        planner.add(&wide);
+        assert!(planner.needs_blob_scan());
+        planner.add_blob(&blob_of(&wide, BlobState::Deleted { index: 1, at_ms: 1 }));
+        let rewritten = planner.finish(&Layout::new(2, 1, 4096, 1 << 20).unwrap());
+        assert_eq!(rewritten.blocker, None, "a deleted blob must not block the drain");
+    }
+
+    #[test]
+    fn drain_is_blocked_by_lack_of_free_space() {
+        let nodes = [node(1, 9, None), node(2, 50, None), node(3, 50, None), node(4, 19, None)];
+        let segments = [segment([1, 2, 3]), segment([1, 2, 3])];
+        assert_eq!(plan(&nodes, &segments).blocker, Some(DrainBlocker::NoSpace { chunks: 1, bytes: 10 }));
+    }
+
+    #[test]
+    fn drain_is_blocked_if_it_loses_failure_domain_tolerance() {
+        let nodes =
+            |last| [node(1, 9, Some("a")), node(2, 50, Some("b")), node(3, 50, Some("c")), node(4, 50, Some(last))];
+        let segments = [segment([1, 2, 3])];
+        let at_risk = DrainBlocker::FailureDomainAtRisk { segments: 1, label: "dc".to_owned() };
+        assert_eq!(plan(&nodes("b"), &segments).blocker, Some(at_risk));
+        assert_eq!(plan(&nodes("a"), &segments).blocker, None);
+    }
+}

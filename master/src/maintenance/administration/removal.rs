@@ -1,0 +1,188 @@
+use cairn_proto::records::{Blob, BlobState, ChunkPlace, Segment};
+use cairn_proto::wire::NodeState;
+
+use crate::state::failure::StateError;
+use crate::state::keys;
+use crate::state::{State, decode_blob, decode_segment};
+
+/// The data that the cluster loses when a node is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct RemovalCost {
+    /// Number of non-empty chunks recorded on the node.
+    pub chunks: u64,
+    /// Number of live blobs with a chunk on the node.
+    pub blobs: u64,
+    /// Number of affected blobs that stay unreadable even if every other node returns.
+    pub lost_blobs: u64,
+}
+
+/// The reason why a node cannot be removed. Each message includes the next step for the operator.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RemovalBlocker {
+    /// The node is in service and not draining.
+    #[error("{name} is in service; drain it first: cairn node drain {name} --yes")]
+    InService {
+        /// The node's name.
+        name: String,
+    },
+    /// The node is not responding, but is not yet considered dead.
+    #[error(
+        "{name} is not responding but may return; retry when cairn node list shows it as dead, or start it \
+         and drain it"
+    )]
+    Unresponsive {
+        /// The node's name.
+        name: String,
+    },
+    /// The node is draining and still holds chunks.
+    #[error("{name} still holds chunks ({chunks} left); wait until cairn node list shows it as drained")]
+    HasChunks {
+        /// The node's name.
+        name: String,
+        /// Number of chunks left on the node.
+        chunks: u64,
+    },
+    /// Open writes may still commit chunks on the node.
+    #[error("open writes may still store chunks on {name}; retry when cairn node list shows it as drained")]
+    HasWriters {
+        /// The node's name.
+        name: String,
+    },
+    /// The node is dead, and removing it would discard its chunks.
+    #[error(
+        "{name} is dead and still holds data (chunks: {chunks}, affected blobs: {blobs}, blobs that would be \
+         permanently lost: {lost_blobs}); wait for the repair (cairn heal status), start the repair now \
+         (cairn node drain {name} --yes), or discard the chunks with --force"
+    )]
+    DeadWithChunks {
+        /// The node's name.
+        name: String,
+        /// Number of chunks on the node.
+        chunks: u64,
+        /// Number of blobs with a chunk on the node.
+        blobs: u64,
+        /// Number of blobs that are unreadable without the node.
+        lost_blobs: u64,
+    },
+    /// The node is dead and may hold chunks that the restored metadata does not list.
+    #[error(
+        "the metadata was restored, and {name} may hold chunks of files that are missing from the metadata; \
+         start the node and adopt the files (cairn orphans list), or use --force if its disks are lost or it \
+         was drained after the backup"
+    )]
+    Unreviewed {
+        /// The node's name.
+        name: String,
+    },
+}
+
+impl RemovalBlocker {
+    /// Returns the blocker for removing a node with the given current and intended state, if any.
+    pub(crate) fn find(
+        name: &str,
+        state: NodeState,
+        intended: NodeState,
+        cost: RemovalCost,
+        may_be_written: bool,
+    ) -> Option<Self> {
+        let name = name.to_owned();
+        let RemovalCost { chunks, blobs, lost_blobs } = cost;
+        match state {
+            NodeState::Dead if chunks > 0 => Some(Self::DeadWithChunks { name, chunks, blobs, lost_blobs }),
+            NodeState::Removed | NodeState::Dead => None,
+            NodeState::Suspect => Some(Self::Unresponsive { name }),
+            _ if intended != NodeState::Draining => Some(Self::InService { name }),
+            _ if chunks > 0 => Some(Self::HasChunks { name, chunks }),
+            _ if may_be_written => Some(Self::HasWriters { name }),
+            _ => None,
+        }
+    }
+
+    /// Returns true if `--force` overrides this blocker.
+    pub(crate) fn can_be_forced(&self) -> bool {
+        matches!(self, Self::DeadWithChunks { .. } | Self::Unreviewed { .. })
+    }
+}
+
+/// Counts the chunks and blobs at `place`, and the blobs that cannot be rebuilt from the places for which `may_be_read`
+/// returns true.
+pub(crate) fn compute_removal_cost(
+    state: &State<'_>,
+    place: ChunkPlace,
+    may_be_read: &impl Fn(ChunkPlace) -> bool,
+) -> Result<RemovalCost, StateError> {
+    let mut cost = RemovalCost::default();
+    state.each(keys::SEGMENTS, |key, found| {
+        cost.chunks += u64::from(has_chunk_at(&decode_segment(key, &found.record)?, place));
+        Ok(())
+    })?;
+    if cost.chunks == 0 {
+        return Ok(cost);
+    }
+    state.each(keys::BLOBS, |key, found| {
+        let blob = decode_blob(key, &found.record)?;
+        if blob.state == BlobState::Live {
+            let (has_chunk, is_lost) = blob_impact(state, &blob, place, may_be_read)?;
+            cost.blobs += u64::from(has_chunk);
+            cost.lost_blobs += u64::from(has_chunk && is_lost);
+        }
+        Ok(())
+    })?;
+    Ok(cost)
+}
+
+/// Returns whether the blob has a chunk at `place`, and whether the blob is unreadable without that place.
+fn blob_impact(
+    state: &State<'_>,
+    blob: &Blob,
+    place: ChunkPlace,
+    may_be_read: &impl Fn(ChunkPlace) -> bool,
+) -> Result<(bool, bool), StateError> {
+    let (mut has_chunk, mut is_lost) = (false, false);
+    let mut before = None;
+    for extent in &blob.extents {
+        if before.replace(extent.segment) == Some(extent.segment) {
+            continue;
+        }
+        if let Some(found) = state.segment(extent.segment)?
+            && has_chunk_at(&found.record, place)
+        {
+            has_chunk = true;
+            is_lost |= is_lost_without(&found.record, may_be_read);
+        }
+    }
+    Ok((has_chunk, is_lost))
+}
+
+fn has_chunk_at(segment: &Segment, place: ChunkPlace) -> bool {
+    segment.chunks.iter().any(|chunk| chunk.cells > 0 && chunk.place == Some(place))
+}
+
+fn is_lost_without(segment: &Segment, may_be_read: &impl Fn(ChunkPlace) -> bool) -> bool {
+    let left = segment.chunks.iter().filter(|chunk| chunk.cells == 0 || chunk.place.is_some_and(may_be_read));
+    left.count() < segment.layout.data as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::wire::NodeState::{Active, Dead, Draining, Maintenance, Suspect};
+
+    use super::{RemovalBlocker, RemovalCost};
+
+    #[test]
+    fn only_drained_or_dead_nodes_can_be_removed() {
+        let none = RemovalCost::default();
+        let some = RemovalCost { chunks: 3, blobs: 2, lost_blobs: 1 };
+        let of = |state, intended, cost, written| RemovalBlocker::find("node-1", state, intended, cost, written);
+        for (state, intended) in [(Active, Active), (Suspect, Draining), (Maintenance, Maintenance)] {
+            let blocker = of(state, intended, none, false).unwrap();
+            assert!(!blocker.can_be_forced(), "{blocker}");
+        }
+        assert_eq!(of(Draining, Draining, none, false), None);
+        assert!(of(Draining, Draining, none, true).is_some());
+        assert!(of(Draining, Draining, some, false).is_some_and(|blocker| !blocker.can_be_forced()));
+        assert_eq!(of(Dead, Active, none, true), None);
+        let dead = of(Dead, Active, some, false).unwrap();
+        assert!(dead.can_be_forced() && dead.to_string().contains("would be permanently lost: 1)"), "{dead}");
+    }
+}

@@ -1,0 +1,187 @@
+//! Lists and recovers files whose chunks are on the nodes although the metadata has lost them.
+//!
+//! Nodes store a copy of the writer's commit request with each chunk. Adoption replays that request with the current
+//! locations of the chunks.
+
+mod found_segment;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{BlobId, NodeId, SegmentId};
+use cairn_proto::records::{ChunkPlace, Key, Node};
+use cairn_proto::{Refusal, wire};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use found_segment::FoundSegment;
+use plan::{AdoptedFile, plan_adoption};
+
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::maintenance::inventory::{ListedChunk, cursor_before, may_be_lost_commit};
+use crate::metadata::blobs::{CommitContext, CommitPermissions};
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::ledger::Ledger;
+use crate::state::serials::Serials;
+use crate::store::StoreSession;
+
+/// Chunks requested from each node for one page.
+const CHUNKS_PER_PAGE: u32 = 1024;
+
+/// Finds orphaned files and commits them again.
+pub(crate) struct Adoption {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    serials: Arc<Serials>,
+    nodes: Arc<Nodes>,
+    /// The nodes that responded to the previous listing in this election.
+    last_listed: Mutex<Option<HashSet<NodeId>>>,
+}
+
+/// The chunks of a range of segments on all nodes that responded.
+#[derive(Debug, Default)]
+struct InventoryPage {
+    segments: BTreeMap<SegmentId, FoundSegment>,
+    continue_after: Option<SegmentId>,
+    listed: Vec<Node>,
+}
+
+impl Adoption {
+    /// Creates the adoption manager for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, serials: Arc<Serials>, nodes: Arc<Nodes>) -> Self {
+        Self { ledger, clock, serials, nodes, last_listed: Mutex::default() }
+    }
+
+    /// Lists one page of orphaned segments after `start_after`, in order of their ids.
+    pub(crate) async fn list(&self, start_after: Option<SegmentId>) -> Result<wire::ListOrphansResponse, Failure> {
+        self.nodes.wait_for_first_round().await;
+        let page = self.inventory(start_after, CHUNKS_PER_PAGE).await?;
+        let view = self.ledger.view()?;
+        let mut orphans = Vec::new();
+        for found in page.segments.values() {
+            for (place, chunk) in found.chunks() {
+                if may_be_lost_commit(&State(view.as_ref()), &self.nodes, *place, chunk)? {
+                    orphans.push(found.describe());
+                    break;
+                }
+            }
+        }
+        let ids: HashSet<NodeId> = page.listed.iter().map(|node| node.id).collect();
+        let silent = self.nodes.expected_nodes().into_iter().filter(|node| !ids.contains(&node.id));
+        let silent_nodes = silent.map(|node| node.name).collect();
+        let previous = if start_after.is_none() { self.last_listed.lock().replace(ids) } else { None };
+        let is_new = |node: &&Node| previous.as_ref().is_some_and(|previous| !previous.contains(&node.id));
+        Ok(wire::ListOrphansResponse {
+            orphans,
+            continue_after: page.continue_after.map(SegmentId::to_wire).unwrap_or_default(),
+            listed_nodes: page.listed.iter().map(|node| node.id.to_wire()).collect(),
+            silent_nodes,
+            new_nodes: page.listed.iter().filter(is_new).map(|node| node.name.clone()).collect(),
+        })
+    }
+
+    /// Recovers a file by replaying the commit of its segment. If the key has a newer file, fails with `KeyExists`
+    /// unless `keep_both` is set.
+    pub(crate) async fn adopt(
+        &self,
+        segment: SegmentId,
+        keep_both: bool,
+    ) -> Result<wire::AdoptOrphanResponse, Failure> {
+        self.nodes.wait_for_first_round().await;
+        let (own, _) = self.find(segment).await?;
+        let commit = own.commit()?;
+        let mut earlier = Vec::new();
+        for id in commit.segments().into_iter().filter(|id| *id != segment) {
+            if State(self.ledger.view()?.as_ref()).segment(id)?.is_none() {
+                earlier.push(self.find(id).await?.0);
+            }
+        }
+        let unreadable = self.unreadable_blob(&commit.key).await?;
+        let context = CommitContext {
+            origin: CommitPermissions::default(),
+            client: own.writer()?,
+            serial: self.serials.next().await?,
+            now_ms: self.clock.unix_ms(),
+            assigned_places: Vec::new(),
+            allowed_holes: Layout::code,
+        };
+        let file = AdoptedFile { own, earlier, unreadable, keep_both };
+        let plan = |session: &mut StoreSession| {
+            self.ledger.check_free_space()?;
+            plan_adoption(session, &file, &context)
+        };
+        let adopted = self.ledger.transact(plan).await?.result;
+        tracing::info!(key = adopted.key, %segment, displaced_to = adopted.displaced_to, "adopted an orphaned file");
+        Ok(adopted)
+    }
+
+    /// Returns the blob that `key` points at, if the nodes' listings prove that too few chunks are left to read it.
+    async fn unreadable_blob(&self, key: &Key) -> Result<Option<BlobId>, Failure> {
+        let (blob, segments) = {
+            let view = self.ledger.view()?;
+            let state = State(view.as_ref());
+            let Some(entry) = state.entry(key)? else { return Ok(None) };
+            let Some(blob) = state.blob(entry.record.blob)? else { return Ok(None) };
+            let segments = blob.record.extents.iter().filter_map(|extent| state.segment(extent.segment).transpose());
+            (entry.record.blob, segments.collect::<Result<Vec<_>, _>>()?)
+        };
+        for segment in segments.into_iter().map(|found| found.record).filter(|segment| segment.contents.is_none()) {
+            let (found, listed) = self.find(segment.id).await?;
+            let is_unresponsive = |place: ChunkPlace| {
+                self.nodes.is_registered(place.node) && listed.iter().all(|node| node.id != place.node)
+            };
+            if !found.may_be_readable(&segment, is_unresponsive) {
+                return Ok(Some(blob));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the chunks of one segment, and the nodes that responded.
+    async fn find(&self, segment: SegmentId) -> Result<(FoundSegment, Vec<Node>), Failure> {
+        let mut page = self.inventory(cursor_before(segment), 1).await?;
+        Ok((page.segments.remove(&segment).unwrap_or_else(|| FoundSegment::new(segment)), page.listed))
+    }
+
+    /// Lists at most `limit` chunks from each responding node. The page ends at the lowest segment id at which a node's
+    /// list was truncated.
+    async fn inventory(&self, start_after: Option<SegmentId>, limit: u32) -> Result<InventoryPage, Failure> {
+        let nodes = self.nodes.responsive_nodes();
+        let lists = nodes.iter().map(|node| self.nodes.commands().list_with_commits(node, start_after, limit));
+        let lists = join_all(lists).await;
+        let mut page = InventoryPage::default();
+        for (node, list) in nodes.into_iter().zip(lists) {
+            let list = match list {
+                Ok(list) => list,
+                Err(error) => {
+                    tracing::warn!(node = %node.name, %error, "cannot list the chunks of a node");
+                    continue;
+                }
+            };
+            let (place, mut end) = (ChunkPlace { node: node.id, incarnation: node.incarnation }, None);
+            for listed in list.chunks {
+                let commit = listed.commit.clone();
+                let chunk = ListedChunk::try_from(listed)?;
+                end = Some(chunk.segment);
+                let found = page.segments.entry(chunk.segment).or_insert_with(|| FoundSegment::new(chunk.segment));
+                found.add(place, chunk, commit);
+            }
+            page.continue_after = page.continue_after.into_iter().chain(end.filter(|_| list.more)).min();
+            page.listed.push(node);
+        }
+        if let Some(through) = page.continue_after {
+            page.segments.retain(|segment, _| *segment <= through);
+        }
+        Ok(page)
+    }
+}
+
+fn refused(why: String) -> Refusal {
+    Refusal::NodeRefused { why }
+}

@@ -1,0 +1,101 @@
+use bytes::Bytes;
+use cairn_codec::Layout;
+use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::records::{ChunkPlace, Segment};
+use cairn_proto::{Refusal, wire};
+use prost::Message;
+
+use super::refused;
+use crate::maintenance::inventory::ListedChunk;
+use crate::metadata::blobs::CommitRequest;
+
+/// The chunks of one segment that were found on the nodes.
+#[derive(Debug)]
+pub(super) struct FoundSegment {
+    id: SegmentId,
+    chunks: Vec<(ChunkPlace, ListedChunk)>,
+    /// The writer's encoded commit request. Empty if no chunk stores a copy.
+    commit: Bytes,
+}
+
+impl FoundSegment {
+    pub(super) fn new(id: SegmentId) -> Self {
+        Self { id, chunks: Vec::new(), commit: Bytes::new() }
+    }
+
+    pub(super) fn add(&mut self, place: ChunkPlace, chunk: ListedChunk, commit: Bytes) {
+        self.chunks.push((place, chunk));
+        if !commit.is_empty() {
+            self.commit = commit;
+        }
+    }
+
+    pub(super) fn id(&self) -> SegmentId {
+        self.id
+    }
+
+    pub(super) fn chunks(&self) -> &[(ChunkPlace, ListedChunk)] {
+        &self.chunks
+    }
+
+    /// Decodes the writer's commit request, which seals this segment but holds no chunk locations.
+    pub(super) fn commit(&self) -> Result<CommitRequest, Refusal> {
+        if self.chunks.is_empty() {
+            return Err(Refusal::ChunkNotFound { segment: self.id.to_string() });
+        }
+        let decoded = wire::CommitBlobRequest::decode(self.commit.clone()).ok();
+        let commit = decoded.and_then(|commit| CommitRequest::try_from(commit).ok());
+        let seals_this = |commit: &CommitRequest| commit.sealed.as_ref().is_some_and(|(own, _)| own.id == self.id);
+        let unknown = || {
+            refused(format!("cannot adopt segment {}: none of its chunks records which file it belongs to", self.id))
+        };
+        commit.filter(seals_this).ok_or_else(unknown)
+    }
+
+    /// Returns the session that wrote the segment, according to the commit. Rebuilt chunks carry a different session.
+    pub(super) fn writer(&self) -> Result<SessionId, Refusal> {
+        Ok(self.with_locations(&[])?.0.transaction.session)
+    }
+
+    /// Returns the segment with the locations at which its chunks were found. Ignores the `condemned` locations, which
+    /// are queued for deletion.
+    pub(super) fn with_locations(&self, condemned: &[ChunkPlace]) -> Result<(Segment, Layout), Refusal> {
+        let (mut segment, layout) = self.commit()?.sealed.expect("`commit` returns only requests that seal a segment");
+        for index in 0..segment.chunks.len() {
+            let place = self.places_of(&segment, index).find(|place| !condemned.contains(place));
+            segment.chunks[index].place = place;
+        }
+        Ok((segment, layout))
+    }
+
+    /// Returns whether `segment` may be readable, counting the chunks that were found and those on unresponsive nodes.
+    pub(super) fn may_be_readable(&self, segment: &Segment, is_unresponsive: impl Fn(ChunkPlace) -> bool) -> bool {
+        let available = segment.chunks.iter().enumerate().filter(|(index, chunk)| {
+            chunk.cells == 0
+                || self.places_of(segment, *index).next().is_some()
+                || chunk.place.is_some_and(&is_unresponsive)
+        });
+        available.count() >= segment.layout.data as usize
+    }
+
+    /// Describes the segment for an administrator. Chunks without cells are neither counted nor needed.
+    pub(super) fn describe(&self) -> wire::Orphan {
+        let stored_bytes = self.chunks.iter().map(|(_, chunk)| chunk.length_bytes).sum();
+        let chunks = self.chunks.len() as u64;
+        let unknown = wire::Orphan { segment: self.id.to_wire(), chunks, stored_bytes, ..wire::Orphan::default() };
+        let (Ok(commit), Ok((segment, layout))) = (self.commit(), self.with_locations(&[])) else { return unknown };
+        let empty = segment.chunks.iter().filter(|chunk| chunk.cells == 0).count();
+        wire::Orphan {
+            key: commit.key.to_string(),
+            size_bytes: commit.size_bytes,
+            modified_at_s: commit.attributes.mtime_seconds,
+            chunks: segment.chunks.iter().filter(|chunk| chunk.cells > 0 && chunk.place.is_some()).count() as u64,
+            needed_chunks: layout.data().saturating_sub(empty) as u64,
+            ..unknown
+        }
+    }
+
+    fn places_of<'a>(&'a self, segment: &'a Segment, index: usize) -> impl Iterator<Item = ChunkPlace> + 'a {
+        self.chunks.iter().filter(move |(_, chunk)| chunk.is_chunk(segment, index)).map(|(place, _)| *place)
+    }
+}

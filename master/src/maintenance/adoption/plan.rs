@@ -1,0 +1,159 @@
+//! Plans the command that adopts one file.
+//!
+//! Nodes do not record renames or deletions. If the orphan's key points at another file, the orphan may have
+//! overwritten that file, or that file may have been renamed first and still be needed. So adoption replaces a file
+//! only if it is provably obsolete. Otherwise the older of the two files is kept under a recovery key.
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::records::{Blob, ChangeTime, Key, Precondition, Segment};
+use cairn_proto::{Refusal, wire};
+
+use super::found_segment::FoundSegment;
+use super::refused;
+use crate::metadata::access::RemovalCause;
+use crate::metadata::blobs::{
+    CommitContext, CommitRequest, DeletedBlobs, RenameRequest, plan_commit, plan_rename, plan_unused_segment,
+};
+use crate::state::State;
+use crate::state::failure::{Failure, StateError};
+use crate::state::garbage::read_garbage_places;
+use crate::state::keys;
+use crate::store::StoreSession;
+
+/// The longest file name that a mount shows.
+const NAME_LIMIT_BYTES: usize = 255;
+
+/// An orphaned file to adopt, as found on the nodes.
+pub(super) struct AdoptedFile {
+    /// The segment that the file's commit sealed.
+    pub(super) own: FoundSegment,
+    /// Segments of the file that earlier commits sealed and that also lack a record.
+    pub(super) earlier: Vec<FoundSegment>,
+    /// The blob that the file's key points at, if that blob is provably unreadable.
+    pub(super) unreadable: Option<BlobId>,
+    /// Whether to adopt the file under a recovery key if its own key has a newer file.
+    pub(super) keep_both: bool,
+}
+
+/// The relation between an orphan and the file that its key currently points at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Conflict {
+    /// The current file is obsolete: it is unreadable, the orphan contains all its segments, or the orphan's
+    /// precondition names it.
+    Superseded,
+    OrphanIsNewer,
+    OrphanIsOlder,
+}
+
+impl Conflict {
+    fn of(orphan: &CommitRequest, current: &Blob, is_unreadable: bool) -> Self {
+        if orphan.precondition == Precondition::Blob(current.id) {
+            return Self::Superseded;
+        }
+        // A blob id contains the commit time by the writer's clock. A wrong clock can only swap the two files' keys.
+        if current.id > orphan.blob {
+            return Self::OrphanIsOlder;
+        }
+        let used = orphan.segments();
+        let is_contained = current.extents.iter().all(|extent| used.contains(&extent.segment));
+        if is_unreadable || is_contained { Self::Superseded } else { Self::OrphanIsNewer }
+    }
+}
+
+/// Plans the commit of an orphaned file. Writes nothing if the file is already adopted.
+pub(super) fn plan_adoption(
+    session: &mut StoreSession,
+    file: &AdoptedFile,
+    context: &CommitContext,
+) -> Result<wire::AdoptOrphanResponse, Failure> {
+    let mut commit = file.own.commit()?;
+    if let Some(adopted) = State(session).blob(commit.blob)? {
+        return Ok(wire::AdoptOrphanResponse { key: adopted.record.key.to_string(), displaced_to: String::new() });
+    }
+    commit.sealed = Some(locate_readable(&State(session), &file.own, &commit.key)?);
+    for earlier in &file.earlier {
+        plan_earlier_segment(session, earlier, &commit.key, context)?;
+    }
+    DeletedBlobs::collect(session, context.now_ms, |session, deleted_blobs| {
+        let mut displaced_to = String::new();
+        let entry = State(session).entry(&commit.key)?.map(|entry| entry.record);
+        let current = entry.map(|entry| State(session).blob(entry.blob)).transpose()?.flatten();
+        if let Some(current) = current.map(|current| current.record) {
+            match Conflict::of(&commit, &current, file.unreadable == Some(current.id)) {
+                Conflict::Superseded => {
+                    deleted_blobs.add(session, current.id, &commit.key, RemovalCause::Overwrite)?;
+                    session.delete(keys::key(&commit.key));
+                }
+                Conflict::OrphanIsNewer => {
+                    let to = recovery_key(&commit.key, current.id)?;
+                    displaced_to = to.to_string();
+                    let rename = RenameRequest { from: commit.key.clone(), to, no_replace: true };
+                    plan_rename(session, &rename, ChangeTime::at(context.now_ms), deleted_blobs)?;
+                }
+                Conflict::OrphanIsOlder if file.keep_both => commit.key = recovery_key(&commit.key, commit.blob)?,
+                Conflict::OrphanIsOlder => return Err(Refusal::KeyExists { key: commit.key.to_string() }.into()),
+            }
+        }
+        commit.precondition = Precondition::Absent;
+        plan_commit(session, &commit, context, deleted_blobs)?;
+        Ok(wire::AdoptOrphanResponse { key: commit.key.to_string(), displaced_to })
+    })
+}
+
+/// Returns a segment of the file `key` with its chunk locations. Fails if too few chunks were found to read it.
+fn locate_readable(state: &State<'_>, found: &FoundSegment, key: &Key) -> Result<(Segment, Layout), Failure> {
+    let (segment, layout) = found.with_locations(&read_garbage_places(state, found.id())?)?;
+    let missing = segment.chunks.iter().filter(|chunk| chunk.is_hole()).count();
+    if missing > layout.code() {
+        let (key, lacking) = (key.as_str(), missing - layout.code());
+        return Err(
+            refused(format!("too few chunks of {key:?} were found; start the nodes that have {lacking} more")).into()
+        );
+    }
+    Ok((segment, layout))
+}
+
+/// Records a segment that the file `key` shares with an earlier version that cannot be adopted itself.
+fn plan_earlier_segment(
+    session: &mut StoreSession,
+    found: &FoundSegment,
+    key: &Key,
+    context: &CommitContext,
+) -> Result<(), Failure> {
+    let state = State(session);
+    if state.exists(&keys::segment(found.id()))? {
+        return Ok(());
+    }
+    let lacking =
+        |_| refused(format!("no responding node has segment {} of {:?}; start all nodes", found.id(), key.as_str()));
+    let earlier = found.commit().map_err(lacking)?;
+    // Recording the segment would hide the other file from the orphan listing.
+    if earlier.key != *key && has_other_segments(&state, &earlier, found.id())? {
+        let (key, other) = (key.as_str(), earlier.key.as_str());
+        return Err(refused(format!("{key:?} shares data with {other:?}; adopt {other:?} first")).into());
+    }
+    let (segment, layout) = locate_readable(&state, found, key)?;
+    plan_unused_segment(session, &segment, &layout, context)
+}
+
+/// Returns whether all segments of `commit`, except `own`, have records.
+fn has_other_segments(state: &State<'_>, commit: &CommitRequest, own: SegmentId) -> Result<bool, StateError> {
+    for segment in commit.segments() {
+        if segment != own && !state.exists(&keys::segment(segment))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns `KEY.recovered-ID`, where `ID` is the random suffix of the blob id. Truncates `KEY` if the result would
+/// exceed the key length limit, or the file name limit that `key` itself meets.
+pub(super) fn recovery_key(key: &Key, blob: BlobId) -> Result<Key, Refusal> {
+    let id = blob.to_string();
+    let suffix = format!(".recovered-{}", &id[id.len() - 8..]);
+    let key = key.as_str();
+    let limit = if key.len() <= NAME_LIMIT_BYTES { NAME_LIMIT_BYTES } else { cairn_proto::records::KEY_LIMIT_BYTES };
+    let stem = &key[..key.floor_char_boundary(limit - suffix.len())];
+    Ok(format!("{stem}{suffix}").try_into()?)
+}

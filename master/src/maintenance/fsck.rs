@@ -1,0 +1,20 @@
+//! Consistency check of the metadata against itself and against the nodes' chunk listings.
+//!
+//! All records are read from one view, so concurrent commands cannot cause false reports. A mismatch with a node is
+//! reported only if it persists in a second listing and a newer view.
+
+mod comparison;
+mod error;
+mod inventories;
+mod keys_and_blobs;
+mod merge;
+mod paged_list;
+mod problem;
+mod reporter;
+mod runner;
+mod segments;
+#[cfg(test)]
+mod tests;
+mod uses;
+
+pub(crate) use runner::{FSCK_CHANNEL_CAPACITY, FsckRunner};

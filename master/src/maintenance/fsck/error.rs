@@ -1,0 +1,32 @@
+use cairn_proto::Refusal;
+
+use super::reporter::Disconnected;
+use crate::state::failure::{Failure, StateError};
+use crate::store::ReadError;
+
+/// An error that ends a consistency check early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FsckError {
+    #[error(transparent)]
+    Disconnected(#[from] Disconnected),
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+impl From<StateError> for FsckError {
+    fn from(error: StateError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+impl From<ReadError> for FsckError {
+    fn from(error: ReadError) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// Runs a long scan on the blocking thread pool. Fails with `NotReady` if the task panics or is cancelled.
+pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, FsckError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| FsckError::Failed(Refusal::NotReady { why: error.to_string() }.into()))
+}

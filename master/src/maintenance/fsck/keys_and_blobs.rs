@@ -1,0 +1,169 @@
+//! Checks of the references between keys, blobs and segments, one page of records at a time.
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+use cairn_proto::ids::{BlobId, SegmentId};
+use cairn_proto::records::{Blob, BlobState, Key, checked_layout};
+use cairn_proto::wire::FsckProblemKind;
+
+use super::problem::Problem;
+use crate::metadata::blobs::{SegmentGeometry, check_extents};
+use crate::state::failure::StateError;
+use crate::state::keys;
+use crate::state::{State, Stored, decode_blob, decode_deleted, decode_entry, decode_key};
+
+/// Number of records read at a time.
+pub(super) const RECORDS_PER_PAGE: usize = 1_024;
+
+/// The result of checking one page of records.
+#[derive(Debug, Default)]
+pub(super) struct CheckedPage {
+    pub(super) problems: Vec<Problem>,
+    pub(super) records: u64,
+    /// The start key of the next page, or `None` after the last page.
+    pub(super) next: Option<Bytes>,
+    /// Live blobs that their original key no longer points at. Each was either renamed or has lost its key.
+    pub(super) moved_blobs: Vec<(BlobId, String)>,
+}
+
+impl CheckedPage {
+    fn of(page: &[(Bytes, Stored<Bytes>)]) -> Self {
+        let last = page.last().filter(|_| page.len() == RECORDS_PER_PAGE);
+        Self { records: page.len() as u64, next: last.map(|(last, _)| keys::successor(last)), ..Self::default() }
+    }
+
+    /// Records a damaged record as a problem, so that the check continues. Propagates other errors.
+    fn record_damage(&mut self, outcome: Result<(), StateError>) -> Result<(), StateError> {
+        match outcome {
+            Err(StateError::Damaged(damaged)) => self.problems.push(damaged.into()),
+            other => other?,
+        }
+        Ok(())
+    }
+}
+
+/// Checks that each key points at a live blob.
+pub(super) fn check_keys(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
+    let page = state.page(keys::KEYS, start, RECORDS_PER_PAGE)?;
+    let mut checked = CheckedPage::of(&page);
+    for (at, found) in &page {
+        let outcome = check_key(state, at, &found.record, &mut checked.problems);
+        checked.record_damage(outcome)?;
+    }
+    Ok(checked)
+}
+
+fn check_key(state: &State<'_>, at: &[u8], value: &[u8], problems: &mut Vec<Problem>) -> Result<(), StateError> {
+    let key = decode_key(at)?;
+    let blob = blob_of(at, value)?;
+    let why = match state.blob(blob)? {
+        None => "the key points at a blob without a record",
+        Some(found) if found.record.state != BlobState::Live => "the key points at a blob that is marked deleted",
+        Some(_) => return Ok(()),
+    };
+    problems.push(Problem::of_blob(FsckProblemKind::KeyWithoutBlob, blob, Some(key.to_owned()), why));
+    Ok(())
+}
+
+fn blob_of(at: &[u8], value: &[u8]) -> Result<BlobId, StateError> {
+    let entry = decode_entry(at, value)?;
+    Ok(BlobId::from_wire(&entry.blob).map_err(|error| crate::state::damaged(at, &error))?)
+}
+
+/// Checks that each blob has valid extents, and that a key or a deletion record refers to it.
+pub(super) fn check_blobs(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
+    let page = state.page(keys::BLOBS, start, RECORDS_PER_PAGE)?;
+    let mut checked = CheckedPage::of(&page);
+    for (at, found) in &page {
+        let outcome = check_blob(state, at, found, &mut checked);
+        checked.record_damage(outcome)?;
+    }
+    Ok(checked)
+}
+
+fn check_blob(
+    state: &State<'_>,
+    at: &[u8],
+    found: &Stored<Bytes>,
+    checked: &mut CheckedPage,
+) -> Result<(), StateError> {
+    let blob = decode_blob(at, &found.record)?;
+    let mut key = None;
+    if let BlobState::Deleted { .. } = blob.state {
+        if !deleted_blobs_at(state, found.version)?.contains(&blob.id) {
+            let why = "the blob is marked deleted but is not queued for garbage collection";
+            checked.problems.push(Problem::of_blob(FsckProblemKind::BlobWithoutKey, blob.id, None, why));
+        }
+    } else if points_at(state, &blob)? {
+        key = Some(blob.key.to_string());
+    } else {
+        checked.moved_blobs.push((blob.id, blob.key.to_string()));
+    }
+    checked.problems.extend(check_extents_of(state, &blob, key)?);
+    Ok(())
+}
+
+/// Returns the blobs in the deletion record at log `index`. A deleted blob's record is never rewritten, so its version
+/// is that index.
+fn deleted_blobs_at(state: &State<'_>, index: u64) -> Result<Vec<BlobId>, StateError> {
+    let at = keys::deleted(index);
+    let Some(found) = state.0.get(&at)? else { return Ok(Vec::new()) };
+    Ok(decode_deleted(&at, &found.value)?)
+}
+
+fn points_at(state: &State<'_>, blob: &Blob) -> Result<bool, StateError> {
+    Ok(state.entry(&blob.key)?.is_some_and(|found| found.record.blob == blob.id))
+}
+
+fn check_extents_of(state: &State<'_>, blob: &Blob, key: Option<String>) -> Result<Vec<Problem>, StateError> {
+    let mut problems = Vec::new();
+    let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
+    let segments: HashSet<SegmentId> = blob.extents.iter().map(|extent| extent.segment).collect();
+    for id in segments {
+        let Some(found) = state.segment(id)? else {
+            let problem = Problem::of_blob(
+                FsckProblemKind::BlobWithoutSegment,
+                blob.id,
+                key.clone(),
+                "the blob refers to a segment that has no record",
+            );
+            problems.push(Problem { segment: Some(id), ..problem });
+            continue;
+        };
+        match checked_layout(&found.record.layout) {
+            Ok(layout) => drop(known.insert(id, SegmentGeometry { layout, length_bytes: found.record.length_bytes })),
+            Err(refusal) => {
+                problems.push(Problem::of_segment(FsckProblemKind::DamagedRecord, id, refusal.to_string()));
+            }
+        }
+    }
+    if problems.is_empty()
+        && let Err(refusal) = check_extents(&blob.extents, blob.size_bytes, &known)
+    {
+        problems.push(Problem::of_blob(FsckProblemKind::WrongExtents, blob.id, key, refusal.to_string()));
+    }
+    Ok(problems)
+}
+
+/// Removes from `blobs` the blobs that one page of keys points at. Returns the start key of the next page.
+pub(super) fn remove_referenced(
+    state: &State<'_>,
+    start: &[u8],
+    blobs: &mut HashMap<BlobId, String>,
+) -> Result<Option<Bytes>, StateError> {
+    let page = state.page(keys::KEYS, start, RECORDS_PER_PAGE)?;
+    for (at, found) in &page {
+        // `check_keys` has already reported damaged entries.
+        if let Ok(blob) = blob_of(at, &found.record) {
+            blobs.remove(&blob);
+        }
+    }
+    Ok(CheckedPage::of(&page).next)
+}
+
+/// Returns the blob's original key, if that key still points at the blob.
+pub(super) fn key_of(state: &State<'_>, blob: &Blob) -> Result<Option<Key>, StateError> {
+    let is_named = blob.state == BlobState::Live && points_at(state, blob)?;
+    Ok(is_named.then(|| blob.key.clone()))
+}

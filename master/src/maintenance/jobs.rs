@@ -1,0 +1,20 @@
+//! Background jobs of the elected master. Each job runs in rounds and derives its work from the metadata, so an
+//! election loses no work.
+
+mod blob_drop;
+mod chunk_deletion;
+mod collection;
+mod grace;
+mod orphans;
+mod rebalancing;
+mod relocation;
+mod repair;
+mod revocation;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use collection::GarbageCollection;
+pub(crate) use orphans::OrphanSweep;
+pub(crate) use rebalancing::Rebalancing;
+pub(crate) use repair::Repair;
+pub use repair::RepairSettings;

@@ -1,0 +1,179 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::ids::BlobId;
+use futures_util::StreamExt;
+use futures_util::stream;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use super::blob_drop::{Deletion, plan_drop};
+use super::chunk_deletion::delete_chunks;
+use super::grace::GraceTracker;
+use super::revocation::Revocation;
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::cluster::sessions::Sessions;
+use crate::state::failure::{Failure, StateError};
+use crate::state::keys;
+use crate::state::ledger::Ledger;
+use crate::state::{State, damaged, decode_deleted};
+use crate::store::StoreSession;
+
+/// Interval between garbage collection rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of deletion records examined per round.
+const DELETIONS_PER_ROUND: usize = 1024;
+/// Number of blobs at which a command is full and accepts no further deletion.
+const BLOBS_PER_COMMAND: usize = 128;
+/// Maximum number of commands in flight.
+const MAX_CONCURRENT_COMMANDS: usize = 16;
+
+/// The garbage collection job. It turns deleted blobs into garbage records, deletes garbage chunks from nodes, and
+/// cleans up after ended sessions.
+pub(crate) struct GarbageCollection {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    sessions: Arc<Sessions>,
+    nodes: Arc<Nodes>,
+    grace: GraceTracker,
+    revocation: Revocation,
+    deleted_from: Bytes,
+    garbage_from: Bytes,
+    revocations_from: Bytes,
+}
+
+impl GarbageCollection {
+    /// Creates the job for a newly elected master.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, sessions: Arc<Sessions>, nodes: Arc<Nodes>) -> Self {
+        Self {
+            ledger,
+            clock,
+            sessions,
+            nodes,
+            grace: GraceTracker::default(),
+            revocation: Revocation::default(),
+            deleted_from: Bytes::from_static(keys::DELETED),
+            garbage_from: Bytes::from_static(keys::GARBAGE),
+            revocations_from: Bytes::from_static(keys::REVOCATIONS),
+        }
+    }
+
+    /// Runs the job until `stop` is cancelled.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = ticks.tick() => {}
+            }
+            if let Err(error) = self.round().await {
+                tracing::warn!(%error, "garbage collection round failed; retrying in the next round");
+            }
+        }
+    }
+
+    /// Runs one bounded batch of each of the three phases. A failed phase does not prevent the others.
+    pub(crate) async fn round(&mut self) -> Result<(), Failure> {
+        if self.nodes.jobs_are_paused() {
+            return Ok(());
+        }
+        let dropped = self.drop_deleted().await;
+        let first = Bytes::from_static(keys::GARBAGE);
+        let deleted = delete_chunks(&self.ledger, &self.nodes, &self.garbage_from).await;
+        let deleted = deleted.map(|next| self.garbage_from = next.unwrap_or(first));
+        let first = Bytes::from_static(keys::REVOCATIONS);
+        let revoked = self.revocation.round(&self.ledger, &self.nodes, &self.revocations_from).await;
+        let revoked = revoked.map(|next| self.revocations_from = next.unwrap_or(first));
+        dropped.and(deleted).and(revoked)
+    }
+
+    /// Drops deleted blobs whose grace period has expired and that no live session may still read. Does nothing while
+    /// orphans are retained, because an orphan may use the segments of a deleted blob.
+    async fn drop_deleted(&mut self) -> Result<(), Failure> {
+        if self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+            return Ok(());
+        }
+        let deleted = self.expired_deletions()?;
+        let dropping = group_deletions(deleted).into_iter().map(|group| self.drop_group(group));
+        let outcomes: Vec<_> = stream::iter(dropping).buffer_unordered(MAX_CONCURRENT_COMMANDS).collect().await;
+        outcomes.into_iter().collect()
+    }
+
+    /// Returns the next batch of deletions whose grace period has expired.
+    fn expired_deletions(&mut self) -> Result<Vec<Deletion>, StateError> {
+        let view = self.ledger.view()?;
+        let period = State(view.as_ref()).cluster_settings()?.collection_grace;
+        let past = self.grace.advance(self.clock.now(), view.applied_index(), period);
+        let page = State(view.as_ref()).page(keys::DELETED, &self.deleted_from, DELETIONS_PER_ROUND)?;
+        let mut deleted = Vec::new();
+        let mut next = Bytes::from_static(keys::DELETED);
+        for (position, (key, found)) in page.iter().enumerate() {
+            let index =
+                keys::parse_number(keys::DELETED, key).ok_or_else(|| damaged(key, &"invalid log index in the key"))?;
+            if index > past {
+                break;
+            }
+            deleted.push(Deletion { index, blobs: decode_deleted(key, &found.record)? });
+            if position + 1 == DELETIONS_PER_ROUND {
+                next = keys::successor(key);
+            }
+        }
+        self.deleted_from = next;
+        Ok(deleted)
+    }
+
+    /// Drops a group of blobs in one command. Blobs that a client may still read, or whose records are inconsistent,
+    /// are left for a later round.
+    async fn drop_group(&self, group: Vec<Deletion>) -> Result<(), Failure> {
+        let Err(error) = self.drop_all(&group).await? else { return Ok(()) };
+        let blobs = group.iter().flat_map(|one| one.blobs.iter().map(|blob| (one.index, *blob)));
+        let blobs: Vec<(u64, BlobId)> = blobs.collect();
+        if let [(_, blob)] = blobs.as_slice() {
+            tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
+            return Ok(());
+        }
+        for (index, blob) in blobs {
+            let alone = Deletion { index, blobs: vec![blob] };
+            if let Err(error) = self.drop_all(std::slice::from_ref(&alone)).await? {
+                tracing::error!(%blob, %error, "cannot safely drop a deleted blob; keeping it");
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops `deletions` in one command. The inner error reports unreadable or inconsistent records.
+    async fn drop_all(&self, deletions: &[Deletion]) -> Result<Result<(), StateError>, Failure> {
+        let sessions = self.sessions.table();
+        let plan = |session: &mut StoreSession| {
+            for deletion in deletions {
+                plan_drop(session, deletion, |segments| {
+                    !sessions.all_have_released(deletion.index, segments, self.clock.now())
+                })?;
+            }
+            Ok(())
+        };
+        match self.ledger.transact(plan).await {
+            Ok(_) => Ok(Ok(())),
+            Err(Failure::State(error)) => Ok(Err(error)),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// Splits `deletions` into groups of about `BLOBS_PER_COMMAND` blobs.
+fn group_deletions(deletions: Vec<Deletion>) -> Vec<Vec<Deletion>> {
+    let mut groups: Vec<Vec<Deletion>> = Vec::new();
+    let mut capacity = 0;
+    for deletion in deletions {
+        if capacity == 0 {
+            groups.push(Vec::new());
+            capacity = BLOBS_PER_COMMAND;
+        }
+        capacity = capacity.saturating_sub(deletion.blobs.len());
+        groups.last_mut().expect("a group was pushed above").push(deletion);
+    }
+    groups
+}

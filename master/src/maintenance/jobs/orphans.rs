@@ -1,0 +1,335 @@
+//! The orphan sweep, which compares the nodes' inventories with the metadata. It corrects the places of chunks that
+//! have moved, reports absent chunks to the repair job, and marks orphans as garbage.
+//!
+//! Orphan detection does not depend on clocks: the records are read after the node has listed its chunks, and the
+//! command applies only if they are unchanged. While the metadata is an older copy, the sweep runs without pause and
+//! marks nothing as garbage.
+
+mod absent_chunks;
+mod findings;
+#[cfg(test)]
+mod model;
+mod sweep_plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::records::{ChunkPlace, Node};
+use fail::fail_point;
+use futures_util::future::join_all;
+use tokio::sync::Notify;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use sweep_plan::{SweepPass, SweepPlan};
+
+use super::Repair;
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::maintenance::inventory::{Claim, ListedChunk, ListedPage, classify_chunk, list_page};
+use crate::state::failure::{Failure, StateError};
+use crate::state::garbage::add_garbage;
+use crate::state::keys;
+use crate::state::ledger::Ledger;
+use crate::state::lineage::add_reviewed;
+use crate::state::records::SweepRecord;
+use crate::state::{State, damaged, encode};
+use crate::store::{Command, StoreSession};
+
+/// Interval between rounds, unless the sweep is urgent.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of chunks listed per round, summed over all nodes of a pass.
+const CHUNKS_PER_ROUND: u32 = 8_192;
+/// Maximum number of orphans that one command marks as garbage.
+const ORPHANS_PER_COMMAND: usize = 128;
+/// Interval between passes over an unreviewed node that has orphans, which may have been adopted in the meantime.
+const REVIEW_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The orphan sweep job. Each round compares one range of segment ids for all nodes of a pass, so that the records of
+/// that range are read only once.
+pub(crate) struct OrphanSweep {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    nodes: Arc<Nodes>,
+    repair: Arc<Repair>,
+    requested: Arc<Notify>,
+    plan: SweepPlan,
+    /// Whether the metadata was an older copy in the previous round.
+    was_older: bool,
+    /// Whether an orphan was retained because of an unreviewed node.
+    has_retained: bool,
+    /// Nodes whose current pass has found a chunk that may be adopted.
+    with_adoptable: HashSet<NodeId>,
+}
+
+/// One node's chunks within the segment range of a round.
+struct NodeChunks {
+    node: Node,
+    chunks: Vec<ListedChunk>,
+}
+
+/// The segment ids covered by one round. `after` is exclusive, `through` is inclusive, and `None` is unbounded.
+#[derive(Debug, Clone, Copy)]
+struct SegmentRange {
+    after: Option<SegmentId>,
+    through: Option<SegmentId>,
+}
+
+impl NodeChunks {
+    fn place(&self) -> ChunkPlace {
+        ChunkPlace { node: self.node.id, incarnation: self.node.incarnation }
+    }
+}
+
+impl SegmentRange {
+    fn ends_before(self, segment: SegmentId) -> bool {
+        self.through.is_some_and(|last| last < segment)
+    }
+}
+
+impl OrphanSweep {
+    /// Creates the job, resuming from the position that the previous master recorded. Each notification on `requested`
+    /// starts an immediate sweep of all nodes.
+    pub(crate) fn load(
+        ledger: Ledger,
+        clock: Arc<dyn Clock>,
+        nodes: Arc<Nodes>,
+        repair: Arc<Repair>,
+        period: Duration,
+        requested: Arc<Notify>,
+    ) -> Result<Self, StateError> {
+        let view = ledger.view()?;
+        let recorded = State(view.as_ref()).message::<SweepRecord>(keys::ORPHAN_SWEEP)?;
+        let unreviewed = nodes.unreviewed(&State(view.as_ref()))?;
+        let (plan, with_adoptable) = (SweepPlan::new(period), HashSet::new());
+        let (was_older, has_retained) = (false, false);
+        let mut sweep = Self { ledger, clock, nodes, repair, requested, plan, was_older, has_retained, with_adoptable };
+        if let Some(recorded) = recorded {
+            sweep.resume_from(&recorded.record)?;
+        }
+        // A node counts as reviewed only after a single master has compared its whole inventory.
+        for node in unreviewed {
+            sweep.plan.make_due(node.id);
+        }
+        Ok(sweep)
+    }
+
+    /// Restores the recorded pass. Nodes with lower ids than the recorded nodes count as swept.
+    fn resume_from(&mut self, record: &SweepRecord) -> Result<(), StateError> {
+        let invalid = |error| damaged(keys::ORPHAN_SWEEP, &error);
+        let ids = std::iter::once(&record.node).chain(&record.further_nodes).map(|id| NodeId::from_wire(id));
+        let ids = ids.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+        let after = SegmentId::from_wire_opt(&record.after).map_err(invalid)?;
+        let (now, mut nodes) = (self.clock.now(), Vec::new());
+        for member in self.nodes.table().all() {
+            if ids.contains(&member.node.id) {
+                nodes.push(member.node.clone());
+            } else if member.node.id < ids[0] {
+                self.plan.mark_swept(&member.node, now);
+            }
+        }
+        if after.is_some() {
+            self.plan.set_position(SweepPass { nodes, after });
+        }
+        Ok(())
+    }
+
+    /// Runs the job until `stop` is cancelled.
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut ticks = tokio::time::interval(ROUND_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let requested = Arc::clone(&self.requested);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = requested.notified() => {
+                    self.restart();
+                    self.sweep(|_| true, &stop).await;
+                }
+                _ = ticks.tick() => self.sweep(|sweep| sweep.was_older, &stop).await,
+            }
+        }
+    }
+
+    /// Runs one round, then continues without pause while a node is due and `is_urgent` returns true.
+    async fn sweep(&mut self, is_urgent: impl Fn(&Self) -> bool, stop: &CancellationToken) {
+        loop {
+            match self.round().await {
+                Ok(true) if is_urgent(self) && !stop.is_cancelled() => {}
+                Ok(_) => return,
+                Err(error) => {
+                    tracing::warn!(%error, "orphan sweep round failed; retrying");
+                    return;
+                }
+            }
+        }
+    }
+
+    fn restart(&mut self) {
+        self.plan.restart();
+        self.has_retained = false;
+    }
+
+    /// Restarts the sweep when the metadata turns out to be an older copy, or when retained orphans may be deleted.
+    fn follow_recovery(&mut self) -> Result<(), StateError> {
+        let is_older = self.nodes.commands().guard().is_older();
+        if is_older && !self.was_older {
+            self.nodes.reset_compared();
+            self.restart();
+        }
+        self.was_older = is_older;
+        if self.has_retained && !self.nodes.retains_orphans(&State(self.ledger.view()?.as_ref()))? {
+            self.restart();
+        }
+        Ok(())
+    }
+
+    /// Sweeps one range of segments on all nodes of the current pass. Returns false if no node is due.
+    pub(crate) async fn round(&mut self) -> Result<bool, Failure> {
+        // These nodes had more absent chunks than the table could hold, and the table has capacity again.
+        let overflowed_nodes = self.nodes.absent_chunks().take_overflowed_nodes();
+        for node in overflowed_nodes {
+            self.plan.make_due(node);
+        }
+        self.follow_recovery()?;
+        let Some(pass) = self.next_pass().filter(|_| self.nodes.is_first_round_done()) else { return Ok(false) };
+        let (range, listed) = self.list(pass).await;
+        if listed.is_empty() {
+            return Ok(true);
+        }
+        let findings = self.examine(&listed).await?;
+        self.relocate(&findings).await?;
+        self.find_absent(range, &listed).await?;
+        for (listed, found) in listed.iter().zip(&findings) {
+            if range.after.is_none() {
+                self.with_adoptable.remove(&listed.node.id);
+            }
+            if found.has_unknown {
+                self.with_adoptable.insert(listed.node.id);
+            }
+            if !found.orphans.is_empty() {
+                fail_point!("orphans-found");
+                self.has_retained |= self.mark_as_garbage(listed, &found.orphans).await?;
+                fail_point!("orphans-condemned");
+            }
+        }
+        let nodes: Vec<Node> = listed.into_iter().map(|listed| listed.node).collect();
+        match range.through {
+            Some(_) => self.plan.set_position(SweepPass { nodes, after: range.through }),
+            None => self.finish(&nodes).await?,
+        }
+        self.record_position().await?;
+        Ok(true)
+    }
+
+    /// Ends the pass over `nodes`. An unreviewed node with nothing to adopt is marked as reviewed automatically.
+    async fn finish(&mut self, nodes: &[Node]) -> Result<(), Failure> {
+        let unreviewed = self.nodes.unreviewed(&State(self.ledger.view()?.as_ref()))?;
+        let is_unreviewed = |id: &NodeId| !self.was_older && unreviewed.iter().any(|node| node.id == *id);
+        let (pending, clean): (BTreeSet<NodeId>, _) =
+            nodes.iter().map(|node| node.id).filter(is_unreviewed).partition(|id| self.with_adoptable.contains(id));
+        if !clean.is_empty() {
+            self.ledger.transact(|session| Ok(add_reviewed(session, &clean)?)).await?;
+        }
+        let now = self.clock.now();
+        for node in nodes {
+            self.plan.mark_swept(node, now);
+            if pending.contains(&node.id) {
+                self.plan.reschedule_by(node.id, now + REVIEW_INTERVAL);
+            }
+            self.nodes.mark_compared(node);
+        }
+        Ok(())
+    }
+
+    fn next_pass(&self) -> Option<SweepPass> {
+        self.plan.next(&self.nodes.responsive_nodes(), self.clock.now())
+    }
+
+    /// Lists the next range of a pass on each node. The range ends at the lowest cursor that any node returns. A node
+    /// whose listing fails is dropped from the pass.
+    async fn list(&mut self, SweepPass { nodes, after }: SweepPass) -> (SegmentRange, Vec<NodeChunks>) {
+        let limit = CHUNKS_PER_ROUND / u32::try_from(nodes.len()).expect("a pass has at most `PASS_NODES_LIMIT` nodes");
+        let pages = join_all(nodes.iter().map(|node| list_page(self.nodes.commands(), node, after, limit))).await;
+        let through = pages.iter().flatten().filter_map(|page| page.continue_after).min();
+        let (range, mut listed) = (SegmentRange { after, through }, Vec::new());
+        for (node, page) in nodes.into_iter().zip(pages) {
+            match page {
+                Ok(ListedPage { mut chunks, .. }) => {
+                    chunks.retain(|chunk| !range.ends_before(chunk.segment));
+                    listed.push(NodeChunks { node, chunks });
+                }
+                Err(error) => {
+                    tracing::warn!(node = %node.name, %error, "cannot list a node's chunks; postponing its sweep");
+                    self.plan.postpone(node.id, self.clock.now());
+                    self.nodes.mark_compared(&node);
+                }
+            }
+        }
+        (range, listed)
+    }
+
+    /// Marks `orphans` as garbage unless a record now references them. Returns true if orphans had to be retained for a
+    /// later review.
+    async fn mark_as_garbage(&self, listed: &NodeChunks, orphans: &[ListedChunk]) -> Result<bool, Failure> {
+        let mut has_retained = false;
+        for batch in orphans.chunks(ORPHANS_PER_COMMAND) {
+            let plan = |session: &mut StoreSession| {
+                let retains_orphans = self.nodes.retains_orphans(&State(session))?;
+                has_retained |= retains_orphans;
+                plan_orphan_deletion(session, listed.place(), batch, retains_orphans)
+            };
+            let chunks = self.ledger.transact(plan).await?.result;
+            if chunks > 0 {
+                tracing::info!(node = %listed.node.name, chunks, "marked orphaned chunks for deletion");
+            }
+        }
+        Ok(has_retained)
+    }
+
+    /// Records the sweep's position, or clears it when no node is due. The position is also cleared while chunks are
+    /// absent or the metadata is an older copy: absent chunks are tracked only in memory, so the next master must find
+    /// them again.
+    async fn record_position(&self) -> Result<(), Failure> {
+        let next = self.next_pass().filter(|_| self.nodes.absent_chunks().is_empty() && !self.was_older);
+        let record = next.and_then(|SweepPass { nodes, after }| {
+            let mut ids = nodes.iter().map(|node| node.id.to_wire());
+            let after = after.map(SegmentId::to_wire).unwrap_or_default();
+            Some(SweepRecord { node: ids.next()?, after, further_nodes: ids.collect() })
+        });
+        let mut command = Command::new();
+        match record {
+            Some(record) => command.put(keys::ORPHAN_SWEEP, encode(&record)),
+            None => command.delete(keys::ORPHAN_SWEEP),
+        };
+        self.ledger.commit(command).await?;
+        Ok(())
+    }
+}
+
+/// Marks the unreferenced chunks listed at `place` as garbage, and returns their number. With `retains_orphans`, marks
+/// only surplus chunks of recorded segments.
+///
+/// The command is conditional on the records read, so a concurrent change, such as a repair that starts at `place`,
+/// causes it to be planned again.
+fn plan_orphan_deletion(
+    session: &mut StoreSession,
+    place: ChunkPlace,
+    listed: &[ListedChunk],
+    retains_orphans: bool,
+) -> Result<usize, Failure> {
+    let mut condemned = 0;
+    for chunk in listed {
+        let state = State(session);
+        let is_kept = retains_orphans && !state.exists(&keys::segment(chunk.segment))?;
+        if !is_kept && classify_chunk(&state, place, chunk)? == Claim::Orphan {
+            add_garbage(session, chunk.segment, [place])?;
+            condemned += 1;
+        }
+    }
+    Ok(condemned)
+}

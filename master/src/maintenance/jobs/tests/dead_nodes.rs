@@ -1,0 +1,40 @@
+//! Tests that a dead node does not block garbage collection on other nodes.
+
+use std::time::Duration;
+
+use cairn_proto::ids::{NodeId, SegmentId, SessionId};
+use cairn_proto::records::ChunkPlace;
+
+use crate::fakes::TestCluster;
+use crate::state::encode;
+use crate::state::garbage::garbage_record;
+use crate::state::keys;
+use crate::store::{Command, Epoch, Store};
+
+/// Number of garbage records, which is more than one page.
+const RECORDS: u128 = 3000;
+/// One in this many records refers to the responsive node.
+const SPREAD: u128 = 1000;
+
+#[tokio::test(start_paused = true)]
+async fn garbage_on_dead_node_does_not_block_other_garbage() {
+    let world = TestCluster::new(2).await;
+    world.nodes.with(2, |node| node.up = false);
+    tokio::time::advance(Duration::from_secs(6)).await;
+    world.poll_nodes().await;
+    let mut command = Command::new();
+    for number in 1..=RECORDS {
+        let segment = SegmentId::from_bytes(number.to_be_bytes());
+        let node = if number.is_multiple_of(SPREAD) { 1 } else { 2 };
+        let incarnation = world.nodes.with(node, |node| {
+            node.sealed.insert(segment, SessionId(1));
+            node.incarnation
+        });
+        let place = ChunkPlace { node: NodeId::from_bytes([node; 16]), incarnation };
+        command.put(keys::garbage(segment), encode(&garbage_record([place])));
+    }
+    world.store.commit(Epoch(1), command).await.unwrap();
+    world.leader.collection().round().await.unwrap();
+    assert!(world.nodes.with(1, |node| node.sealed.is_empty()));
+    assert_eq!(world.count(keys::GARBAGE), world.nodes.with(2, |node| node.sealed.len()));
+}

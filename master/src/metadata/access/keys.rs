@@ -1,0 +1,219 @@
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::records::KEY_LIMIT_BYTES;
+use cairn_proto::security::{AUDIT_TARGET, Peer};
+use cairn_proto::{Refusal, wire};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::validity::{EXPIRY_LIMIT_MS, format_time, is_permanent_administrator};
+use crate::clock::Clock;
+use crate::cluster::nodes::SegmentTokens;
+use crate::state::failure::{Failure, StateError};
+use crate::state::keys;
+use crate::state::ledger::Ledger;
+use crate::state::{State, decode, encode};
+use crate::store::StoreSession;
+
+/// Maximum number of access keys in a cluster.
+const MAX_ACCESS_KEYS: usize = 10_000;
+/// Maximum number of grants per access key.
+const MAX_GRANTS: usize = 64;
+/// Maximum length of an access key's name.
+const NAME_LIMIT_BYTES: usize = 256;
+/// Maximum interval between two scans for expired access keys. Bounds the delay after a jump of the wall clock.
+const MAX_EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// Retry delay after a failure to disable expired access keys.
+const EXPIRY_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Lists, stores and expires the cluster's access keys.
+#[derive(Clone)]
+pub(crate) struct AccessKeys {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    tokens: Arc<SegmentTokens>,
+    changed: Arc<Notify>,
+}
+
+impl AccessKeys {
+    /// Creates the access key manager for one election.
+    pub(crate) fn new(ledger: Ledger, clock: Arc<dyn Clock>, tokens: Arc<SegmentTokens>) -> Self {
+        Self { ledger, clock, tokens, changed: Arc::default() }
+    }
+
+    /// Lists all access keys, oldest first.
+    pub(crate) async fn list(&self) -> Result<wire::ListAccessKeysResponse, Failure> {
+        let view = self.ledger.linearizable_view().await?;
+        Ok(wire::ListAccessKeysResponse {
+            keys: all_access_keys(&State(view.as_ref()))?,
+            now_ms: self.clock.unix_ms().max(1),
+        })
+    }
+
+    /// Stores an access key durably. Updating an existing access key revokes all segment tokens, because its holder may
+    /// have lost rights.
+    ///
+    /// Refuses to enable an expired access key or to remove the last permanent administrator.
+    pub(crate) async fn put(&self, key: wire::AccessKey) -> Result<wire::PutAccessKeyResponse, Failure> {
+        let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
+        check(id, &key)?;
+        let now_ms = self.clock.unix_ms();
+        let was_known = self.ledger.transact(|session| plan_put(session, id, key.clone(), now_ms)).await?.result;
+        self.changed.notify_one();
+        if was_known {
+            self.tokens.revoke().await?;
+        }
+        Ok(wire::PutAccessKeyResponse {})
+    }
+
+    /// Disables access keys as they expire, until `stop` is cancelled.
+    ///
+    /// The guard refuses expired access keys even without this task. The task revokes their segment tokens, and keeps
+    /// them invalid under a later master whose clock is behind.
+    pub(crate) async fn disable_expired(self, stop: CancellationToken) {
+        loop {
+            let pause = self.disable_expired_now().await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot disable expired access keys; retrying");
+                EXPIRY_RETRY_DELAY
+            });
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.changed.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Disables the access keys that have expired. Returns the delay until the next scan.
+    async fn disable_expired_now(&self) -> Result<Duration, Failure> {
+        let now_ms = self.clock.unix_ms();
+        let mut enabled = all_access_keys(&State(self.ledger.view()?.as_ref()))?;
+        enabled.retain(|key| !key.disabled);
+        let (expired, valid): (Vec<_>, Vec<_>) = enabled.into_iter().partition(|key| key.is_expired(now_ms));
+        if !expired.is_empty() {
+            // Revoke before disabling, so that the next elected master repeats both steps after a crash in between.
+            self.tokens.revoke().await?;
+        }
+        for key in expired {
+            let id = AccessKeyId::from_wire(&key.id).map_err(Refusal::from)?;
+            if self.ledger.transact(|session| plan_expiry(session, id, now_ms)).await?.result {
+                tracing::info!(target: AUDIT_TARGET, name = key.name, %id, "an access key expired");
+            }
+        }
+        let next_ms = valid.iter().filter_map(wire::AccessKey::expiry_ms).min().unwrap_or(u64::MAX);
+        Ok(Duration::from_millis(next_ms.saturating_sub(self.clock.unix_ms())).min(MAX_EXPIRY_SCAN_INTERVAL))
+    }
+}
+
+/// Returns the record of an access key. The initial administrator gets a default record if none is stored.
+pub(crate) fn access_key_record(state: &State<'_>, id: AccessKeyId) -> Result<Option<wire::AccessKey>, StateError> {
+    let stored = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record);
+    Ok(stored.or_else(|| (id == Peer::ADMINISTRATOR_KEY).then(wire::AccessKey::of_initial_administrator)))
+}
+
+/// Stores `key`. Returns true if the access key already existed.
+fn plan_put(
+    session: &mut StoreSession,
+    id: AccessKeyId,
+    mut key: wire::AccessKey,
+    now_ms: u64,
+) -> Result<bool, Failure> {
+    let state = State(session);
+    let before = access_key_record(&state, id)?;
+    if before.is_none() && all_access_keys(&state)?.len() >= MAX_ACCESS_KEYS {
+        return Err(invalid(format!("the limit of {MAX_ACCESS_KEYS} access keys is reached")).into());
+    }
+    key.expires_at_ms = key.expires_at_ms.or(before.as_ref().and_then(wire::AccessKey::expiry_ms));
+    key.expires_at_ms = key.expiry_ms();
+    if !key.disabled && key.is_expired(now_ms) {
+        let (name, at) = (&key.name, format_time(key.expires_at_ms()));
+        return Err(invalid(format!("access key {name:?} expired at {at}; set a later time with --expires")).into());
+    }
+    let is_demoted = before.as_ref().is_some_and(is_permanent_administrator) && !is_permanent_administrator(&key);
+    if is_demoted && !has_other_permanent_administrator(&state, id)? {
+        let why = format!(
+            "{:?} is the last administrator without an expiry; first create another with: cairn key create NAME \
+             --administrator",
+            key.name
+        );
+        return Err(invalid(why).into());
+    }
+    session.put(keys::access_key(id), encode(&key));
+    Ok(before.is_some())
+}
+
+fn has_other_permanent_administrator(state: &State<'_>, id: AccessKeyId) -> Result<bool, Failure> {
+    let stored = all_access_keys(state)?
+        .into_iter()
+        .filter(is_permanent_administrator)
+        .map(|key| AccessKeyId::from_wire(&key.id));
+    for other in stored.chain([Ok(Peer::ADMINISTRATOR_KEY)]) {
+        let other = other.map_err(Refusal::from)?;
+        // Unlike the scan, a point read becomes a condition of the command. So the command fails if the other
+        // administrator is disabled concurrently.
+        if other != id && access_key_record(state, other)?.as_ref().is_some_and(is_permanent_administrator) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Disables an expired access key unless its expiry was extended concurrently. Returns true if the key was disabled.
+fn plan_expiry(session: &mut StoreSession, id: AccessKeyId, now_ms: u64) -> Result<bool, Failure> {
+    let Some(key) = access_key_record(&State(session), id)?.filter(|key| key.is_expired(now_ms)) else {
+        return Ok(false);
+    };
+    session.put(keys::access_key(id), encode(&wire::AccessKey { disabled: true, ..key }));
+    Ok(true)
+}
+
+/// Returns the grants of `peer`, or `None` if its access is unrestricted.
+pub(crate) fn rights(state: &State<'_>, peer: Peer) -> Result<Option<wire::Rights>, StateError> {
+    let Peer::Key(id) = peer else { return Ok(None) };
+    let key = state.message::<wire::AccessKey>(&keys::access_key(id))?.map(|found| found.record).unwrap_or_default();
+    Ok((!key.administrator).then_some(wire::Rights { grants: key.grants }))
+}
+
+/// Returns the prefixes of the keys that `peer` may read, write and delete.
+pub(crate) fn own_prefixes(state: &State<'_>, peer: Peer) -> Result<Vec<String>, StateError> {
+    let Some(rights) = rights(state, peer)? else { return Ok(vec![String::new()]) };
+    let whole = rights.grants.into_iter().filter(|grant| grant.read && grant.write && grant.delete);
+    Ok(whole.map(|grant| grant.prefix).collect())
+}
+
+fn all_access_keys(state: &State<'_>) -> Result<Vec<wire::AccessKey>, StateError> {
+    let mut found: Vec<wire::AccessKey> = Vec::new();
+    state.each(keys::ACCESS_KEYS, |at, stored| {
+        found.push(decode(at, &stored.record)?);
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+fn check(id: AccessKeyId, key: &wire::AccessKey) -> Result<(), Refusal> {
+    if id == Peer::ADMINISTRATOR_KEY && !key.administrator {
+        return Err(invalid("cannot limit the rights of administrator.cairn; disable it instead".to_owned()));
+    }
+    if key.expires_at_ms() > EXPIRY_LIMIT_MS {
+        return Err(invalid("the expiry is after the year 9999; choose an earlier one".to_owned()));
+    }
+    if key.name.is_empty() || key.name.len() > NAME_LIMIT_BYTES {
+        return Err(invalid(format!("invalid access key name: it must be 1 to {NAME_LIMIT_BYTES} bytes long")));
+    }
+    if key.grants.len() > MAX_GRANTS || key.grants.iter().any(|grant| grant.prefix.len() > KEY_LIMIT_BYTES) {
+        let why = format!(
+            "too many or too long prefixes: the limit is {MAX_GRANTS} prefixes of {KEY_LIMIT_BYTES} bytes each"
+        );
+        return Err(invalid(why));
+    }
+    Ok(())
+}
+
+fn invalid(why: String) -> Refusal {
+    Refusal::InvalidRequest { why }
+}

@@ -1,0 +1,32 @@
+//! Decides whether an access key is valid at a given time.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use cairn_proto::Refusal;
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::wire::AccessKey;
+
+/// The last second of the year 9999, the latest time that RFC 3339 can express.
+pub(super) const EXPIRY_LIMIT_MS: u64 = 253_402_300_799_000;
+
+/// Fails with `NotAuthenticated` if `key` is disabled, or has expired at `now_ms`.
+pub(crate) fn check_valid(id: AccessKeyId, key: &AccessKey, now_ms: u64) -> Result<(), Refusal> {
+    let state = match key.expiry_ms() {
+        Some(at_ms) if key.is_expired(now_ms) => {
+            format!("expired at {}; an administrator can extend it with cairn key enable --expires", format_time(at_ms))
+        }
+        _ if key.disabled => "is disabled; an administrator can enable it".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(Refusal::NotAuthenticated { why: format!("access key {:?} ({id}) {state}", key.name) })
+}
+
+/// Returns whether `key` can administer the cluster now and at all later times.
+pub(super) fn is_permanent_administrator(key: &AccessKey) -> bool {
+    key.administrator && !key.disabled && key.expiry_ms().is_none()
+}
+
+/// Formats milliseconds since 1970 as RFC 3339.
+pub fn format_time(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(EXPIRY_LIMIT_MS))).to_string()
+}

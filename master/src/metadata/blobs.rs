@@ -1,0 +1,30 @@
+//! Operations on keys, blobs and segments. A pure function plans each mutation on one view, and one command applies it.
+
+mod change_names;
+mod commit;
+mod commit_request;
+mod delete;
+mod deleted_blobs;
+mod extents;
+mod list;
+mod look_up;
+mod manager;
+mod pattern;
+mod rename;
+mod seal;
+mod set_attributes;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use change_names::{NameChange, plan_change_names};
+pub(crate) use commit::{CommitContext, CommitPermissions, plan_commit, plan_unused_segment};
+pub(crate) use commit_request::CommitRequest;
+pub(crate) use delete::plan_delete;
+pub(crate) use deleted_blobs::DeletedBlobs;
+pub(crate) use extents::{SegmentGeometry, check_extents};
+pub(crate) use list::{ListRequest, list};
+pub(crate) use look_up::{LookupTarget, look_up};
+pub(crate) use manager::Blobs;
+pub use pattern::Pattern;
+pub(crate) use rename::{RenameRequest, plan_rename};
+pub(crate) use set_attributes::plan_set_attributes;

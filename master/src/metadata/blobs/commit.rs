@@ -1,0 +1,265 @@
+use std::collections::{HashMap, HashSet};
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{SegmentId, SessionId};
+use cairn_proto::records::{
+    Blob, BlobState, ChunkPlace, KeyEntry, Precondition, Segment, StampedEntry, checked_layout,
+};
+use cairn_proto::{Refusal, wire};
+
+use super::extents::{SegmentGeometry, check_extents};
+use super::seal::check_sealed;
+use super::{CommitRequest, DeletedBlobs};
+use crate::metadata::access::RemovalCause;
+use crate::state::failure::Failure;
+use crate::state::garbage::garbage_record;
+use crate::state::keys;
+use crate::state::overwrite::Overwrite;
+use crate::state::records::RepairRecord;
+use crate::state::{State, Stored, encode};
+use crate::store::StoreSession;
+
+/// The inputs of a commit other than the request and the replicated state.
+#[derive(Debug, Clone)]
+pub(crate) struct CommitContext {
+    /// The session that sent the request.
+    pub client: SessionId,
+    /// The unique serial for the new blob.
+    pub serial: u64,
+    /// The time of the commit in milliseconds since 1970. Informational only.
+    pub now_ms: u64,
+    /// The locations assigned to the transaction. Those that the sealed segment does not use become garbage.
+    pub assigned_places: Vec<ChunkPlace>,
+    /// Returns how many chunks of the sealed segment may be missing.
+    pub allowed_holes: fn(&Layout) -> usize,
+    /// The permissions of the sender.
+    pub origin: CommitPermissions,
+}
+
+/// The permissions of a commit's sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CommitPermissions {
+    /// Whether reused segments must belong to the key's current blob or to the request's `source`. Set for senders with
+    /// restricted read access. Other senders may omit `source`, as format 1 clients do.
+    pub requires_source: bool,
+    /// Whether the sender may overwrite an existing key.
+    pub may_replace: bool,
+}
+
+impl Default for CommitPermissions {
+    fn default() -> Self {
+        Self { requires_source: false, may_replace: true }
+    }
+}
+
+/// Plans a commit: records the blob and its sealed segment, and points the key at the blob.
+pub(crate) fn plan_commit(
+    session: &mut StoreSession,
+    request: &CommitRequest,
+    context: &CommitContext,
+    deleted_blobs: &mut DeletedBlobs,
+) -> Result<wire::CommitBlobResponse, Failure> {
+    if let Some(reply) = find_existing_commit(&State(session), request)? {
+        return Ok(reply);
+    }
+    let replaced = State(session).stamped_entry(&request.key)?;
+    let entry = replaced.map(|replaced| replaced.entry);
+    request.precondition.check(&request.key, entry.as_ref())?;
+    if let Some(entry) = &entry {
+        if !context.origin.may_replace {
+            return Err(Refusal::KeyExists { key: request.key.to_string() }.into());
+        }
+        // Reading the policy through the session makes the overwrite conditional on the policy being unchanged.
+        let overwrite = State(session).cluster_settings()?.overwrite;
+        check_overwrite(overwrite, &State(session), request, entry, context.client)?;
+    }
+    if context.origin.requires_source || request.source.is_some() {
+        check_source(&State(session), request, entry.as_ref())?;
+    }
+    add_uses(session, request)?;
+    if let Some((segment, layout)) = &request.sealed {
+        check_sealed(session, context.client, segment, layout, (context.allowed_holes)(layout))?;
+        put_sealed(session, segment, 1, context);
+    }
+    let key = keys::key(&request.key);
+    if let Some(old) = &entry {
+        deleted_blobs.add(
+            session,
+            old.blob,
+            &request.key,
+            if request.appends { RemovalCause::Append } else { RemovalCause::Overwrite },
+        )?;
+    }
+    let (file, grown_since) = file_identity(request, entry.as_ref(), context.serial)?;
+    let new = KeyEntry {
+        blob: request.blob,
+        serial: context.serial,
+        size_bytes: request.size_bytes,
+        attributes: request.attributes,
+        file,
+        grown_since,
+    };
+    let new = wire::KeyEntry::from(StampedEntry::committed(new, replaced.map(|replaced| replaced.changed)));
+    session.put(keys::blob(request.blob), encode(&wire::Blob::from(&blob_of(request, context))));
+    session.put(key, encode(&new));
+    Ok(wire::CommitBlobResponse { entry: Some(new), ..wire::CommitBlobResponse::default() })
+}
+
+/// Records a segment that an earlier, lost commit sealed. The caller must commit a blob that uses it in the same
+/// command, because a segment without uses is never collected.
+pub(crate) fn plan_unused_segment(
+    session: &mut StoreSession,
+    segment: &Segment,
+    layout: &Layout,
+    context: &CommitContext,
+) -> Result<(), Failure> {
+    check_sealed(session, segment.transaction.session, segment, layout, (context.allowed_holes)(layout))?;
+    put_sealed(session, segment, 0, context);
+    Ok(())
+}
+
+/// Returns the file number and the `grown_since` serial for the new key entry.
+fn file_identity(request: &CommitRequest, old: Option<&KeyEntry>, serial: u64) -> Result<(u64, u64), Refusal> {
+    match old {
+        Some(old) if request.appends && request.precondition == Precondition::Blob(old.blob) => {
+            Ok((old.file, old.grown_since))
+        }
+        // Of two concurrent commits, the later may have the lower serial. `grown_since` must exceed the serial of every
+        // earlier version, so that none is mistaken for a prefix of the new one.
+        Some(old) => Ok((old.file, serial.max(old.serial + 1).max(old.grown_since))),
+        None if request.file == 0 => Ok((serial, serial)),
+        // Serials increase, so a file number that was issued earlier is below `serial`.
+        None if request.file < serial => Ok((request.file, serial)),
+        None => Err(invalid(format!("invalid file number {}: the masters have not issued it", request.file))),
+    }
+}
+
+/// Returns the response to `request` if its blob is already committed. Fails if a different blob has the same id.
+pub(super) fn find_existing_commit(
+    state: &State<'_>,
+    request: &CommitRequest,
+) -> Result<Option<wire::CommitBlobResponse>, Failure> {
+    let Some(Stored { version, record: blob }) = state.blob(request.blob)? else { return Ok(None) };
+    let same = blob.key == request.key
+        && blob.size_bytes == request.size_bytes
+        && blob.extents == request.extents
+        && blob.digest == request.digest;
+    if !same {
+        return Err(invalid(format!("a different blob with id {} already exists", request.blob)).into());
+    }
+    let current = state.stamped_entry(&request.key)?.filter(|current| current.entry.blob == blob.id);
+    let entry = current.unwrap_or(StampedEntry::from(KeyEntry {
+        blob: blob.id,
+        serial: blob.serial,
+        size_bytes: blob.size_bytes,
+        attributes: request.attributes,
+        file: if request.file == 0 { blob.serial } else { request.file },
+        grown_since: blob.serial,
+    }));
+    Ok(Some(wire::CommitBlobResponse { entry: Some(entry.into()), applied_index: version, before: None }))
+}
+
+/// Fails unless each reused segment belongs to the key's current blob or to the request's `source`. Otherwise a sender
+/// could read any segment by committing it under its own key.
+fn check_source(state: &State<'_>, request: &CommitRequest, entry: Option<&KeyEntry>) -> Result<(), Failure> {
+    let mut known: HashSet<SegmentId> = request.sealed.iter().map(|(sealed, _)| sealed.id).collect();
+    for blob in entry.map(|entry| entry.blob).into_iter().chain(request.source) {
+        let found = state.blob(blob)?;
+        known.extend(found.iter().flat_map(|found| &found.record.extents).map(|extent| extent.segment));
+    }
+    match request.segments().into_iter().find(|id| !known.contains(id)) {
+        Some(id) => Err(invalid(format!(
+            "cannot reuse segment {id}: it belongs to neither the key's current blob nor the source blob"
+        ))
+        .into()),
+        None => Ok(()),
+    }
+}
+
+/// Validates the extents and increments `uses` of each previously sealed segment.
+fn add_uses(session: &mut StoreSession, request: &CommitRequest) -> Result<(), Failure> {
+    let mut known: HashMap<SegmentId, SegmentGeometry> = HashMap::new();
+    let ids = request.segments();
+    if let Some((sealed, layout)) = &request.sealed {
+        if !ids.contains(&sealed.id) {
+            return Err(invalid("cannot seal the segment: no extent of the blob refers to it".to_owned()).into());
+        }
+        known.insert(sealed.id, SegmentGeometry { layout: *layout, length_bytes: sealed.length_bytes });
+    }
+    for id in ids {
+        if known.contains_key(&id) {
+            continue;
+        }
+        let Some(stored) = State(session).segment(id)? else {
+            return Err(missing_segment(request, id).into());
+        };
+        let layout = checked_layout(&stored.record.layout)?;
+        known.insert(id, SegmentGeometry { layout, length_bytes: stored.record.length_bytes });
+        let used = Segment { uses: stored.record.uses + 1, ..stored.record };
+        session.put(keys::segment(id), encode(&wire::Segment::from(&used)));
+    }
+    check_extents(&request.extents, request.size_bytes, &known)?;
+    Ok(())
+}
+
+/// Returns the refusal for a missing segment. The segment was usually collected along with the blob that the writer
+/// started from, which means that the key has changed.
+fn missing_segment(request: &CommitRequest, id: SegmentId) -> Refusal {
+    match request.precondition {
+        Precondition::Blob(_) | Precondition::None => Refusal::KeyChanged { key: request.key.to_string() },
+        Precondition::Absent => invalid(format!("segment {id} does not exist")),
+    }
+}
+
+/// Writes the segment record, a repair record for its holes, and a garbage record for unused chunk locations.
+fn put_sealed(session: &mut StoreSession, segment: &Segment, uses: u64, context: &CommitContext) {
+    let sealed = Segment { uses, version: 1, ..segment.clone() };
+    session.put(keys::segment(segment.id), encode(&wire::Segment::from(&sealed)));
+    let holes: Vec<u32> =
+        (0..).zip(&segment.chunks).filter(|(_, chunk)| chunk.is_hole()).map(|(index, _)| index).collect();
+    if !holes.is_empty() {
+        let record = RepairRecord { chunks: holes, noticed_at_ms: context.now_ms, ..RepairRecord::default() };
+        session.put(keys::repair(segment.id), encode(&record));
+    }
+    let named: Vec<ChunkPlace> = segment.chunks.iter().filter_map(|chunk| chunk.place).collect();
+    let stray: Vec<ChunkPlace> =
+        context.assigned_places.iter().filter(|place| !named.contains(place)).copied().collect();
+    if !stray.is_empty() {
+        session.put(keys::garbage(segment.id), encode(&garbage_record(stray)));
+    }
+}
+
+fn blob_of(request: &CommitRequest, context: &CommitContext) -> Blob {
+    Blob {
+        id: request.blob,
+        serial: context.serial,
+        key: request.key.clone(),
+        size_bytes: request.size_bytes,
+        extents: request.extents.clone(),
+        digest: request.digest,
+        state: BlobState::Live,
+        created_at_ms: context.now_ms,
+        writer_killed_by_signal: request.writer_killed_by_signal,
+        session: context.client,
+    }
+}
+
+fn invalid(why: String) -> Refusal {
+    Refusal::InvalidRequest { why }
+}
+
+/// Under [`Overwrite::Worm`], refuses an overwrite unless `client` committed the current blob and the precondition names it.
+fn check_overwrite(
+    policy: Overwrite,
+    state: &State<'_>,
+    request: &CommitRequest,
+    entry: &KeyEntry,
+    client: SessionId,
+) -> Result<(), Failure> {
+    policy.check_open(&request.key, Some(entry), request.precondition)?;
+    if policy == Overwrite::Replace {
+        return Ok(());
+    }
+    let own = state.blob(entry.blob)?.is_some_and(|found| found.record.session == client);
+    if own { Ok(()) } else { Err(Refusal::KeyExists { key: request.key.to_string() }.into()) }
+}

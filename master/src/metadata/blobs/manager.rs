@@ -1,0 +1,214 @@
+use std::sync::Arc;
+
+use cairn_codec::Layout;
+use cairn_proto::ids::{BlobId, SessionId};
+use cairn_proto::records::{ChangeTime, ChunkPlace, Key, Precondition};
+use cairn_proto::security::Requester;
+use cairn_proto::{Refusal, wire};
+
+use super::change_names::required_attributes;
+use super::commit::find_existing_commit;
+use super::{
+    CommitContext, CommitPermissions, CommitRequest, DeletedBlobs, ListRequest, LookupTarget, NameChange,
+    RenameRequest, list, look_up, plan_change_names, plan_commit, plan_delete, plan_rename, plan_set_attributes,
+};
+use crate::clock::Clock;
+use crate::cluster::nodes::Nodes;
+use crate::cluster::transactions::TransactionTable;
+use crate::metadata::access::log_removals;
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::state::ledger::{Ledger, Reply, RequestId};
+use crate::state::serials::Serials;
+use crate::store::StoreSession;
+
+/// Handles requests that read or change keys and blobs.
+#[derive(Clone)]
+pub(crate) struct Blobs {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    serials: Arc<Serials>,
+    transactions: Arc<TransactionTable>,
+    nodes: Arc<Nodes>,
+    /// The identity that the audit trail attributes deletions to.
+    requester: Requester,
+}
+
+impl Blobs {
+    /// Creates the blob manager for one election.
+    pub(crate) fn new(
+        ledger: Ledger,
+        clock: Arc<dyn Clock>,
+        serials: Arc<Serials>,
+        transactions: Arc<TransactionTable>,
+        nodes: Arc<Nodes>,
+    ) -> Self {
+        Self { ledger, clock, serials, transactions, nodes, requester: Requester::default() }
+    }
+
+    /// Returns a copy that attributes its deletions and overwrites to `requester`.
+    #[must_use]
+    pub(crate) fn on_behalf_of(&self, requester: Requester) -> Self {
+        Self { requester, ..self.clone() }
+    }
+
+    /// Runs `plan` exactly once for request `id`, and reports the blobs that it deletes to the audit trail.
+    async fn transact_with_deletions<R: Reply>(
+        &self,
+        id: RequestId,
+        now_ms: u64,
+        plan: impl Fn(&mut StoreSession, &mut DeletedBlobs) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        let mut removals = Vec::new();
+        let retiring = |session: &mut StoreSession| {
+            removals.clear();
+            DeletedBlobs::collect(session, now_ms, |session, deleted_blobs| {
+                plan(session, deleted_blobs).inspect(|_| removals.extend_from_slice(deleted_blobs.removals()))
+            })
+        };
+        let reply = self.ledger.transact_once(id, retiring).await;
+        log_removals(&self.ledger, &self.requester, &removals, reply.is_ok());
+        reply
+    }
+
+    /// Commits a blob for a sender with all permissions.
+    #[cfg(test)]
+    pub(crate) async fn commit(&self, request: wire::CommitBlobRequest) -> Result<wire::CommitBlobResponse, Failure> {
+        self.commit_from(CommitPermissions::default(), request).await
+    }
+
+    /// Commits a blob under its key, within the sender's permissions. On success, the commit is durable on a majority of
+    /// the masters.
+    pub(crate) async fn commit_from(
+        &self,
+        origin: CommitPermissions,
+        mut request: wire::CommitBlobRequest,
+    ) -> Result<wire::CommitBlobResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let before = NameChange::parse_all(std::mem::take(&mut request.before))?;
+        let request = CommitRequest::try_from(request)?;
+        let context = CommitContext {
+            client: id.client,
+            serial: self.serials.next().await?,
+            now_ms: self.clock.unix_ms(),
+            assigned_places: self.assigned_places(&request),
+            allowed_holes: Layout::most_holes,
+            origin,
+        };
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+            self.ledger.check_free_space()?;
+            let made = plan_change_names(session, &before, &Ok(()), ChangeTime::at(context.now_ms), deleted_blobs)?;
+            let reply = plan_commit(session, &request, &context, deleted_blobs)?;
+            Ok(wire::CommitBlobResponse { before: Some(made).filter(|_| !before.is_empty()), ..reply })
+        };
+        match self.transact_with_deletions(id, context.now_ms, plan).await {
+            Ok(reply) => {
+                self.close_transactions(id.client, &request);
+                Ok(reply)
+            }
+            // The stored response is deleted with its session, but the blob record still proves that the commit ran.
+            Err(Failure::Refused(refusal @ (Refusal::OutcomeUnknown { .. } | Refusal::SessionExpired { .. }))) => {
+                let view = self.ledger.view()?;
+                find_existing_commit(&State(view.as_ref()), &request)?.ok_or_else(|| refusal.into())
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns the locations that were assigned to the sealed segment's transaction.
+    fn assigned_places(&self, request: &CommitRequest) -> Vec<ChunkPlace> {
+        // A segment with inline data sent nothing to its assigned nodes.
+        let sealed = request.sealed.as_ref().filter(|(sealed, _)| sealed.contents.is_none());
+        let Some((sealed, _)) = sealed else { return Vec::new() };
+        let open = self.transactions.get(sealed.transaction).filter(|open| open.segment == sealed.id);
+        open.map(|open| open.places).unwrap_or_default()
+    }
+
+    fn close_transactions(&self, client: SessionId, request: &CommitRequest) {
+        if let Some((sealed, _)) = &request.sealed {
+            self.transactions.remove(sealed.transaction);
+        } else if let Some(holder) = self.transactions.holder(&request.key).filter(|id| id.session == client) {
+            self.transactions.remove(holder);
+        }
+    }
+
+    /// Deletes a key.
+    pub(crate) async fn delete(&self, request: wire::DeleteRequest) -> Result<wire::DeleteResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        let precondition = Precondition::try_from(request.precondition)?;
+        let now_ms = self.clock.unix_ms();
+        self.transact_with_deletions(id, now_ms, |session, deleted_blobs| {
+            plan_delete(session, &key, precondition, deleted_blobs)
+        })
+        .await
+    }
+
+    /// Renames a key.
+    pub(crate) async fn rename(&self, request: wire::RenameRequest) -> Result<wire::RenameResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let request = RenameRequest::try_from(request)?;
+        let now_ms = self.clock.unix_ms();
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+            if request.is_longer() {
+                self.ledger.check_free_space()?;
+            }
+            plan_rename(session, &request, ChangeTime::at(now_ms), deleted_blobs)
+        };
+        self.transact_with_deletions(id, now_ms, plan).await
+    }
+
+    /// Applies a batch of deletions, renames and attribute changes in one command. On success, every change that was
+    /// not refused is durable on a majority of masters.
+    pub(crate) async fn change_names(
+        &self,
+        request: wire::ChangeNamesRequest,
+    ) -> Result<wire::ChangeNamesResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let changes = NameChange::parse_all(request.changes)?;
+        let now_ms = self.clock.unix_ms();
+        let plan = |session: &mut StoreSession, deleted_blobs: &mut DeletedBlobs| {
+            let free_space = self.ledger.check_free_space();
+            let now = ChangeTime::at(now_ms);
+            plan_change_names(session, &changes, &free_space, now, deleted_blobs)
+        };
+        self.transact_with_deletions(id, now_ms, plan).await
+    }
+
+    /// Changes the attributes of a key.
+    pub(crate) async fn set_attributes(
+        &self,
+        request: wire::SetAttributesRequest,
+    ) -> Result<wire::SetAttributesResponse, Failure> {
+        let id = RequestId::try_from(request.request)?;
+        let key = Key::try_from(request.key).map_err(Refusal::from)?;
+        let blob = Precondition::Blob(BlobId::from_wire(&request.blob).map_err(Refusal::from)?);
+        let attributes = required_attributes(request.attributes)?;
+        let now = ChangeTime::at(self.clock.unix_ms());
+        self.ledger.transact_once(id, |session| plan_set_attributes(session, &key, blob, attributes, now)).await
+    }
+
+    /// Looks up a key or a blob, with the segments, nodes and tokens needed to read it.
+    pub(crate) async fn look_up(&self, request: wire::LookUpRequest) -> Result<wire::LookUpResponse, Failure> {
+        let target = LookupTarget::try_from(request.target)?;
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let found = look_up(&State(view.as_ref()), &target, request.entry_only)?;
+        Ok(wire::LookUpResponse {
+            entry: found.entry.map(wire::KeyEntry::from),
+            blob: found.blob.as_ref().map(wire::Blob::from),
+            segments: found.segments.iter().map(wire::Segment::from).collect(),
+            nodes: found.nodes().into_iter().filter_map(|node| self.nodes.info(node)).collect(),
+            applied_index: view.applied_index(),
+            tokens: self.nodes.commands().tokens().of(&found.segments),
+        })
+    }
+
+    /// Lists keys. The scan runs on the blocking thread pool.
+    pub(crate) async fn list(&self, request: wire::ListRequest) -> Result<wire::ListResponse, Failure> {
+        let checked = ListRequest::try_from(&request)?;
+        let view = self.ledger.view_at(request.min_applied_index).await?;
+        let listing = tokio::task::spawn_blocking(move || list(&State(view.as_ref()), &checked)).await;
+        let stopped = |_| Refusal::NotReady { why: "this master is stopping".to_owned() };
+        Ok(listing.map_err(stopped)??)
+    }
+}

@@ -1,0 +1,149 @@
+//! Writes rotating backups while this master is elected.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::store::BackupWriter;
+use cairn_disk::{create_data_dir, parent_of, sync_dir};
+use cairn_proto::ids::ClusterId;
+use cairn_proto::{VERSION, wire};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::rotation::{expired, file_name, latest, time_of, until_due};
+use super::verify_backup;
+use crate::clock::Clock;
+use crate::server::config::BackupConfig;
+use crate::state::keys;
+use crate::store::{AdministrationError, ReadError, ReplicatedStore, Store, UnpackError, run_cancellable};
+
+/// Interval between checks whether this master may write a backup.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Retry delay after a failed backup. A shorter backup interval takes precedence.
+const RETRY_AFTER: Duration = Duration::from_mins(5);
+
+/// The results of this master's rotating backups, for metrics.
+#[derive(Debug, Default)]
+pub struct BackupStatus {
+    latest: AtomicU64,
+    failures: AtomicU64,
+}
+
+impl BackupStatus {
+    /// Returns the time of the latest backup that this process wrote or found, in seconds since 1970; 0 if none.
+    pub fn latest_unix_seconds(&self) -> u64 {
+        self.latest.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of failed attempts of this process.
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error(transparent)]
+    Directory(#[from] io::Error),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    State(#[from] AdministrationError),
+    #[error(transparent)]
+    Verification(#[from] UnpackError),
+}
+
+/// The task that writes rotating backups into `dir`.
+pub(crate) struct BackupSchedule {
+    pub(crate) dir: PathBuf,
+    pub(crate) config: BackupConfig,
+    pub(crate) store: Arc<ReplicatedStore>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) status: Arc<BackupStatus>,
+}
+
+impl BackupSchedule {
+    /// Writes backups until the future is dropped. Failures are logged, counted and retried.
+    pub(crate) async fn run(self) {
+        loop {
+            let pause = self.write_if_due().await.unwrap_or_else(|error| {
+                self.status.failures.fetch_add(1, Ordering::Relaxed);
+                let pause = RETRY_AFTER.min(self.config.every);
+                tracing::error!(%error, dir = %self.dir.display(), retry_in = ?pause, "a rotating backup failed");
+                pause
+            });
+            sleep(pause).await;
+        }
+    }
+
+    /// Writes a backup if one is due, and deletes expired backups. Returns the delay until the next check.
+    async fn write_if_due(&self) -> Result<Duration, BackupError> {
+        let Some(cluster) = self.store.cluster().filter(|_| self.store.require_elected().is_ok()) else {
+            return Ok(POLL_INTERVAL);
+        };
+        let dir = self.dir.clone();
+        let earlier = run_cancellable(move |_| list(&dir, cluster)).await??;
+        let made_at_ms = self.clock.unix_ms();
+        let now = made_at_ms / 1000;
+        let latest = latest(&earlier, now);
+        self.status.latest.store(latest.unwrap_or(0), Ordering::Relaxed);
+        let pause = until_due(latest, now, self.config.every);
+        if !pause.is_zero() {
+            return Ok(pause);
+        }
+        // Backups of an older state must not rotate out the backups that contain the missing changes.
+        if self.store.view()?.get(keys::OLDER_STATE)?.is_some() {
+            return Ok(POLL_INTERVAL);
+        }
+        let pieces = self.store.backup().await?.into_inner();
+        let path = self.dir.join(file_name(cluster, now));
+        let scratch = self.dir.join(format!(".verifying-{}", self.store.master_id()));
+        let written = path.clone();
+        run_cancellable(move |cancel| write(&written, made_at_ms, pieces, &scratch, cancel)).await??;
+        self.status.latest.store(now, Ordering::Relaxed);
+        tracing::info!(file = %path.display(), "wrote and verified a rotating backup");
+        let expired = expired(&earlier, now, self.config.keep).into_iter();
+        let expired: Vec<PathBuf> = expired.map(|time| self.dir.join(file_name(cluster, time))).collect();
+        run_cancellable(move |_| expired.iter().try_for_each(fs::remove_file)).await??;
+        Ok(Duration::ZERO)
+    }
+}
+
+/// Creates `dir` if it is missing, and returns the times of the backups of `cluster` in it.
+fn list(dir: &Path, cluster: ClusterId) -> io::Result<Vec<u64>> {
+    if !dir.exists() {
+        create_data_dir(dir)?;
+        sync_dir(parent_of(dir))?;
+    }
+    let mut times = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        times.extend(entry?.file_name().to_str().and_then(|name| time_of(cluster, name)));
+    }
+    Ok(times)
+}
+
+/// Writes a backup to a temporary file, verifies it in `scratch`, and then renames it to `path`.
+fn write(
+    path: &Path,
+    made_at_ms: u64,
+    mut pieces: mpsc::Receiver<wire::SnapshotPiece>,
+    scratch: &Path,
+    cancel: &CancellationToken,
+) -> Result<(), BackupError> {
+    let mut file = BackupWriter::create(path, &wire::BackupHeader { made_at_ms, program: VERSION.to_owned() })?;
+    while let Some(piece) = pieces.blocking_recv() {
+        file.write(&piece)?;
+    }
+    let written = file.read_back().map_err(UnpackError::from)?;
+    // Removing `scratch` below also cleans up any copy that a killed process left there.
+    create_data_dir(scratch)?;
+    let verified = verify_backup(written, scratch, cancel);
+    fs::remove_dir_all(scratch)?;
+    verified?;
+    Ok(file.finish()?)
+}

@@ -1,0 +1,351 @@
+//! The master process: startup, serving and graceful shutdown.
+
+mod serving_thread;
+mod slot_socket;
+mod two_threads;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::store::BackupReader;
+use cairn_proto::security::{CredentialsError, Peer, Protection};
+use cairn_proto::transport::{self, Connector, Services};
+use tokio::net::TcpListener;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::clock::{Clock, WallClock};
+use crate::cluster::nodes::GrpcNodeClient;
+use crate::server::access_guard::AccessGuard;
+use crate::server::backups::{BackupContents, BackupSchedule, BackupStatus, backup_time, inspect};
+use crate::server::config::{Config, InvalidConfig};
+use crate::server::environment::Environment;
+use crate::server::group_status::Group;
+use crate::server::leader_state::{Dependencies, Settings};
+use crate::server::leadership::Leadership;
+use crate::server::service::{
+    AccessService, AdminService, KeyValueService, MetadataService, NodeAdminService, RegistryService, SettingsService,
+};
+use crate::state::lineage::mark_state_older;
+use crate::store::{
+    self, FatalError, LeaseOptions, LogLimits, Member, OpenError, RecoverError, RecoveryPlan, ReplicatedStore, Store,
+    StoreOptions, open_with,
+};
+
+/// Maximum number of concurrent requests per connection.
+const STREAMS_PER_CONNECTION: u32 = 1024;
+/// Timeout for releasing the lease at shutdown. If it passes, the lease is left to expire.
+const LEASE_RELEASE_TIMEOUT: Duration = Duration::from_millis(600);
+/// Time that in-flight requests get to finish at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// An error that prevents a master from starting, or stops it.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
+    /// The credentials cannot be loaded.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The listen address cannot be bound.
+    #[error("cannot listen on {listen}: {error}")]
+    Listen {
+        /// The configured address.
+        listen: String,
+        /// The operating system's error.
+        error: std::io::Error,
+    },
+    /// The store cannot be opened.
+    #[error(
+        "cannot use {}: {error}; a damaged master cannot be repaired in place: keep the directory for \
+         analysis, and let the other masters serve",
+        dir.display()
+    )]
+    Open {
+        /// The master's directory.
+        dir: PathBuf,
+        /// The error from opening the store.
+        error: OpenError,
+    },
+    /// The directory is intact, but a marker file prevents a master from starting on it.
+    #[error("cannot start on {}: {error}", dir.display())]
+    Marked {
+        /// The master's directory.
+        dir: PathBuf,
+        /// The reason for the marker.
+        error: OpenError,
+    },
+    /// A recovery or restore failed.
+    #[error(transparent)]
+    Recover(#[from] RecoverError),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] FatalError),
+    /// The second serving thread failed to start or panicked.
+    #[error("the serving thread failed: {0}")]
+    ServingThread(std::io::Error),
+    /// A background task panicked or was cancelled.
+    #[error("a background task of the master ended unexpectedly: {0}")]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// Runs a master in the given environment until `shutdown` completes.
+pub async fn run_in(
+    environment: Environment,
+    config: Config,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), RunError> {
+    ListeningMaster::start_in(environment, &config).await?.run_until(shutdown).await
+}
+
+/// A master with an open store and a bound socket. It serves requests once [`Self::run_until`] is called.
+pub struct ListeningMaster {
+    master: Master,
+    listener: TcpListener,
+    backups: Option<BackupSchedule>,
+}
+
+impl ListeningMaster {
+    /// Binds the listen address, then opens the store.
+    pub async fn start(config: &Config) -> Result<Self, RunError> {
+        Self::start_in(Environment::default(), config).await
+    }
+
+    async fn start_in(environment: Environment, config: &Config) -> Result<Self, RunError> {
+        let address = config.listen_address()?;
+        let listening = TcpListener::bind(address).await;
+        let listener = listening.map_err(|error| RunError::Listen { listen: config.listen.clone(), error })?;
+        Self::start_on(environment, config, listener).await
+    }
+
+    /// Starts a master like [`Self::start_in`], on an already bound socket.
+    async fn start_on(environment: Environment, config: &Config, listener: TcpListener) -> Result<Self, RunError> {
+        config.backup.check(&config.dir)?;
+        let clock = Arc::clone(&environment.clock);
+        let master = Master::open_in(environment, config).await?;
+        let backups = config.backup.dir.clone().map(|dir| BackupSchedule {
+            dir,
+            config: config.backup.clone(),
+            store: Arc::clone(master.store()),
+            clock,
+            status: Arc::default(),
+        });
+        tracing::info!(name = %config.name, listen = %config.listen, "master started");
+        Ok(Self { master, listener, backups })
+    }
+
+    /// Returns the replicated store.
+    pub fn store(&self) -> &Arc<ReplicatedStore> {
+        self.master.store()
+    }
+
+    /// Returns the status of the rotating backups, or `None` if none are configured.
+    pub fn backup_status(&self) -> Option<Arc<BackupStatus>> {
+        self.backups.as_ref().map(|backups| Arc::clone(&backups.status))
+    }
+
+    /// Serves until `shutdown` completes. Then releases the lease and drains in-flight requests, within a second.
+    pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<(), RunError> {
+        let Self { master, listener, backups } = self;
+        let backups = backups.map(|backups| AbortOnDropHandle::new(tokio::spawn(backups.run())));
+        let shutdown = async move {
+            shutdown.await;
+            drop(backups);
+        };
+        master.run(|services, close| serve(services, listener, close), shutdown).await
+    }
+}
+
+/// Serves over TCP until `stop` is cancelled, then briefly drains in-flight requests. On a single-threaded runtime, a
+/// second thread serves excess connections so that they do not delay Raft.
+pub(crate) async fn serve(services: Services, listener: TcpListener, stop: CancellationToken) -> Result<(), RunError> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return two_threads::serve(services, listener, stop).await;
+    }
+    let incoming = transport::tcp_incoming(listener);
+    transport::serve_tcp(services, STREAMS_PER_CONNECTION, incoming, stop, DRAIN_TIMEOUT).await;
+    Ok(())
+}
+
+/// A master with an open store that is not yet listening.
+pub struct Master {
+    store: Arc<ReplicatedStore>,
+    leadership: Arc<Leadership>,
+    services: Services,
+}
+
+impl Master {
+    /// Opens a master's store. The master connects to other masters and to nodes through `connector`.
+    pub async fn open(config: &Config, connector: Arc<dyn Connector>) -> Result<Self, RunError> {
+        Self::open_in(Environment { connector, ..Environment::default() }, config).await
+    }
+
+    /// Opens a master like [`Self::open`], in the given environment.
+    pub async fn open_in(environment: Environment, config: &Config) -> Result<Self, RunError> {
+        let settings = config.settings()?;
+        let options = store_options(config, &environment)?;
+        let limits = options.log.into();
+        Self::open_protected(options, limits, environment.clock, settings, config.protection()?).await
+    }
+
+    /// Opens a master like [`Self::open`], with explicit options and log limits instead of a configuration.
+    pub async fn open_with(
+        options: StoreOptions,
+        limits: LogLimits,
+        clock: Arc<dyn Clock>,
+        settings: Settings,
+    ) -> Result<Self, RunError> {
+        Self::open_protected(options, limits, clock, settings, None).await
+    }
+
+    async fn open_protected(
+        mut options: StoreOptions,
+        limits: LogLimits,
+        clock: Arc<dyn Clock>,
+        settings: Settings,
+        protection: Option<Protection>,
+    ) -> Result<Self, RunError> {
+        let dir = options.dir.clone();
+        let connector = Protection::over(protection.as_ref(), Arc::clone(&options.connector), Peer::Node);
+        options.connector = Protection::over(protection.as_ref(), options.connector, Peer::Master);
+        let (store, raft) = open_with(options, limits).await.map_err(|error| match error {
+            OpenError::Removed { .. } | OpenError::Interrupted { .. } => RunError::Marked { dir, error },
+            _ => RunError::Open { dir, error },
+        })?;
+        let dependencies = Dependencies {
+            store: Arc::clone(&store) as Arc<dyn Store>,
+            clock,
+            node_client: Arc::new(GrpcNodeClient::new(connector)),
+        };
+        let leadership = Arc::new(Leadership::new(dependencies, settings));
+        let services = services(&leadership, Arc::clone(&store) as Arc<dyn Group>)
+            .with(raft.into_server())
+            .with(AdminService::new(Arc::clone(&store)).into_server())
+            .with_acceptor(protection.map(|protection| {
+                let guard = AccessGuard::new(Arc::clone(&leadership), protection.takes_plaintext());
+                protection.acceptor(Arc::new(guard))
+            }));
+        Ok(Self { store, leadership, services })
+    }
+
+    /// Returns the replicated store.
+    pub fn store(&self) -> &Arc<ReplicatedStore> {
+        &self.store
+    }
+
+    /// Runs the master until `shutdown` completes, then releases the lease. `serve` must serve the given services at
+    /// the master's address until its token is cancelled.
+    pub async fn run<S, F>(self, serve: S, shutdown: impl Future<Output = ()>) -> Result<(), RunError>
+    where
+        S: FnOnce(Services, CancellationToken) -> F,
+        F: Future<Output = Result<(), RunError>> + Send + 'static,
+    {
+        let Self { store, leadership, services } = self;
+        let (retire, close) = (CancellationToken::new(), CancellationToken::new());
+        let mut serving = tokio::spawn(serve(services, close.clone()));
+        let following = tokio::spawn({
+            let retire = retire.clone();
+            async move { leadership.follow(retire).await }
+        });
+        let ended = tokio::select! {
+            () = shutdown => Ok(()),
+            fatal = store.fatal() => Err(RunError::Store(fatal)),
+            served = &mut serving => return Err(served?.err().unwrap_or_else(unexpected_end)),
+        };
+        retire.cancel();
+        following.await?;
+        release_lease(&store).await;
+        close.cancel();
+        serving.await??;
+        ended
+    }
+}
+
+fn unexpected_end() -> RunError {
+    RunError::Store(FatalError { why: "the gRPC server stopped unexpectedly".to_owned() })
+}
+
+/// Shuts down the store and releases the lease. Must run while the server still accepts Raft requests.
+async fn release_lease(store: &ReplicatedStore) {
+    if tokio::time::timeout(LEASE_RELEASE_TIMEOUT, store.shutdown()).await.is_err() {
+        tracing::warn!("timed out releasing the lease during shutdown; the lease will expire instead");
+    }
+}
+
+/// Returns the plan that [`recover`] would carry out, or the error that it would return. The master must be stopped.
+pub async fn plan_recovery(config: &Config) -> Result<RecoveryPlan, RunError> {
+    Ok(store::plan_recovery(&recovery_options(config, &Environment::default())?).await?)
+}
+
+/// Makes a stopped master the only member of its group, after a majority is permanently lost.
+pub async fn recover(config: &Config) -> Result<RecoveryPlan, RunError> {
+    let environment = Environment::default();
+    let options = recovery_options(config, &environment)?;
+    let unix_ms = environment.clock.unix_ms();
+    let cause = format!("{} was recovered as the only master after the others were lost", config.name);
+    Ok(store::recover(&options, |view| mark_state_older(view, cause, unix_ms)).await?)
+}
+
+/// Verifies a backup and installs it in a master's empty directory. That master becomes the only member of its group.
+pub async fn restore(config: &Config, backup: BackupReader) -> Result<BackupContents, RunError> {
+    let environment = Environment::default();
+    let options = store_options(config, &environment)?;
+    let unix_ms = environment.clock.unix_ms();
+    let made_at_ms = backup.header().made_at_ms;
+    let made_at = backup_time(made_at_ms).map_err(RecoverError::from)?;
+    let cause = format!("it was restored from a backup of {made_at}");
+    let (files, records) =
+        store::restore(&options, backup, inspect, |view| mark_state_older(view, cause, unix_ms)).await?;
+    Ok(BackupContents::new(made_at, made_at_ms, files, records))
+}
+
+/// Returns the store's options with the master's credentials, since a recovery contacts the other masters.
+fn recovery_options(config: &Config, environment: &Environment) -> Result<StoreOptions, RunError> {
+    let options = store_options(config, environment)?;
+    let connector = Protection::over(config.protection()?.as_ref(), options.connector, Peer::Master);
+    Ok(StoreOptions { connector, ..options })
+}
+
+fn store_options(config: &Config, environment: &Environment) -> Result<StoreOptions, InvalidConfig> {
+    let own = config.own_member()?;
+    let member = |member: &crate::server::config::MemberConfig| Member {
+        id: member.id,
+        name: member.name.clone(),
+        address: member.address.clone(),
+    };
+    Ok(StoreOptions {
+        dir: config.dir.clone(),
+        master: config.id,
+        name: config.name.clone(),
+        address: own.address,
+        join: config.join.clone(),
+        members: config.members.iter().map(member).collect(),
+        lease: LeaseOptions {
+            period: config.timing.lease_period,
+            extension: config.timing.lease_extension,
+            buffer: config.timing.lease_buffer,
+        },
+        connector: Arc::clone(&environment.connector),
+        log: config.log_options()?,
+        wall_clock: Arc::clone(&environment.clock) as Arc<dyn WallClock>,
+        log_writing: environment.log_writing,
+        min_free_bytes: config.min_free_space.map(|size| size.as_u64()),
+    })
+}
+
+/// Returns the gRPC services of a master, except for the Raft and group administration services.
+pub(crate) fn services(leadership: &Arc<Leadership>, group: Arc<dyn Group>) -> Services {
+    Services::default()
+        .with(MetadataService::new(Arc::clone(leadership), Arc::clone(&group)).into_server())
+        .with(RegistryService::new(Arc::clone(leadership), group).into_server())
+        .with(NodeAdminService::new(Arc::clone(leadership)).into_server())
+        .with(KeyValueService::new(Arc::clone(leadership)).into_server())
+        .with(SettingsService::new(Arc::clone(leadership)).into_server())
+        .with(AccessService::new(Arc::clone(leadership)).into_server())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,528 @@
+//! The managers, in-memory state and jobs of the elected master. They are created at each election and dropped when the
+//! lease ends.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{ClusterId, NodeId, SessionId};
+use cairn_proto::records::wire_layout;
+use cairn_proto::security::Peer;
+use cairn_proto::{Refusal, wire};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::Clock;
+use crate::cluster::cluster_settings::{SettingsManager, contradictions};
+use crate::cluster::nodes::{NodeClient, NodeCommands, NodeTiming, Nodes, SegmentTokens};
+use crate::cluster::scheduler::{Score, placeable_bytes};
+use crate::cluster::sessions::{ReadReport, Sessions};
+use crate::cluster::status::CensusCache;
+use crate::cluster::transactions::{
+    AbortRequest, OpenRequest, PlacementPolicy, RedundancyCheck, ReplaceRequest, TransactionAborter, TransactionOpener,
+    TransactionReport, TransactionTable, TransactionTracker,
+};
+use crate::maintenance::administration::NodeAdministration;
+use crate::maintenance::adoption::Adoption;
+use crate::maintenance::fsck::FsckRunner;
+use crate::maintenance::jobs::{GarbageCollection, OrphanSweep, Rebalancing, Repair, RepairSettings};
+use crate::metadata::access::{AccessKeys, own_prefixes, rights};
+use crate::metadata::blobs::Blobs;
+use crate::metadata::kv::KeyValueManager;
+use crate::metadata::watch::Watchers;
+use crate::state::State;
+use crate::state::failure::{Failure, StateError};
+use crate::state::ledger::Ledger;
+use crate::state::lineage::RollbackGuard;
+use crate::state::overwrite::Overwrite;
+use crate::state::serials::Serials;
+use crate::store::{Epoch, Store};
+
+/// Interval between checks for expired sessions.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
+const REPORT_WAIT_HEARTBEATS: u32 = 5;
+
+/// The validated settings of the elected master's components.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The cluster settings in this master's configuration. Used only to initialize settings that are still unset.
+    pub cluster: wire::ClusterSettings,
+    /// The policy for choosing among nodes that give an equal spread over failure domains.
+    pub score: Score,
+    /// The label keys that identify a datacenter. Replicas are sent only once to each remote datacenter.
+    pub datacenter_labels: Vec<String>,
+    /// Interval between a client's session heartbeats.
+    pub session_heartbeat: Duration,
+    /// Time without a heartbeat after which a session expires.
+    pub session_timeout: Duration,
+    /// Time without a heartbeat after which a session that keeps its open files expires.
+    pub open_file_timeout: Duration,
+    /// The polling interval and failure timeouts for nodes.
+    pub nodes: NodeTiming,
+    /// The bandwidth limit and placement policy for repairs.
+    pub repair: RepairSettings,
+    /// Interval at which each node is scanned for orphans.
+    pub orphan_sweep_period: Duration,
+    /// Whether storage nodes require a segment token from readers.
+    pub nodes_require_tokens: bool,
+}
+
+/// The external dependencies of the elected master.
+#[derive(Clone)]
+pub(crate) struct Dependencies {
+    /// The replicated store.
+    pub store: Arc<dyn Store>,
+    /// The source of time.
+    pub clock: Arc<dyn Clock>,
+    /// The RPC client for storage nodes.
+    pub node_client: Arc<dyn NodeClient>,
+}
+
+/// The managers and in-memory state of the elected master, valid for one election.
+pub(crate) struct LeaderState {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    settings: Settings,
+    cluster: ClusterId,
+    guard: Arc<RollbackGuard>,
+    sessions: Arc<Sessions>,
+    transactions: Arc<TransactionTable>,
+    nodes: Arc<Nodes>,
+    cluster_settings: SettingsManager,
+    access_keys: AccessKeys,
+    blobs: Blobs,
+    adoption: Adoption,
+    values: KeyValueManager,
+    watchers: Watchers,
+    opener: TransactionOpener,
+    aborter: TransactionAborter,
+    tracker: TransactionTracker,
+    census: Arc<CensusCache>,
+    reconstruction: Arc<Repair>,
+    administration: NodeAdministration,
+    sweep_wanted: Arc<Notify>,
+    fsck_runner: Arc<FsckRunner>,
+    rebalancing: Arc<Rebalancing>,
+}
+
+impl LeaderState {
+    /// Loads the sessions and nodes from the replicated state, and creates the managers for `epoch`.
+    pub(crate) fn load(dependencies: &Dependencies, epoch: Epoch, settings: Settings) -> Result<Self, Failure> {
+        let ledger = Ledger::new(Arc::clone(&dependencies.store), epoch);
+        let clock = Arc::clone(&dependencies.clock);
+        let view = ledger.view()?;
+        let state = State(view.as_ref());
+        let missing = || Refusal::NotReady { why: "the cluster has no id yet".to_owned() };
+        let cluster = state.cluster()?.ok_or_else(missing)?;
+        let guard = Arc::new(RollbackGuard::load(ledger.clone(), Arc::clone(&clock))?);
+        let tokens = Arc::new(SegmentTokens::load(ledger.clone(), settings.nodes_require_tokens)?);
+        let orders = NodeCommands::new(Arc::clone(&dependencies.node_client), cluster, epoch, guard, tokens);
+        let found_nodes = state.nodes()?.into_iter().map(|found| found.record).collect();
+        let found_sessions = state.sessions()?;
+        drop(view);
+        let transactions = Arc::new(TransactionTable::default());
+        let timing = settings.nodes;
+        let nodes =
+            Nodes::new(ledger.clone(), Arc::clone(&clock), timing, orders, Arc::clone(&transactions), found_nodes);
+        let sessions = Sessions::new(ledger.clone(), Arc::clone(&clock), found_sessions, settings.session_timeout);
+        Self::assemble(ledger, clock, settings, cluster, Arc::new(sessions), transactions, Arc::new(nodes))
+    }
+
+    fn assemble(
+        ledger: Ledger,
+        clock: Arc<dyn Clock>,
+        settings: Settings,
+        cluster: ClusterId,
+        sessions: Arc<Sessions>,
+        transactions: Arc<TransactionTable>,
+        nodes: Arc<Nodes>,
+    ) -> Result<Self, Failure> {
+        let serials = Arc::new(Serials::new(ledger.clone()));
+        let reconstruction = Arc::new(Repair::new(
+            ledger.clone(),
+            Arc::clone(&clock),
+            Arc::clone(&nodes),
+            settings.repair,
+            State(ledger.view()?.as_ref()).cluster_settings()?.repair_grace,
+        ));
+        let sweep_wanted = Arc::new(Notify::new());
+        let census = Arc::new(CensusCache::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&nodes)));
+        Ok(Self {
+            rebalancing: Arc::new(Rebalancing::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&nodes),
+                Arc::clone(&reconstruction),
+            )),
+            administration: NodeAdministration::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&nodes),
+                Arc::clone(&sessions),
+                Arc::clone(&census),
+                Arc::clone(&reconstruction),
+            ),
+            cluster_settings: SettingsManager::new(ledger.clone(), Arc::clone(&nodes)),
+            access_keys: AccessKeys::new(ledger.clone(), Arc::clone(&clock), Arc::clone(nodes.commands().tokens())),
+            blobs: Blobs::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&serials),
+                Arc::clone(&transactions),
+                Arc::clone(&nodes),
+            ),
+            adoption: Adoption::new(ledger.clone(), Arc::clone(&clock), Arc::clone(&serials), Arc::clone(&nodes)),
+            values: KeyValueManager::new(ledger.clone()),
+            watchers: Watchers::new(ledger.clone(), Arc::clone(&clock)),
+            opener: TransactionOpener::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                serials,
+                Arc::clone(&sessions),
+                Arc::clone(&nodes),
+                Arc::clone(&transactions),
+                PlacementPolicy { score: settings.score, datacenter_labels: settings.datacenter_labels.clone() },
+            ),
+            aborter: TransactionAborter::new(
+                ledger.clone(),
+                Arc::clone(&sessions),
+                Arc::clone(&nodes),
+                Arc::clone(&transactions),
+            ),
+            tracker: TransactionTracker::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&nodes),
+                Arc::clone(&transactions),
+            ),
+            census,
+            fsck_runner: Arc::new(FsckRunner::new(
+                ledger.clone(),
+                Arc::clone(&clock),
+                Arc::clone(&nodes),
+                Arc::clone(&reconstruction),
+                Arc::clone(&sweep_wanted),
+            )),
+            reconstruction,
+            sweep_wanted,
+            ledger,
+            clock,
+            settings,
+            cluster,
+            guard: Arc::clone(nodes.commands().guard()),
+            sessions,
+            transactions,
+            nodes,
+        })
+    }
+
+    /// Starts node polling and the background jobs, which run until `stop` is cancelled.
+    pub(crate) fn start(self: &Arc<Self>, stop: &CancellationToken) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(&self.guard).keep_records(stop.clone()));
+        tasks.spawn(Arc::clone(&self.nodes).run_heartbeats(stop.clone()));
+        tasks.spawn(Arc::clone(self.nodes.commands().tokens()).run_key_rotation(stop.clone()));
+        tasks.spawn(self.access_keys.clone().disable_expired(stop.clone()));
+        tasks.spawn(Arc::clone(&self.nodes).run_record_updates(stop.clone()));
+        tasks.spawn(self.collection().run(stop.clone()));
+        tasks.spawn(Arc::clone(&self.reconstruction).run(stop.clone()));
+        tasks.spawn(Arc::clone(&self.rebalancing).run(stop.clone()));
+        tasks.spawn(Arc::clone(self).run_session_expiry(stop.clone()));
+        match self.orphan_sweep() {
+            Ok(sweep) => drop(tasks.spawn(sweep.run(stop.clone()))),
+            Err(error) => {
+                tracing::error!(%error, "cannot start the orphan sweep; it stays off until the next election");
+            }
+        }
+        tasks
+    }
+
+    /// Creates the orphan sweep job, resuming from its stored progress.
+    pub(crate) fn orphan_sweep(&self) -> Result<OrphanSweep, StateError> {
+        OrphanSweep::load(
+            self.ledger.clone(),
+            Arc::clone(&self.clock),
+            Arc::clone(&self.nodes),
+            Arc::clone(&self.reconstruction),
+            self.settings.orphan_sweep_period,
+            Arc::clone(&self.sweep_wanted),
+        )
+    }
+
+    /// Starts a scan for missing chunks immediately, and retries postponed repairs.
+    ///
+    /// The response counts only the chunks that the records show as missing. The orphan sweep finds chunks that are
+    /// absent from their nodes afterwards.
+    pub(crate) async fn start_healing(&self) -> Result<wire::StartHealingResponse, Failure> {
+        self.reconstruction.start_now().await?;
+        self.sweep_wanted.notify_one();
+        let found = self.reconstruction.report();
+        Ok(wire::StartHealingResponse { pending: found.pending, pending_bytes: found.pending_bytes })
+    }
+
+    /// Returns the guard that detects a rolled-back state.
+    #[cfg(test)]
+    pub(crate) fn rollback_guard(&self) -> &Arc<RollbackGuard> {
+        &self.guard
+    }
+
+    /// Returns the fsck runner.
+    pub(crate) fn fsck_runner(&self) -> &Arc<FsckRunner> {
+        &self.fsck_runner
+    }
+
+    /// Creates the garbage collection job.
+    pub(crate) fn collection(&self) -> GarbageCollection {
+        GarbageCollection::new(
+            self.ledger.clone(),
+            Arc::clone(&self.clock),
+            Arc::clone(&self.sessions),
+            Arc::clone(&self.nodes),
+        )
+    }
+
+    /// Returns the repair job.
+    pub(crate) fn repair(&self) -> &Arc<Repair> {
+        &self.reconstruction
+    }
+
+    /// Returns the rebalancing job.
+    pub(crate) fn rebalancing(&self) -> &Rebalancing {
+        &self.rebalancing
+    }
+
+    /// Returns the handler of administrative node commands.
+    pub(crate) fn administration(&self) -> &NodeAdministration {
+        &self.administration
+    }
+
+    async fn run_session_expiry(self: Arc<Self>, stop: CancellationToken) {
+        let mut ticks = tokio::time::interval(EXPIRY_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = ticks.tick() => {}
+            }
+            if let Err(error) = self.expire_sessions().await {
+                tracing::warn!(%error, "cannot end expired sessions; retrying");
+            }
+        }
+    }
+
+    /// Returns the lease epoch of this election.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.ledger.epoch()
+    }
+
+    /// Fails with `NotElected` if the lease has ended.
+    pub(crate) fn require_leader(&self) -> Result<(), Refusal> {
+        self.ledger.require_leader(self.clock.now())
+    }
+
+    /// Opens a session. Only `opener` may use the session, if that peer is authenticated.
+    pub(crate) async fn open_session(
+        &self,
+        request: wire::OpenSessionRequest,
+        opener: Peer,
+    ) -> Result<wire::OpenSessionResponse, Failure> {
+        let holder = opener.name().unwrap_or_default();
+        let open_file_timeout = if request.keeps_open_files {
+            self.settings.open_file_timeout.max(self.settings.session_timeout)
+        } else {
+            Duration::ZERO
+        };
+        let session = self.sessions.open(request.host, request.purpose, holder, open_file_timeout).await?;
+        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        let view = self.ledger.view()?;
+        let state = State(view.as_ref());
+        let cluster = state.cluster_settings()?;
+        Ok(wire::OpenSessionResponse {
+            session: session.0,
+            cluster: self.cluster.to_wire(),
+            timeout_ms: millis(self.settings.session_timeout),
+            open_file_timeout_ms: millis(open_file_timeout),
+            heartbeat_interval_ms: millis(self.settings.session_heartbeat),
+            applied_index: session.0,
+            default_layout: Some(wire_layout(&cluster.layout)),
+            write_once: cluster.overwrite == Overwrite::Worm,
+            own_prefixes: own_prefixes(&state, opener)?,
+            rights: rights(&state, opener)?,
+        })
+    }
+
+    /// Returns the grants of `peer`, or `None` if its access is unrestricted.
+    pub(crate) fn rights(&self, peer: Peer) -> Result<Option<wire::Rights>, Failure> {
+        Ok(rights(&State(self.ledger.view()?.as_ref()), peer)?)
+    }
+
+    /// Handles a session heartbeat.
+    pub(crate) fn heartbeat(&self, request: wire::HeartbeatRequest) -> Result<wire::HeartbeatResponse, Failure> {
+        let session = SessionId(request.session);
+        let report = ReadReport::try_from(&request)?;
+        let named = TransactionReport::parse_all(session, request.transactions)?;
+        self.sessions.record_heartbeat(session, report)?;
+        self.tracker.apply_heartbeat(session, &named)?;
+        let view = self.ledger.view()?;
+        let cluster = State(view.as_ref()).cluster_settings()?;
+        Ok(wire::HeartbeatResponse {
+            applied_index: view.applied_index(),
+            default_layout: Some(wire_layout(&cluster.layout)),
+            write_once: Some(cluster.overwrite == Overwrite::Worm),
+            masters: Vec::new(),
+            rights: None,
+            degraded: RedundancyCheck::new(&self.nodes, &self.transactions).of_session(session),
+        })
+    }
+
+    /// Closes a session at its client's request.
+    pub(crate) async fn close_session(&self, session: SessionId) -> Result<(), Failure> {
+        self.sessions.close(session).await?;
+        self.release_session(session);
+        Ok(())
+    }
+
+    /// Ends the sessions that have timed out.
+    pub(crate) async fn expire_sessions(&self) -> Result<(), Failure> {
+        self.sessions.expire(|session| self.release_session(session)).await
+    }
+
+    fn release_session(&self, session: SessionId) {
+        self.transactions.remove_session(session);
+        self.nodes.admissions().forget(session);
+        self.ledger.forget(session);
+    }
+
+    /// Opens a transaction.
+    pub(crate) async fn open_transaction(
+        &self,
+        request: OpenRequest,
+    ) -> Result<wire::OpenTransactionResponse, Failure> {
+        self.opener.open(request).await
+    }
+
+    /// Chooses a replacement for a node that an open transaction lost.
+    pub(crate) async fn replace_target(&self, request: ReplaceRequest) -> Result<wire::ReplaceTargetResponse, Failure> {
+        self.sessions.table().check(request.session())?;
+        self.tracker.apply_report(&request.open)?;
+        let target = self.opener.replace(&request).await?;
+        Ok(wire::ReplaceTargetResponse { target: Some(target) })
+    }
+
+    /// Aborts a transaction.
+    pub(crate) async fn abort_transaction(&self, request: AbortRequest) -> Result<(), Failure> {
+        self.aborter.abort(request).await
+    }
+
+    /// Returns the manager of the cluster settings.
+    pub(crate) fn cluster_settings(&self) -> &SettingsManager {
+        &self.cluster_settings
+    }
+
+    /// Returns the manager of access keys.
+    pub(crate) fn access_keys(&self) -> &AccessKeys {
+        &self.access_keys
+    }
+
+    /// Returns the manager of keys and blobs.
+    pub(crate) fn blobs(&self) -> &Blobs {
+        &self.blobs
+    }
+
+    /// Returns the manager that lists and recovers orphaned files.
+    pub(crate) fn adoption(&self) -> &Adoption {
+        &self.adoption
+    }
+
+    /// Accepts this state although nodes have seen a newer one, and starts the orphan sweep. Allows deleting the
+    /// orphans on the `reviewed` nodes, which default to all responding nodes.
+    pub(crate) async fn accept_older_state(&self, reviewed: Option<BTreeSet<NodeId>>) -> Result<(), Failure> {
+        let mut reviewed =
+            reviewed.unwrap_or_else(|| self.nodes.responsive_nodes().iter().map(|node| node.id).collect());
+        reviewed.retain(|node| self.nodes.is_registered(*node));
+        self.guard.accept(&reviewed).await?;
+        self.sweep_wanted.notify_one();
+        Ok(())
+    }
+
+    /// Returns the manager of the key-value service.
+    pub(crate) fn values(&self) -> &KeyValueManager {
+        &self.values
+    }
+
+    /// Returns the manager of key watchers.
+    pub(crate) fn watchers(&self) -> &Watchers {
+        &self.watchers
+    }
+
+    /// Returns the manager of storage nodes.
+    pub(crate) fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    /// Returns the table of open transactions.
+    #[cfg(test)]
+    pub(crate) fn transactions(&self) -> &TransactionTable {
+        &self.transactions
+    }
+
+    /// Returns the cluster status. The caller fills in the list of masters.
+    pub(crate) async fn status(&self) -> Result<wire::GetStatusResponse, Failure> {
+        let census = self.census.census().await?;
+        let cluster = State(self.ledger.view()?.as_ref()).cluster_settings()?;
+        let layout = &cluster.layout;
+        let (free, limits) = self.nodes.free_space_and_limits();
+        let (writable, unwritable) = self.nodes.candidates();
+        let (sessions, now) = (self.sessions.table(), self.clock.now());
+        // Count unreported sessions first, so that a session that reports in between appears in at least one count.
+        let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
+        let writes = RedundancyCheck::new(&self.nodes, &self.transactions).count(|id| sessions.is_silent(id, now));
+        // Read this flag before the pending repairs: once it is false, their count is complete.
+        let counting_repairs = self.reconstruction.is_backlog_provisional();
+        let review = self.nodes.review_status(&State(self.ledger.view()?.as_ref()))?;
+        Ok(wire::GetStatusResponse {
+            cluster: self.cluster.to_wire(),
+            masters: Vec::new(),
+            nodes: self.nodes.infos(),
+            redundancy: census
+                .redundancy
+                .into_iter()
+                .map(|(spare_chunks, blobs)| wire::RedundancyCount { spare_chunks, blobs })
+                .collect(),
+            lost_blobs: census.lost_blobs,
+            lost_keys: census.lost_keys,
+            domain_levels: census
+                .levels
+                .into_iter()
+                .filter(|(level, _)| level.domains > 1)
+                .map(|(level, endangered_blobs)| wire::DomainLevel {
+                    label: level.label,
+                    domains: level.domains as u64,
+                    endangered_blobs,
+                })
+                .collect(),
+            keys: census.keys,
+            stored_bytes: census.stored_bytes,
+            free_bytes: placeable_bytes(&free, layout),
+            total_bytes: placeable_bytes(&limits, layout),
+            pending_repairs: census.pending_repairs.max(self.reconstruction.pending()),
+            sessions: self.sessions.table().len() as u64,
+            open_transactions: self.transactions.len() as u64,
+            default_layout: Some(wire_layout(layout)),
+            older_state: self.guard.older(),
+            setting_contradictions: contradictions(&self.settings.cluster, &cluster.into()),
+            shortage: self.ledger.shortage().unwrap_or_default(),
+            writable_nodes: writable.iter().filter(|node| node.free_bytes > 0).count() as u64,
+            unwritable_nodes: unwritable,
+            restoring_writes: writes.restoring,
+            degraded_writes: writes.stuck,
+            unreported_sessions: unreported as u64,
+            comparing_nodes: review.comparing,
+            unreviewed_nodes: review.unreviewed,
+            counting_repairs,
+        })
+    }
+}

@@ -1,0 +1,72 @@
+use std::sync::Arc;
+
+use cairn_proto::ids::AccessKeyId;
+use cairn_proto::wire;
+use cairn_proto::wire::access_server::{Access, AccessServer};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::command_log::Caller;
+use super::request_gate::RequestGate;
+use crate::metadata::access::format_time;
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+
+/// The gRPC service that manages access keys.
+pub(crate) struct AccessService(RequestGate);
+
+impl AccessService {
+    /// Creates the service. Requests succeed only while this master is elected.
+    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
+        Self(RequestGate::new(leadership))
+    }
+
+    /// Wraps the service in its gRPC server type.
+    pub(crate) fn into_server(self) -> AccessServer<Self> {
+        AccessServer::new(self)
+    }
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+#[async_trait]
+impl Access for AccessService {
+    async fn list_access_keys(
+        &self,
+        _request: Request<wire::ListAccessKeysRequest>,
+    ) -> RpcResult<wire::ListAccessKeysResponse> {
+        self.0.read(|leader: Arc<LeaderState>| async move { leader.access_keys().list().await }).await
+    }
+
+    async fn put_access_key(
+        &self,
+        request: Request<wire::PutAccessKeyRequest>,
+    ) -> RpcResult<wire::PutAccessKeyResponse> {
+        let caller = Caller::of(&request);
+        let key = request.into_inner().key.unwrap_or_default();
+        let put = |leader: Arc<LeaderState>| async move {
+            caller.log_command(if key.disabled { "disable access key" } else { "put access key" }, describe(&key));
+            leader.access_keys().put(key).await
+        };
+        self.0.change(put).await
+    }
+}
+
+/// Describes an access key and its rights for the audit trail.
+fn describe(key: &wire::AccessKey) -> String {
+    let id = AccessKeyId::from_wire(&key.id).map_or_else(|_| "invalid id".to_owned(), |id| id.to_string());
+    let grants: Vec<String> = key.grants.iter().map(describe_grant).collect();
+    let rights = if key.administrator { "administrator".to_owned() } else { format!("[{}]", grants.join("; ")) };
+    let expiry = match key.expires_at_ms {
+        None => String::new(),
+        Some(0) => ", never expires".to_owned(),
+        Some(at_ms) => format!(", expires at {}", format_time(at_ms)),
+    };
+    format!("{} ({id}): {rights}{expiry}", key.name)
+}
+
+/// Formats a grant as its rights and prefix, for example `read,list 'photos/'`.
+fn describe_grant(grant: &wire::Grant) -> String {
+    let rights = [(grant.read, "read"), (grant.write, "write"), (grant.delete, "delete"), (grant.list, "list")];
+    let granted: Vec<&str> = rights.into_iter().filter_map(|(is_granted, name)| is_granted.then_some(name)).collect();
+    format!("{} '{}'", granted.join(","), grant.prefix.escape_debug())
+}

@@ -1,0 +1,280 @@
+use std::sync::Arc;
+
+use cairn_proto::ids::SessionId;
+use cairn_proto::records::{Precondition, literal_start};
+use cairn_proto::security::{Caller, Peer, Requester, Right};
+use cairn_proto::wire::metadata_server::{Metadata, MetadataServer};
+use cairn_proto::{Refusal, wire};
+use futures_util::future::ready;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use prost::Message;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, async_trait};
+
+use super::command_log;
+use super::request_gate::RequestGate;
+use crate::cluster::transactions::{AbortRequest, OpenRequest, ReplaceRequest};
+use crate::maintenance::fsck::FSCK_CHANNEL_CAPACITY;
+use crate::metadata::blobs::CommitPermissions;
+use crate::metadata::watch::{WatchRequest, Watcher};
+use crate::server::group_status::{Group, addresses};
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+use crate::state::State;
+use crate::state::failure::Failure;
+
+/// The gRPC service for clients: sessions, transactions, keys and cluster status.
+pub(crate) struct MetadataService {
+    gate: RequestGate,
+    group: Arc<dyn Group>,
+}
+
+impl MetadataService {
+    /// Creates the service. `group` supplies the status and addresses of the masters.
+    pub(crate) fn new(leadership: Arc<Leadership>, group: Arc<dyn Group>) -> Self {
+        Self { gate: RequestGate::new(leadership), group }
+    }
+
+    /// Wraps the service in its gRPC server type.
+    pub(crate) fn into_server(self) -> MetadataServer<Self> {
+        MetadataServer::new(self)
+    }
+
+    fn leader(&self) -> Result<wire::GetLeaderResponse, Failure> {
+        let view = self.gate.leadership().dependencies().store.view()?;
+        let lease = State(view.as_ref()).lease()?;
+        let address = lease.as_ref().map(|lease| lease.address.clone()).unwrap_or_default();
+        Ok(wire::GetLeaderResponse { lease, address })
+    }
+}
+
+/// Returns the sender of a request, or `Peer::Stranger` if authentication is disabled.
+fn peer_of<T>(request: &Request<T>) -> Peer {
+    request.extensions().get::<Caller>().map_or(Peer::Stranger, Caller::peer)
+}
+
+/// Returns whether the sender of a request has `right` on `key`. Always true if authentication is disabled.
+fn has_right<T>(request: &Request<T>, right: Right, key: &str) -> bool {
+    request.extensions().get::<Caller>().is_none_or(|caller| caller.may(right, key))
+}
+
+/// Returns a callback that audits a `KeyExists` failure as a denied overwrite. The callback does nothing unless
+/// `is_denied` is set.
+fn overwrite_audit<T>(request: &Request<T>, call: &'static str, is_denied: bool) -> impl FnOnce(&Failure) + use<T> {
+    let caller = request.extensions().get::<Caller>().filter(|_| is_denied);
+    let denied = caller.map(|caller| (caller.clone(), Requester::of(request)));
+    move |failure| {
+        if let (Some((caller, by)), Failure::Refused(Refusal::KeyExists { key })) = (denied, failure) {
+            caller.log_refusal(&by, call, &format!("the access key may not overwrite {key:?}"));
+        }
+    }
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+#[async_trait]
+impl Metadata for MetadataService {
+    async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> RpcResult<wire::OpenSessionResponse> {
+        let opener = peer_of(&request);
+        self.gate.change(|leader| async move { leader.open_session(request.into_inner(), opener).await }).await
+    }
+
+    async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> RpcResult<wire::HeartbeatResponse> {
+        let masters = addresses(self.group.as_ref());
+        let beat = |leader: Arc<LeaderState>| async move {
+            let rights = leader.rights(peer_of(&request))?;
+            Ok(wire::HeartbeatResponse { masters, rights, ..leader.heartbeat(request.into_inner())? })
+        };
+        self.gate.read(beat).await
+    }
+
+    async fn close_session(
+        &self,
+        request: Request<wire::CloseSessionRequest>,
+    ) -> RpcResult<wire::CloseSessionResponse> {
+        let session = SessionId(request.into_inner().session);
+        let close = move |leader: Arc<LeaderState>| async move {
+            leader.close_session(session).await?;
+            Ok(wire::CloseSessionResponse {})
+        };
+        self.gate.change(close).await
+    }
+
+    async fn open_transaction(
+        &self,
+        request: Request<wire::OpenTransactionRequest>,
+    ) -> RpcResult<wire::OpenTransactionResponse> {
+        let request = OpenRequest::try_from(request.into_inner())?;
+        self.gate.read(|leader| async move { leader.open_transaction(request).await }).await
+    }
+
+    async fn replace_target(
+        &self,
+        request: Request<wire::ReplaceTargetRequest>,
+    ) -> RpcResult<wire::ReplaceTargetResponse> {
+        let request = ReplaceRequest::try_from(request.into_inner())?;
+        self.gate.read(|leader| async move { leader.replace_target(request).await }).await
+    }
+
+    async fn abort_transaction(
+        &self,
+        request: Request<wire::AbortTransactionRequest>,
+    ) -> RpcResult<wire::AbortTransactionResponse> {
+        let request = AbortRequest::try_from(request.into_inner())?;
+        let abort = |leader: Arc<LeaderState>| async move {
+            leader.abort_transaction(request).await?;
+            Ok(wire::AbortTransactionResponse {})
+        };
+        self.gate.change(abort).await
+    }
+
+    async fn commit_blob(&self, request: Request<wire::CommitBlobRequest>) -> RpcResult<wire::CommitBlobResponse> {
+        let origin = CommitPermissions {
+            requires_source: matches!(peer_of(&request), Peer::Key(_)),
+            may_replace: has_right(&request, Right::Delete, &request.get_ref().key),
+        };
+        let precondition = Precondition::try_from(request.get_ref().precondition.clone());
+        let only_creates = matches!(precondition, Ok(Precondition::Absent));
+        let audit = overwrite_audit(&request, "CommitBlob", !origin.may_replace && !only_creates);
+        let commit = move |leader: Arc<LeaderState>| async move {
+            let blobs = leader.blobs().on_behalf_of(Requester::of(&request));
+            blobs.commit_from(origin, request.into_inner()).await.inspect_err(audit)
+        };
+        self.gate.change(commit).await
+    }
+
+    async fn look_up(&self, request: Request<wire::LookUpRequest>) -> RpcResult<wire::LookUpResponse> {
+        self.gate.read(|leader| async move { leader.blobs().look_up(request.into_inner()).await }).await
+    }
+
+    async fn list(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
+        self.gate.read(|leader| async move { leader.blobs().list(request.into_inner()).await }).await
+    }
+
+    type WatchStream = BoxStream<'static, Result<wire::WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<wire::WatchRequest>) -> RpcResult<Self::WatchStream> {
+        let (caller, request) = (request.extensions().get::<Caller>().cloned(), request.into_inner());
+        let start = literal_start(&request.pattern).to_owned();
+        let request = WatchRequest::try_from(request)?;
+        let watcher = self.gate.read(|leader| async move { Ok(leader.watchers().admit(request)?) }).await?.into_inner();
+        // Recheck for each message, because the access key may be disabled during the watch.
+        let is_still_allowed = move || caller.as_ref().is_none_or(|caller| caller.may(Right::List, &start));
+        let messages = messages(watcher, self.gate.clone()).take_while(move |_| ready(is_still_allowed()));
+        Ok(Response::new(messages.boxed()))
+    }
+
+    async fn delete(&self, request: Request<wire::DeleteRequest>) -> RpcResult<wire::DeleteResponse> {
+        let (by, request) = (Requester::of(&request), request.into_inner());
+        self.gate.change(|leader| async move { leader.blobs().on_behalf_of(by).delete(request).await }).await
+    }
+
+    async fn set_attributes(
+        &self,
+        request: Request<wire::SetAttributesRequest>,
+    ) -> RpcResult<wire::SetAttributesResponse> {
+        self.gate.change(|leader| async move { leader.blobs().set_attributes(request.into_inner()).await }).await
+    }
+
+    async fn rename(&self, request: Request<wire::RenameRequest>) -> RpcResult<wire::RenameResponse> {
+        let may_replace = has_right(&request, Right::Delete, &request.get_ref().to);
+        let audit = overwrite_audit(&request, "Rename", !may_replace && !request.get_ref().no_replace);
+        let (by, mut request) = (Requester::of(&request), request.into_inner());
+        request.no_replace |= !may_replace;
+        self.gate
+            .change(|leader| async move { leader.blobs().on_behalf_of(by).rename(request).await.inspect_err(audit) })
+            .await
+    }
+
+    async fn change_names(&self, request: Request<wire::ChangeNamesRequest>) -> RpcResult<wire::ChangeNamesResponse> {
+        let (by, request) = (Requester::of(&request), request.into_inner());
+        let size_bytes = request.encoded_len();
+        self.gate
+            .change_with(
+                size_bytes,
+                |leader| async move { leader.blobs().on_behalf_of(by).change_names(request).await },
+            )
+            .await
+    }
+
+    async fn get_status(&self, request: Request<wire::GetStatusRequest>) -> RpcResult<wire::GetStatusResponse> {
+        let (masters, has_key) = (self.group.masters(), matches!(peer_of(&request), Peer::Key(_)));
+        let status = |leader: Arc<LeaderState>| async move {
+            let mut status = leader.status().await?;
+            if has_key {
+                // The access key may not be allowed to list these keys.
+                status.lost_keys.clear();
+            }
+            Ok(wire::GetStatusResponse { masters, ..status })
+        };
+        self.gate.read(status).await
+    }
+
+    async fn get_heal_status(
+        &self,
+        _request: Request<wire::GetHealStatusRequest>,
+    ) -> RpcResult<wire::GetHealStatusResponse> {
+        self.gate.read(|leader| async move { Ok(leader.repair().report()) }).await
+    }
+
+    async fn start_healing(
+        &self,
+        request: Request<wire::StartHealingRequest>,
+    ) -> RpcResult<wire::StartHealingResponse> {
+        let start = |leader: Arc<LeaderState>| async move {
+            command_log::Caller::of(&request).log_command("heal", "cluster");
+            leader.start_healing().await
+        };
+        self.gate.change(start).await
+    }
+
+    type FsckStream = ReceiverStream<Result<wire::FsckResponse, Status>>;
+
+    async fn fsck(&self, request: Request<wire::FsckRequest>) -> RpcResult<Self::FsckStream> {
+        let begun = self.gate.read(|leader| async move { Ok(leader.fsck_runner().begin()?) }).await?.into_inner();
+        command_log::Caller::of(&request).log_command("fsck", "cluster");
+        let (messages, stream) = mpsc::channel(FSCK_CHANNEL_CAPACITY);
+        tokio::spawn(begun.run(messages));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn get_scrub_status(
+        &self,
+        _request: Request<wire::GetScrubStatusRequest>,
+    ) -> RpcResult<wire::GetScrubStatusResponse> {
+        let status = |leader: Arc<LeaderState>| async move {
+            Ok(wire::GetScrubStatusResponse { nodes: leader.nodes().scrubs() })
+        };
+        self.gate.read(status).await
+    }
+
+    async fn start_scrubs(&self, request: Request<wire::StartScrubsRequest>) -> RpcResult<wire::StartScrubsResponse> {
+        let start = |leader: Arc<LeaderState>| async move {
+            let nodes = match request.get_ref().nodes.len() {
+                0 => "all nodes".to_owned(),
+                count => format!("{count} of the nodes"),
+            };
+            command_log::Caller::of(&request).log_command("scrub", nodes);
+            Ok(leader.nodes().start_scrubs(request.into_inner()).await)
+        };
+        self.gate.change(start).await
+    }
+
+    async fn get_leader(&self, _request: Request<wire::GetLeaderRequest>) -> RpcResult<wire::GetLeaderResponse> {
+        let leader = self.leader().map_err(|failure| failure.into_status(None))?;
+        Ok(Response::new(leader))
+    }
+}
+
+/// Returns the stream of a watcher's responses. The last item is the error that ended the watch.
+fn messages(watcher: Watcher, gate: RequestGate) -> BoxStream<'static, Result<wire::WatchResponse, Status>> {
+    let next = |(watcher, gate): (Option<Watcher>, RequestGate)| async move {
+        let mut watcher = watcher?;
+        match watcher.next().await {
+            Ok(message) => Some((Ok(message), (Some(watcher), gate))),
+            Err(failure) => Some((Err(gate.status(failure)), (None, gate))),
+        }
+    };
+    stream::unfold((Some(watcher), gate), next).boxed()
+}

@@ -1,0 +1,154 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::ids::{NodeId, SegmentId};
+use cairn_proto::wire::node_admin_server::{NodeAdmin, NodeAdminServer};
+use cairn_proto::{Refusal, wire};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::command_log::Caller;
+use super::request_gate::RequestGate;
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+
+/// The gRPC service for administering storage nodes.
+pub(crate) struct NodeAdminService(RequestGate);
+
+impl NodeAdminService {
+    /// Creates the service. Requests succeed only while this master is elected.
+    pub(crate) fn new(leadership: Arc<Leadership>) -> Self {
+        Self(RequestGate::new(leadership))
+    }
+
+    /// Wraps the service in its gRPC server type.
+    pub(crate) fn into_server(self) -> NodeAdminServer<Self> {
+        NodeAdminServer::new(self)
+    }
+}
+
+fn node(id: &[u8]) -> Result<NodeId, Refusal> {
+    Ok(NodeId::from_wire(id)?)
+}
+
+/// Returns a node's name, or its id if the node is unknown.
+fn name_of(leader: &LeaderState, id: NodeId) -> String {
+    leader.nodes().info(id).map_or_else(|| id.to_string(), |node| node.name)
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+#[async_trait]
+impl NodeAdmin for NodeAdminService {
+    async fn list_nodes(&self, _request: Request<wire::ListNodesRequest>) -> RpcResult<wire::ListNodesResponse> {
+        let list = |leader: Arc<LeaderState>| async move {
+            Ok(wire::ListNodesResponse { nodes: leader.administration().list().await? })
+        };
+        self.0.read(list).await
+    }
+
+    async fn list_node_events(
+        &self,
+        request: Request<wire::ListNodeEventsRequest>,
+    ) -> RpcResult<wire::ListNodeEventsResponse> {
+        let id = node(&request.into_inner().node)?;
+        let list = |leader: Arc<LeaderState>| async move {
+            Ok(wire::ListNodeEventsResponse { events: leader.nodes().events(id)? })
+        };
+        self.0.read(list).await
+    }
+
+    async fn get_activity(&self, request: Request<wire::GetActivityRequest>) -> RpcResult<wire::GetActivityResponse> {
+        let events = request.into_inner().events as usize;
+        self.0.read(|leader: Arc<LeaderState>| async move { leader.nodes().activity(events) }).await
+    }
+
+    async fn plan_drain(&self, request: Request<wire::PlanDrainRequest>) -> RpcResult<wire::PlanDrainResponse> {
+        let id = node(&request.into_inner().node)?;
+        self.0
+            .read(|leader: Arc<LeaderState>| async move { leader.administration().drain_plan_response(id).await })
+            .await
+    }
+
+    async fn set_node_intent(
+        &self,
+        request: Request<wire::SetNodeIntentRequest>,
+    ) -> RpcResult<wire::SetNodeIntentResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let (id, wanted) = (node(&request.node)?, request.intent());
+        let maintenance = Duration::from_millis(request.maintenance_ms);
+        let change = move |leader: Arc<LeaderState>| async move {
+            caller.log_command(wanted.as_str_name(), name_of(&leader, id));
+            let node = leader.administration().set_intent(id, wanted, maintenance).await?;
+            Ok(wire::SetNodeIntentResponse { node: Some(node) })
+        };
+        self.0.change(change).await
+    }
+
+    async fn plan_removal(&self, request: Request<wire::PlanRemovalRequest>) -> RpcResult<wire::PlanRemovalResponse> {
+        let id = node(&request.into_inner().node)?;
+        self.0
+            .read(|leader: Arc<LeaderState>| async move { leader.administration().removal_plan_response(id).await })
+            .await
+    }
+
+    async fn get_rebalance(
+        &self,
+        _request: Request<wire::GetRebalanceRequest>,
+    ) -> RpcResult<wire::GetRebalanceResponse> {
+        self.0.read(|leader: Arc<LeaderState>| async move { Ok(leader.rebalancing().report()?) }).await
+    }
+
+    async fn set_rebalance(
+        &self,
+        request: Request<wire::SetRebalanceRequest>,
+    ) -> RpcResult<wire::SetRebalanceResponse> {
+        let caller = Caller::of(&request);
+        let stopped = request.into_inner().stopped;
+        caller.log_command("rebalance", if stopped { "stop" } else { "start" });
+        let change = move |leader: Arc<LeaderState>| async move {
+            leader.rebalancing().set_stopped(stopped).await?;
+            Ok(wire::SetRebalanceResponse {})
+        };
+        self.0.change(change).await
+    }
+
+    async fn accept_older_state(
+        &self,
+        request: Request<wire::AcceptOlderStateRequest>,
+    ) -> RpcResult<wire::AcceptOlderStateResponse> {
+        Caller::of(&request).log_command("accept older state", "masters");
+        let reviewed = request.into_inner().reviewed;
+        let reviewed = reviewed.map(|reviewed| reviewed.nodes.iter().map(|id| node(id)).collect()).transpose()?;
+        let accept = |leader: Arc<LeaderState>| async move {
+            leader.accept_older_state(reviewed).await?;
+            Ok(wire::AcceptOlderStateResponse {})
+        };
+        self.0.change(accept).await
+    }
+
+    async fn list_orphans(&self, request: Request<wire::ListOrphansRequest>) -> RpcResult<wire::ListOrphansResponse> {
+        let start_after = SegmentId::from_wire_opt(&request.into_inner().start_after).map_err(Refusal::from)?;
+        self.0.read(|leader: Arc<LeaderState>| async move { leader.adoption().list(start_after).await }).await
+    }
+
+    async fn adopt_orphan(&self, request: Request<wire::AdoptOrphanRequest>) -> RpcResult<wire::AdoptOrphanResponse> {
+        let caller = Caller::of(&request);
+        let wire::AdoptOrphanRequest { segment, keep_both } = request.into_inner();
+        let segment = SegmentId::from_wire(&segment).map_err(Refusal::from)?;
+        caller.log_command("adopt", segment);
+        let adopt = move |leader: Arc<LeaderState>| async move { leader.adoption().adopt(segment, keep_both).await };
+        self.0.change(adopt).await
+    }
+
+    async fn remove_node(&self, request: Request<wire::RemoveNodeRequest>) -> RpcResult<wire::RemoveNodeResponse> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let id = node(&request.node)?;
+        let change = move |leader: Arc<LeaderState>| async move {
+            caller.log_command(if request.accept_loss { "remove by force" } else { "remove" }, name_of(&leader, id));
+            let cost = leader.administration().remove(id, request.accept_loss).await?;
+            let (chunks, blobs, lost_blobs) = (cost.chunks, cost.blobs, cost.lost_blobs);
+            Ok(wire::RemoveNodeResponse { chunks, blobs, lost_blobs })
+        };
+        self.0.change(change).await
+    }
+}

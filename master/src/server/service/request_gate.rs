@@ -1,0 +1,159 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::Refusal;
+use futures_util::FutureExt;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tonic::{Response, Status};
+
+use super::detach_on_drop::DetachOnDrop;
+use crate::server::leader_state::LeaderState;
+use crate::server::leadership::Leadership;
+use crate::state::failure::Failure;
+
+/// Timeout for any request. A mutation that times out continues in the background.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Memory budget for one service's in-flight mutations; further mutations are refused. Roughly what a disk writes
+/// during a client's 2 s attempt timeout, after which the client resends the request anyway.
+const CHANGES_LIMIT_BYTES: usize = 128 << 20;
+/// Estimated memory of one mutation, excluding its value: message, plan, command and task. Covers a commit with 4 KiB
+/// of inline data.
+const CHANGE_BYTES: usize = 16 << 10;
+
+/// Admission control for requests. Enforces the lease, the request timeout and the memory budget for mutations.
+#[derive(Clone)]
+pub(super) struct RequestGate {
+    leadership: Arc<Leadership>,
+    /// The unused part of the memory budget, in bytes.
+    budget: Arc<Semaphore>,
+}
+
+impl RequestGate {
+    pub(super) fn new(leadership: Arc<Leadership>) -> Self {
+        Self { leadership, budget: Arc::new(Semaphore::new(CHANGES_LIMIT_BYTES)) }
+    }
+
+    pub(super) fn leadership(&self) -> &Leadership {
+        &self.leadership
+    }
+
+    /// Runs a read. Checks the lease again afterwards, because otherwise the result could miss the next elected
+    /// master's writes.
+    pub(super) async fn read<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
+    where
+        W: Future<Output = Result<T, Failure>>,
+    {
+        let leader = self.leadership.leader()?;
+        let answer = self.respond(work(Arc::clone(&leader))).await?;
+        leader.require_leader()?;
+        Ok(answer)
+    }
+
+    /// Runs a mutation. It completes even if the client disconnects, so that in-memory state and records stay
+    /// consistent.
+    pub(super) async fn change<T, W>(&self, work: impl FnOnce(Arc<LeaderState>) -> W) -> Result<Response<T>, Status>
+    where
+        T: Send + 'static,
+        W: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        self.change_with(0, work).await
+    }
+
+    /// Runs a mutation like [`Self::change`], and charges an extra `value_bytes` to the memory budget.
+    pub(super) async fn change_with<T, W>(
+        &self,
+        value_bytes: usize,
+        work: impl FnOnce(Arc<LeaderState>) -> W,
+    ) -> Result<Response<T>, Status>
+    where
+        T: Send + 'static,
+        W: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        let work = work(self.leadership.leader()?);
+        let budget = self.reserve_memory(value_bytes)?;
+        // The mutation, not the request, holds the permit: after a disconnect and a retry, both attempts use memory.
+        let running = DetachOnDrop::new(work.map(move |answer| {
+            drop(budget);
+            answer
+        }));
+        self.respond(running).await
+    }
+
+    /// Awaits `work` under the request timeout, and converts its result into a gRPC response.
+    async fn respond<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<Response<T>, Status> {
+        match timeout(REQUEST_TIMEOUT, work).await {
+            Ok(answer) => answer.map(Response::new).map_err(|failure| self.status(failure)),
+            Err(_) => Err(request_timed_out().into()),
+        }
+    }
+
+    /// Reserves memory for a mutation. Fails instead of waiting, because a waiting request would already use the
+    /// memory.
+    fn reserve_memory(&self, value_bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
+        let bytes = u32::try_from(CHANGE_BYTES + value_bytes).unwrap_or(u32::MAX);
+        Arc::clone(&self.budget).try_acquire_many_owned(bytes).map_err(|_| Refusal::NotReady {
+            why: format!(
+                "the master is overloaded: in-flight changes have reached the limit of {} MiB",
+                CHANGES_LIMIT_BYTES >> 20
+            ),
+        })
+    }
+
+    /// Converts a failure into the gRPC status for the client.
+    pub(super) fn status(&self, failure: Failure) -> Status {
+        failure.into_status(self.leadership.other_elected_master())
+    }
+}
+
+fn request_timed_out() -> Refusal {
+    Refusal::NotReady { why: format!("the request timed out after {REQUEST_TIMEOUT:?}; try again") }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cairn_proto::Refusal;
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+    use tokio_util::sync::CancellationToken;
+
+    use super::{CHANGE_BYTES, CHANGES_LIMIT_BYTES, RequestGate};
+    use crate::clock::SystemClock;
+    use crate::fakes::{FakeNodes, elected_store, settings};
+    use crate::server::leader_state::Dependencies;
+    use crate::server::leadership::Leadership;
+
+    async fn gate() -> RequestGate {
+        let (store, node_client) = (elected_store().await, Arc::new(FakeNodes::default()));
+        let dependencies = Dependencies { store, clock: Arc::new(SystemClock), node_client };
+        let leadership = Arc::new(Leadership::new(dependencies, settings()));
+        let following = Arc::clone(&leadership);
+        tokio::spawn(async move { following.follow(CancellationToken::new()).await });
+        while leadership.leader().is_err() {
+            tokio::task::yield_now().await;
+        }
+        RequestGate::new(leadership)
+    }
+
+    #[tokio::test]
+    async fn abandoned_mutation_holds_its_memory_until_done() {
+        let gate = gate().await;
+        let (finish, finished) = oneshot::channel();
+        let work = |_| async {
+            finished.await.unwrap();
+            Ok(())
+        };
+        let mut large = Box::pin(gate.change_with(CHANGES_LIMIT_BYTES - 2 * CHANGE_BYTES, work));
+        assert!(large.as_mut().now_or_never().is_none());
+        drop(large);
+        gate.change(|_| async { Ok(()) }).await.expect("a small mutation fits in the remaining budget");
+        let refused = gate.change_with(1, |_| async { Ok(()) }).await.unwrap_err();
+        assert!(matches!(Refusal::from_status(&refused), Some(Refusal::NotReady { .. })), "{refused}");
+        finish.send(()).unwrap();
+        drop(gate.budget.acquire_many(u32::try_from(CHANGES_LIMIT_BYTES).unwrap()).await.unwrap());
+        gate.change_with(1, |_| async { Ok(()) }).await.expect("the whole budget is available again");
+    }
+}

@@ -1,0 +1,201 @@
+//! Access to the replicated store for one election. Every command carries the election's lease epoch.
+
+mod exactly_once;
+mod request_id;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use exactly_once::Reply;
+pub(crate) use request_id::RequestId;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use cairn_proto::Refusal;
+use cairn_proto::ids::SessionId;
+use fail::fail_point;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use crate::state::State;
+use crate::state::failure::Failure;
+use crate::store::{
+    ChangeHistory, Claims, Command, CommandQueue, CommitError, Epoch, KeyLockGuard, LeaderStatus, ReadError, Store,
+    StoreSession, View,
+};
+
+/// Maximum time that a read waits for this master to apply a log index that the client has already seen.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a majority to confirm a linearizable read. Shorter than a client's timeout for one attempt.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of attempts to plan a command after conflicts. Each conflict means that another command succeeded.
+const MAX_PLAN_ATTEMPTS: usize = 64;
+
+/// Reads the replicated state and commits commands under one lease epoch.
+#[derive(Clone)]
+pub struct Ledger {
+    store: Arc<dyn Store>,
+    epoch: Epoch,
+    queue: CommandQueue,
+    /// The highest log index committed through this ledger.
+    latest_index: Arc<AtomicU64>,
+    /// The highest `lowest_unanswered` sequence number that each session has sent.
+    acknowledged_below: Arc<Mutex<HashMap<SessionId, u64>>>,
+}
+
+/// The result of a successful [`Ledger::transact`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactResult<T> {
+    /// The log index of the commit, or the view's applied index if nothing was written.
+    pub index: u64,
+    /// The value that the plan returned.
+    pub result: T,
+}
+
+impl Ledger {
+    /// Creates a ledger for the election with lease epoch `epoch`.
+    pub fn new(store: Arc<dyn Store>, epoch: Epoch) -> Self {
+        let (queue, latest_index, acknowledged_below) = (CommandQueue::default(), Arc::default(), Arc::default());
+        Self { store, epoch, queue, latest_index, acknowledged_below }
+    }
+
+    /// Returns the lease epoch.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Returns the log index of the latest command committed in this election, or 0 if there is none.
+    pub fn latest_index(&self) -> u64 {
+        self.latest_index.load(Ordering::SeqCst)
+    }
+
+    /// Returns a view of the currently applied state.
+    pub fn view(&self) -> Result<Box<dyn View>, ReadError> {
+        self.store.view()
+    }
+
+    /// Returns a view at or after `min_applied_index`. Fails with `NotReady` if this master does not catch up in time.
+    pub async fn view_at(&self, min_applied_index: u64) -> Result<Box<dyn View>, Failure> {
+        let view = self.store.view()?;
+        if view.applied_index() >= min_applied_index {
+            return Ok(view);
+        }
+        drop(view);
+        if timeout(CATCH_UP_TIMEOUT, self.store.wait_applied(min_applied_index)).await.is_err() {
+            let why = format!("this master has not applied log index {min_applied_index} yet");
+            return Err(Refusal::NotReady { why }.into());
+        }
+        Ok(self.store.view()?)
+    }
+
+    /// Returns a linearizable view. Unlike [`Self::view_at`], this does not rely on clocks: a majority confirms the
+    /// read index, and the lease record in the view must still have this ledger's epoch.
+    pub async fn linearizable_view(&self) -> Result<Box<dyn View>, Failure> {
+        let index = timeout(READ_INDEX_TIMEOUT, self.store.read_index()).await.ok().flatten();
+        let unconfirmed =
+            || Refusal::NotReady { why: "a majority of masters did not confirm the read in time".to_owned() };
+        let index = index.ok_or_else(unconfirmed)?;
+        let view = self.view_at(index).await?;
+        match State(view.as_ref()).lease()? {
+            Some(lease) if lease.epoch == self.epoch.0 => Ok(view),
+            lease => {
+                let elected = lease.map(|lease| lease.address).unwrap_or_default();
+                Err(Refusal::NotElected { elected }.into())
+            }
+        }
+    }
+
+    /// Commits a command after earlier commands on the same keys, and returns its log index. On success, the command is
+    /// durable on a majority and visible in new views.
+    pub async fn commit(&self, command: Command) -> Result<u64, CommitError> {
+        let mut turn = self.queue.enter(Claims::of(&command));
+        turn.acquire().await;
+        self.propose(command).await
+    }
+
+    /// Runs `plan` on a `StoreSession`, and commits its writes on condition that no record it read has changed.
+    ///
+    /// After a conflict, or after waiting for other commands on the same keys, calls `plan` again on a newer view. The
+    /// keys stay reserved for that attempt. A plan that writes nothing is not committed.
+    ///
+    /// On success, the writes are durable on a majority and visible in new views.
+    pub async fn transact<T>(
+        &self,
+        mut plan: impl FnMut(&mut StoreSession) -> Result<T, Failure>,
+    ) -> Result<TransactResult<T>, Failure> {
+        let mut turn: Option<KeyLockGuard> = None;
+        for _ in 0..MAX_PLAN_ATTEMPTS {
+            let mut session = StoreSession::new(self.store.view()?);
+            let (result, read_at) = (plan(&mut session)?, session.view().applied_index());
+            if !session.has_writes() {
+                return Ok(TransactResult { index: read_at, result });
+            }
+            let command = session.into_command();
+            let claims = Claims::of(&command);
+            if turn.as_ref().is_none_or(|turn| !turn.covers(&claims)) {
+                // Release the reserved keys first: waiting for keys while holding others could deadlock.
+                drop(turn.take());
+                let next = turn.insert(self.queue.enter(claims));
+                if next.acquire().await {
+                    continue;
+                }
+            }
+            match self.propose(command).await {
+                Ok(index) => return Ok(TransactResult { index, result }),
+                Err(CommitError::ConditionFailed { .. }) => self.wait_past(read_at).await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(Refusal::NotReady { why: "too many concurrent changes to the same records; try again".to_owned() }.into())
+    }
+
+    async fn propose(&self, command: Command) -> Result<u64, CommitError> {
+        fail_point!("command-planned");
+        let index = self.store.commit(self.epoch, command).await?.index;
+        self.latest_index.fetch_max(index, Ordering::SeqCst);
+        Ok(index)
+    }
+
+    /// Waits until the applied index exceeds `index`. A failed condition was caused by a write after the view at
+    /// `index`, so replanning any earlier would fail again.
+    async fn wait_past(&self, index: u64) -> Result<(), Refusal> {
+        timeout(CATCH_UP_TIMEOUT, self.store.wait_applied(index + 1)).await.map_err(|_| Refusal::NotReady {
+            why: format!("timed out waiting for this master to apply log entries after index {index}"),
+        })
+    }
+
+    /// Returns the history of recently applied key changes.
+    pub fn changes(&self) -> Arc<ChangeHistory> {
+        self.store.changes()
+    }
+
+    /// Returns a description of the masters' disk space shortage, or `None` if there is enough free space.
+    pub fn shortage(&self) -> Option<String> {
+        self.store.shortage()
+    }
+
+    /// Fails with `NoSpace` if the masters' disks are nearly full. Only requests that grow the state call this.
+    pub fn check_free_space(&self) -> Result<(), Refusal> {
+        self.shortage().map_or(Ok(()), |what| Err(Refusal::NoSpace { what }))
+    }
+
+    /// Subscribes to this master's election status.
+    pub fn leader_status(&self) -> watch::Receiver<LeaderStatus> {
+        self.store.leader_status()
+    }
+
+    /// Fails with `NotElected` unless this epoch's lease is valid at `now`. The error names the elected master if
+    /// known.
+    pub fn require_leader(&self, now: Instant) -> Result<(), Refusal> {
+        match &*self.store.leader_status().borrow() {
+            LeaderStatus::Elected { epoch, serve_until } if *epoch == self.epoch && now < *serve_until => Ok(()),
+            LeaderStatus::Elected { .. } => Err(Refusal::NotElected { elected: String::new() }),
+            LeaderStatus::Following { elected } => {
+                Err(Refusal::NotElected { elected: elected.clone().unwrap_or_default() })
+            }
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Exactly-once execution of client mutations. The command that applies a mutation also stores its response.
+
+use std::cmp::Ordering;
+
+use cairn_proto::Refusal;
+use cairn_proto::ids::SessionId;
+use fail::fail_point;
+use prost::Message;
+use tonic::{Code, Status};
+
+use super::{Ledger, RequestId};
+use crate::state::failure::Failure;
+use crate::state::keys;
+use crate::state::records::{Outcome, RefusalRecord, SlotRecord};
+use crate::state::{State, Stored, damaged, encode};
+use crate::store::{Expected, StoreSession};
+
+/// A response to a mutation, which can be stored for retries.
+pub trait Reply: Message + Default {
+    /// Sets the log index at which the mutation was applied. The index is unknown when the response is stored.
+    fn set_applied_index(&mut self, index: u64);
+}
+
+/// The outcome of planning a client request.
+enum PlannedResponse<R> {
+    /// The stored response to an earlier attempt, with that attempt's log index.
+    Replayed(Result<R, Refusal>),
+    /// A new response, which is valid once its command commits.
+    New(Result<R, Refusal>),
+}
+
+impl Ledger {
+    /// Runs a client request like [`Self::transact`], but at most once. A retry gets the stored response. On success,
+    /// the effect and the response are durable together.
+    ///
+    /// Fails with `SessionExpired` if the session has no record. The request can then never run, but an earlier attempt
+    /// may already have run.
+    pub async fn transact_once<R: Reply>(
+        &self,
+        id: RequestId,
+        mut plan: impl FnMut(&mut StoreSession) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        self.check_not_acknowledged(id)?;
+        let done = self.transact(|session| self.plan_request(id, session, &mut plan)).await?;
+        fail_point!("request-carried-out");
+        match done.result {
+            PlannedResponse::Replayed(reply) => Ok(reply?),
+            PlannedResponse::New(outcome) => {
+                let mut reply = outcome?;
+                reply.set_applied_index(done.index);
+                Ok(reply)
+            }
+        }
+    }
+
+    /// Drops the in-memory request tracking of an ended session.
+    pub fn forget(&self, client: SessionId) {
+        self.acknowledged_below.lock().remove(&client);
+    }
+
+    fn check_not_acknowledged(&self, id: RequestId) -> Result<(), Refusal> {
+        let mut acknowledged_below = self.acknowledged_below.lock();
+        let below = acknowledged_below.entry(id.client).or_default();
+        *below = (*below).max(id.lowest_unanswered);
+        if id.sequence < *below {
+            return Err(Refusal::OutcomeUnknown {
+                why: format!("the client has already acknowledged the response to request {}", id.sequence),
+            });
+        }
+        Ok(())
+    }
+
+    fn plan_request<R: Reply>(
+        &self,
+        id: RequestId,
+        session: &mut StoreSession,
+        plan: &mut impl FnMut(&mut StoreSession) -> Result<R, Failure>,
+    ) -> Result<PlannedResponse<R>, Failure> {
+        let registration = keys::session(id.client);
+        if !State(session.view()).exists(&registration)? {
+            self.forget(id.client);
+            return Err(Refusal::SessionExpired { session: id.client.to_string() }.into());
+        }
+        if let Some(found) = State(session).slot(id.client, id.sequence)? {
+            match found.record.sequence.cmp(&id.sequence) {
+                Ordering::Equal => return Ok(PlannedResponse::Replayed(replay(id, &found)?)),
+                Ordering::Greater => {
+                    let why = format!("the response to request {} is no longer stored", id.sequence);
+                    return Err(Refusal::OutcomeUnknown { why }.into());
+                }
+                Ordering::Less => {}
+            }
+        }
+        let outcome = match plan(session) {
+            Ok(reply) => Ok(reply),
+            Err(Failure::Refused(refusal)) if is_final(&refusal) => {
+                session.discard();
+                Err(refusal)
+            }
+            Err(failure) => return Err(failure),
+        };
+        let record = SlotRecord { sequence: id.sequence, outcome: Some(stored_outcome(&outcome)) };
+        session.require(registration, Expected::Present);
+        session.put(keys::slot(id.client, id.sequence), encode(&record));
+        Ok(PlannedResponse::New(outcome))
+    }
+}
+
+/// Returns whether a refusal is final, and so must be stored. Other refusals are retryable.
+fn is_final(refusal: &Refusal) -> bool {
+    !matches!(
+        refusal,
+        Refusal::NotElected { .. }
+            | Refusal::NotReady { .. }
+            | Refusal::OutcomeUnknown { .. }
+            | Refusal::SessionExpired { .. }
+            | Refusal::TooFewNodes { .. }
+            | Refusal::NoSpace { .. }
+    )
+}
+
+fn stored_outcome<R: Reply>(outcome: &Result<R, Refusal>) -> Outcome {
+    match outcome {
+        Ok(reply) => Outcome::Reply(reply.encode_to_vec().into()),
+        Err(refusal) => {
+            let status = Status::from(refusal.clone());
+            Outcome::Refusal(RefusalRecord {
+                code: status.code().into(),
+                message: status.message().to_owned(),
+                details: status.details().to_vec().into(),
+            })
+        }
+    }
+}
+
+fn replay<R: Reply>(id: RequestId, slot: &Stored<SlotRecord>) -> Result<Result<R, Refusal>, Failure> {
+    let key = keys::slot(id.client, id.sequence);
+    let broken = |why: &str| Failure::State(damaged(&key, &why).into());
+    match &slot.record.outcome {
+        Some(Outcome::Reply(reply)) => {
+            let mut reply = R::decode(reply.clone()).map_err(|error| broken(&error.to_string()))?;
+            reply.set_applied_index(slot.version);
+            Ok(Ok(reply))
+        }
+        Some(Outcome::Refusal(kept)) => {
+            let status = Status::with_details(Code::from_i32(kept.code), &kept.message, kept.details.clone());
+            Refusal::from_status(&status).map(Err).ok_or_else(|| broken("the stored refusal has no details"))
+        }
+        None => Err(broken("the slot holds neither a response nor a refusal")),
+    }
+}
+
+macro_rules! replies {
+    ($($reply:ident),+) => {$(
+        impl Reply for cairn_proto::wire::$reply {
+            fn set_applied_index(&mut self, index: u64) {
+                self.applied_index = index;
+            }
+        }
+    )+};
+}
+
+replies!(
+    CommitBlobResponse,
+    DeleteResponse,
+    SetAttributesResponse,
+    RenameResponse,
+    ChangeNamesResponse,
+    PutValueResponse,
+    AppendValueResponse,
+    ChangeSettingsResponse
+);
+
+#[cfg(test)]
+mod tests {
+    use super::{Ledger, RequestId};
+    use crate::fakes::ledger;
+    use crate::state::failure::Failure;
+    use crate::state::keys;
+    use crate::state::records::{NumberRecord, SessionRecord};
+    use crate::state::{State, encode};
+    use crate::store::{Command, StoreSession};
+    use cairn_proto::Refusal;
+    use cairn_proto::ids::SessionId;
+    use cairn_proto::wire::DeleteResponse;
+
+    async fn session(ledger: &Ledger) -> SessionId {
+        let mut command = Command::new();
+        command.put_at_index(keys::SESSIONS, encode(&SessionRecord::default()));
+        SessionId(ledger.commit(command).await.unwrap())
+    }
+
+    fn id(client: SessionId, sequence: u64) -> RequestId {
+        RequestId { client, sequence, lowest_unanswered: sequence }
+    }
+
+    fn increment(session: &mut StoreSession) -> Result<DeleteResponse, Failure> {
+        let value = State(session).number(b"count")?.map_or(0, |found| found.record) + 1;
+        session.put(&b"count"[..], encode(&NumberRecord { value }));
+        Ok(DeleteResponse::default())
+    }
+
+    fn count(ledger: &Ledger) -> u64 {
+        State(ledger.view().unwrap().as_ref()).number(b"count").unwrap().map_or(0, |found| found.record)
+    }
+
+    #[tokio::test]
+    async fn retry_applies_once_and_gets_the_same_response() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        let first = ledger.transact_once(id(client, 1), increment).await.unwrap();
+        let again = ledger.transact_once(id(client, 1), increment).await.unwrap();
+        assert_eq!(first, again);
+        assert!(first.applied_index > 0);
+        assert_eq!(count(&ledger), 1);
+    }
+
+    #[tokio::test]
+    async fn final_refusal_is_stored() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        let refusal = Refusal::KeyNotFound { key: "a".to_owned() };
+        let refused = ledger.transact_once::<DeleteResponse>(id(client, 1), |_| Err(refusal.clone().into())).await;
+        assert!(matches!(refused, Err(Failure::Refused(found)) if found == refusal));
+        let again = ledger.transact_once(id(client, 1), increment).await;
+        assert!(matches!(again, Err(Failure::Refused(found)) if found == refusal));
+        assert_eq!(count(&ledger), 0);
+    }
+
+    #[tokio::test]
+    async fn retryable_refusal_is_not_stored() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        let refusal = Refusal::NotReady { why: "soon".to_owned() };
+        assert!(ledger.transact_once::<DeleteResponse>(id(client, 1), |_| Err(refusal.clone().into())).await.is_err());
+        assert!(ledger.transact_once(id(client, 1), increment).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_without_a_session_never_runs() {
+        let ledger = ledger();
+        let refused = ledger.transact_once(id(SessionId(99), 1), increment).await;
+        assert!(matches!(refused, Err(Failure::Refused(Refusal::SessionExpired { .. }))));
+        assert_eq!(count(&ledger), 0);
+    }
+
+    #[tokio::test]
+    async fn outcome_is_unknown_after_slot_reuse() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        ledger.transact_once(id(client, 65), increment).await.unwrap();
+        let late = ledger.transact_once(id(client, 1), increment).await;
+        assert!(matches!(late, Err(Failure::Refused(Refusal::OutcomeUnknown { .. }))));
+        assert_eq!(count(&ledger), 1);
+    }
+
+    #[tokio::test]
+    async fn acknowledged_request_does_not_run_again() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        ledger.transact_once(id(client, 5), increment).await.unwrap();
+        let late = RequestId { client, sequence: 4, lowest_unanswered: 4 };
+        assert!(matches!(
+            ledger.transact_once(late, increment).await,
+            Err(Failure::Refused(Refusal::OutcomeUnknown { .. }))
+        ));
+        assert_eq!(count(&ledger), 1);
+    }
+
+    #[tokio::test]
+    async fn concurrent_mutations_of_one_record_all_apply() {
+        let ledger = ledger();
+        let client = session(&ledger).await;
+        let mut running = tokio::task::JoinSet::new();
+        for sequence in 1..=32 {
+            let ledger = ledger.clone();
+            let id = RequestId { client, sequence, lowest_unanswered: 1 };
+            running.spawn(async move { ledger.transact_once(id, increment).await.map(drop) });
+        }
+        while let Some(done) = running.join_next().await {
+            done.unwrap().unwrap();
+        }
+        assert_eq!(count(&ledger), 32);
+    }
+}

@@ -1,0 +1,221 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use cairn_proto::ids::{BootId, NodeId};
+use cairn_proto::wire::{OlderState, StateMark};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::Lineage;
+use super::reviewed_nodes::{add_reviewed, set_reviewed};
+use crate::clock::Clock;
+use crate::state::failure::{Failure, StateError};
+use crate::state::keys;
+use crate::state::ledger::Ledger;
+use crate::state::records::{ElectionRecord, LineageRecord, NumberRecord};
+use crate::state::{State, encode};
+use crate::store::StoreSession;
+
+/// Retry delay after a failure to write the lineage records.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Detects a rolled-back state by comparing it with the state marks that nodes report.
+///
+/// ```text
+/// current --a node reports a mark outside the lineage--> older --an administrator accepts it--> current
+/// ```
+///
+/// The detection is stored, because nodes may no longer have the evidence after another election. Acceptance raises the
+/// cluster epoch, and marks from earlier cluster epochs are ignored.
+pub struct RollbackGuard {
+    ledger: Ledger,
+    clock: Arc<dyn Clock>,
+    own: ElectionRecord,
+    is_own_recorded: AtomicBool,
+    cluster_epoch: AtomicU64,
+    /// The highest cluster epoch that any node has reported.
+    highest_node_epoch: AtomicU64,
+    lineage: Lineage,
+    older: Mutex<Option<DetectedRollback>>,
+    to_record: Notify,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct DetectedRollback {
+    evidence: OlderState,
+    is_recorded: bool,
+}
+
+impl RollbackGuard {
+    /// Loads the lineage from the replicated state, and generates an id for this election.
+    pub fn load(ledger: Ledger, clock: Arc<dyn Clock>) -> Result<Self, StateError> {
+        let view = ledger.view()?;
+        let state = State(view.as_ref());
+        let cluster_epoch = recorded_cluster_epoch(&state)?;
+        let older = state.message::<OlderState>(keys::OLDER_STATE)?;
+        let older = older.map(|found| DetectedRollback { evidence: found.record, is_recorded: true });
+        let own = ElectionRecord {
+            epoch: ledger.epoch().0,
+            id: BootId::generate().to_wire(),
+            found_index: view.applied_index(),
+        };
+        let mut lineage = recorded_lineage(&state)?;
+        lineage.add(own.clone());
+        drop(view);
+        Ok(Self {
+            ledger,
+            clock,
+            own,
+            is_own_recorded: AtomicBool::new(false),
+            cluster_epoch: AtomicU64::new(cluster_epoch),
+            highest_node_epoch: AtomicU64::new(0),
+            lineage,
+            older: Mutex::new(older),
+            to_record: Notify::new(),
+        })
+    }
+
+    /// Returns the cluster epoch, which increases whenever an older state is accepted.
+    pub fn cluster_epoch(&self) -> u64 {
+        self.cluster_epoch.load(Ordering::SeqCst)
+    }
+
+    /// Returns the mark of the current state, for nodes to remember.
+    ///
+    /// Returns `None` until this election is stored, because the next master would not find the mark in its lineage.
+    /// Also returns `None` while an older state awaits acceptance.
+    pub fn mark(&self) -> Option<StateMark> {
+        let may_tell = self.is_own_recorded.load(Ordering::SeqCst) && !self.is_older();
+        may_tell.then(|| StateMark {
+            cluster_epoch: self.cluster_epoch(),
+            lease_epoch: self.own.epoch,
+            election: self.own.id.clone(),
+            index: self.own.found_index.max(self.ledger.latest_index()),
+        })
+    }
+
+    /// Checks the state mark that `node` reported, if any, and flags this state as older if the mark is not in its
+    /// lineage.
+    pub fn compare(&self, node: &str, told: Option<&StateMark>) {
+        let Some(told) = told else { return };
+        self.highest_node_epoch.fetch_max(told.cluster_epoch, Ordering::SeqCst);
+        let is_included = match told.cluster_epoch.cmp(&self.cluster_epoch()) {
+            std::cmp::Ordering::Less => true,
+            std::cmp::Ordering::Equal => self.lineage.includes(told),
+            std::cmp::Ordering::Greater => false,
+        };
+        if !is_included {
+            self.notice(node, told.index);
+        }
+    }
+
+    /// Flags this state as older than the state that `node` has seen. `told_index` is 0 for a format 1 node, which
+    /// reports no mark.
+    pub fn notice(&self, node: &str, told_index: u64) {
+        let mut older = self.older.lock();
+        if older.is_none() {
+            let index = self.own.found_index.max(self.ledger.latest_index());
+            let noticed_at_ms = self.clock.unix_ms();
+            let evidence =
+                OlderState { node: node.to_owned(), told_index, index, noticed_at_ms, ..OlderState::default() };
+            *older = Some(DetectedRollback { evidence, is_recorded: false });
+            self.to_record.notify_one();
+        }
+    }
+
+    /// Returns whether this state is flagged as older and awaits an administrator's decision.
+    pub fn is_older(&self) -> bool {
+        self.older.lock().is_some()
+    }
+
+    /// Returns the evidence that this state is older, until an administrator accepts the state.
+    pub fn older(&self) -> Option<OlderState> {
+        self.older.lock().as_ref().map(|noticed| noticed.evidence.clone())
+    }
+
+    /// Stores this election and any detected rollback, retrying on failure, until `stop` is cancelled.
+    pub async fn keep_records(self: Arc<Self>, stop: CancellationToken) {
+        loop {
+            let written = self.write_records().await;
+            if let Err(error) = &written {
+                tracing::warn!(%error, "cannot store the election history; retrying");
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.to_record.notified() => {}
+                () = tokio::time::sleep(RETRY_AFTER), if written.is_err() => {}
+            }
+        }
+    }
+
+    pub(crate) async fn write_records(&self) -> Result<(), Failure> {
+        if !self.is_own_recorded.load(Ordering::SeqCst) {
+            self.ledger.transact(|session| plan_election(session, &self.own)).await?;
+            self.is_own_recorded.store(true, Ordering::SeqCst);
+        }
+        let cluster_epoch = self.cluster_epoch();
+        let unrecorded = self.older.lock().clone().filter(|noticed| !noticed.is_recorded);
+        if let Some(DetectedRollback { evidence, .. }) = unrecorded {
+            let plan = |session: &mut StoreSession| {
+                // An administrator may have accepted the state concurrently.
+                if recorded_cluster_epoch(&State(session))? == cluster_epoch {
+                    session.put(keys::OLDER_STATE, encode(&evidence));
+                }
+                Ok(())
+            };
+            self.ledger.transact(plan).await?;
+            tracing::error!(
+                node = evidence.node,
+                told_index = evidence.told_index,
+                index = evidence.index,
+                "the masters' state is older than a state that this node has seen; no chunks are deleted \
+                 until you run `cairn master accept-older-state`"
+            );
+            if let Some(noticed) = self.older.lock().as_mut() {
+                noticed.is_recorded = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Accepts this state although nodes have seen a newer one, and allows deleting the orphans on the `reviewed`
+    /// nodes. If the state is already accepted, only adds those nodes. On success, the decision is durable.
+    pub async fn accept(&self, reviewed: &BTreeSet<NodeId>) -> Result<(), Failure> {
+        if !self.is_older() {
+            self.ledger.transact(|session| Ok(add_reviewed(session, reviewed)?)).await?;
+            return Ok(());
+        }
+        let plan = |session: &mut StoreSession| {
+            let recorded = recorded_cluster_epoch(&State(session))?;
+            let next = recorded.max(self.highest_node_epoch.load(Ordering::SeqCst)) + 1;
+            session.put(keys::CLUSTER_EPOCH, encode(&NumberRecord { value: next }));
+            session.delete(keys::OLDER_STATE);
+            set_reviewed(session, reviewed);
+            Ok(next)
+        };
+        let cluster_epoch = self.ledger.transact(plan).await?.result;
+        self.cluster_epoch.store(cluster_epoch, Ordering::SeqCst);
+        *self.older.lock() = None;
+        tracing::warn!(cluster_epoch, "an administrator has accepted the masters' older state");
+        Ok(())
+    }
+}
+
+fn recorded_cluster_epoch(state: &State<'_>) -> Result<u64, StateError> {
+    Ok(state.number(keys::CLUSTER_EPOCH)?.map_or(1, |found| found.record))
+}
+
+fn recorded_lineage(state: &State<'_>) -> Result<Lineage, StateError> {
+    let found = state.message::<LineageRecord>(keys::LINEAGE)?;
+    Ok(found.map(|found| Lineage::from_record(found.record)).unwrap_or_default())
+}
+
+fn plan_election(session: &mut StoreSession, own: &ElectionRecord) -> Result<(), Failure> {
+    let mut lineage = recorded_lineage(&State(session))?;
+    lineage.add(own.clone());
+    session.put(keys::LINEAGE, encode(&lineage.to_record()));
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Protobuf messages of the stored records that only masters use. The field numbers are part of the on-disk format.
+
+use bytes::Bytes;
+use cairn_proto::ids::BlobId;
+use cairn_proto::wire::NodeEvent;
+
+/// A live session.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SessionRecord {
+    /// The client's host name. Informational only.
+    #[prost(string, tag = "1")]
+    pub host: String,
+    /// A description of the client program. Informational only.
+    #[prost(string, tag = "2")]
+    pub purpose: String,
+    /// The time at which the session was opened, in milliseconds since 1970. Informational only.
+    #[prost(uint64, tag = "3")]
+    pub opened_at_ms: u64,
+    /// The session timeout that the client was given. 0 if a format 1 master opened the session.
+    #[prost(uint64, tag = "4")]
+    pub timeout_ms: u64,
+    /// The certificate name of the client, which is the only identity that may use the session. Empty if the client was
+    /// unauthenticated.
+    #[prost(string, tag = "5")]
+    pub holder: String,
+    /// If above `timeout_ms`, the session keeps its open files and ends only after this long without a heartbeat.
+    #[prost(uint64, tag = "6")]
+    pub open_file_timeout_ms: u64,
+}
+
+/// The stored response to one mutation, which is returned again if the client retries.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SlotRecord {
+    /// The sequence number of the request.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    /// The response or refusal.
+    #[prost(oneof = "Outcome", tags = "2, 3")]
+    pub outcome: Option<Outcome>,
+}
+
+/// The outcome of a mutation.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Outcome {
+    /// The encoded response, without `applied_index`. The version of the slot record supplies that index.
+    #[prost(bytes = "bytes", tag = "2")]
+    Reply(Bytes),
+    /// A final refusal.
+    #[prost(message, tag = "3")]
+    Refusal(RefusalRecord),
+}
+
+/// A refusal, stored as its gRPC status.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct RefusalRecord {
+    /// The gRPC status code.
+    #[prost(int32, tag = "1")]
+    pub code: i32,
+    /// The human-readable status message.
+    #[prost(string, tag = "2")]
+    pub message: String,
+    /// The encoded status details.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub details: Bytes,
+}
+
+/// The blobs that one command marked deleted.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct DeletedRecord {
+    /// The blob id, if exactly one blob was deleted. Otherwise empty, so that a format 1 master leaves the record to a
+    /// newer master.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub blob: Bytes,
+    /// The blob ids, if several blobs were deleted.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub blobs: Vec<Bytes>,
+}
+
+impl DeletedRecord {
+    /// Builds the deletion record for `blobs`.
+    pub(crate) fn of(blobs: &[BlobId]) -> Self {
+        match blobs {
+            [blob] => Self { blob: blob.to_wire(), blobs: Vec::new() },
+            several => Self { blob: Bytes::new(), blobs: several.iter().map(|blob| blob.to_wire()).collect() },
+        }
+    }
+}
+
+/// The pending chunk deletions of a segment.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct GarbageRecord {
+    /// The locations from which chunks must be deleted.
+    #[prost(message, repeated, tag = "1")]
+    pub places: Vec<PlaceRecord>,
+}
+
+/// A chunk location: one incarnation of a node.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct PlaceRecord {
+    /// The node id.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: Bytes,
+    /// The incarnation id, which changes when the node's data is wiped.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub incarnation: Bytes,
+}
+
+/// A pending repair of a segment.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct RepairRecord {
+    /// Indexes of the missing chunks.
+    #[prost(uint32, repeated, tag = "1")]
+    pub chunks: Vec<u32>,
+    /// The time at which the repair was recorded, in milliseconds since 1970. Informational only.
+    #[prost(uint64, tag = "2")]
+    pub noticed_at_ms: u64,
+    /// The location at which a chunk is being rebuilt. The node may already hold some of the chunk's cells.
+    #[prost(message, optional, tag = "3")]
+    pub target: Option<PlaceRecord>,
+    /// The index of the chunk that is being rebuilt at `target`.
+    #[prost(uint32, tag = "4")]
+    pub target_chunk: u32,
+    /// Whether the chunk is healthy and is moved only for rebalancing.
+    #[prost(bool, tag = "5")]
+    pub is_rebalanced: bool,
+}
+
+/// The event log of a node.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct NodeEventsRecord {
+    /// The most recent events, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub events: Vec<NodeEvent>,
+}
+
+/// The administrator's setting for rebalancing.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct RebalanceRecord {
+    /// Whether rebalancing is stopped.
+    #[prost(bool, tag = "1")]
+    pub stopped: bool,
+}
+
+/// An ended session that must still be revoked on the nodes.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct RevocationRecord {
+    /// The time at which the session ended, in milliseconds since 1970. Informational only.
+    #[prost(uint64, tag = "1")]
+    pub ended_at_ms: u64,
+    /// Whether the session timed out instead of being closed.
+    #[prost(bool, tag = "2")]
+    pub timed_out: bool,
+}
+
+/// The progress of the orphan sweep.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct SweepRecord {
+    /// The first node of the batch that is being swept. Nodes with lower ids are done.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: Bytes,
+    /// The last segment swept on the nodes of the batch. Empty at the start of a batch.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub after: Bytes,
+    /// The other nodes of the batch.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub further_nodes: Vec<Bytes>,
+}
+
+/// The election history of the state.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct LineageRecord {
+    /// The most recent elections, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub elections: Vec<ElectionRecord>,
+}
+
+/// The nodes whose orphans may be deleted after an older state was accepted.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct ReviewedNodesRecord {
+    /// The ids of the reviewed nodes.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub nodes: Vec<Bytes>,
+}
+
+/// One entry of the election history.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct ElectionRecord {
+    /// The lease epoch of the election.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// A unique 16-byte id.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: Bytes,
+    /// The applied log index when the election began. Covers all commands of earlier elections.
+    #[prost(uint64, tag = "3")]
+    pub found_index: u64,
+}
+
+/// A single counter, as stored under `serial` and `cluster_epoch`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct NumberRecord {
+    /// The counter's value.
+    #[prost(uint64, tag = "1")]
+    pub value: u64,
+}
