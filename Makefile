@@ -59,7 +59,7 @@ soak: setup ## run the soak test on a cluster with two mounts: MINUTES=6 SEED=1;
 	$(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN))) $(CARGO_TARGET_DIR)/quick/cairn-soak --minutes $(or $(MINUTES),6) --seed $(or $(SEED),1) $(SOAK)
 
 recovery: quick-build ## test restores of the masters after seeded workloads: SEEDS=50, or SEEDS=17..18 for one seed
-	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster recovery::seeded -- --nocapture
+	CAIRN_RECOVERY_SEEDS=$(or $(SEEDS),50) $(CARGO) test $(QUICK) --test cluster master_restore::seeded -- --nocapture
 
 fuzz: setup ## fuzz the parsers with libFuzzer, one minute each: SECONDS=60 TARGETS='journal key_pattern'
 	.setup/rocksdb tests/fuzz/run $(or $(SECONDS),60) $(TARGETS)

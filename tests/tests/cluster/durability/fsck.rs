@@ -9,7 +9,7 @@ use cairn_tests::churn::Churn;
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools, wait, workload};
 
-use crate::damaged_data::{flip_bit, kill_holder};
+use super::damaged_data::{flip_bit, kill_holder};
 
 /// Writers of the load, and their blobs: through the log of a node, and small enough to be many.
 const WRITERS: u64 = 4;

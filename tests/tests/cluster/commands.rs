@@ -1,0 +1,9 @@
+//! The command line and the client library.
+
+mod cluster_settings;
+mod command_line;
+mod config_check;
+mod key_values;
+mod library;
+mod option_formats;
+mod watch;

@@ -1,0 +1,4 @@
+//! Data and daemons of earlier releases.
+
+mod earlier_formats;
+mod mixed_versions;

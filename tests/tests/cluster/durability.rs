@@ -1,0 +1,10 @@
+//! Crashes, power cuts and disk damage.
+
+mod bit_rot;
+mod crash_points;
+mod damaged_data;
+mod fsck;
+mod move_crash_points;
+mod power_cut;
+mod restart;
+mod soak;

@@ -1,0 +1,5 @@
+//! Failures and full disks of masters.
+
+mod dead_masters;
+mod failover_during_jobs;
+mod full_masters;

@@ -1,0 +1,13 @@
+//! Failures, repair and administration of storage nodes.
+
+mod dead_nodes;
+mod devices;
+mod drains;
+mod full_nodes;
+mod long_writers;
+mod lost_targets;
+mod node_events;
+mod rebalance;
+mod repairs;
+mod short_absences;
+mod space;

@@ -1,0 +1,12 @@
+//! Installation, monitoring and resource limits.
+
+mod health;
+mod installed;
+mod many_readers;
+mod many_writers;
+mod memory;
+mod monitoring;
+mod operating_guide;
+mod refused_starts;
+mod services;
+mod stop_signals;

@@ -1,0 +1,10 @@
+//! Tests with time limits, which need the machine to themselves. Tests start in name order, so keeping these in one module
+//! means that the other tests have to drain only once.
+
+mod killed_masters;
+mod master_failover;
+mod master_membership;
+mod rolling_upgrade;
+mod stopped_master;
+mod stopped_node;
+mod wall_clocks;
