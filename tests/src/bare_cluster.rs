@@ -12,10 +12,10 @@ use std::time::Duration;
 use cairn_proto::transport::ReservedAddress;
 use tempfile::TempDir;
 
-use crate::binary::{cairn_program, profile_directory, subject_binary};
-use crate::foreground::ForegroundDaemon;
+use crate::binary::{cairn_binary, profile_directory, subject_binary};
+use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse::notice;
-use crate::moved_clock::MovedClock;
+use crate::offset_clock::OffsetClock;
 use crate::process::Process;
 use crate::wait;
 
@@ -33,13 +33,13 @@ const SHORT_TIMEOUTS: &str = "[timing]\nsession_timeout = \"3s\"\ncollection_gra
 
 /// The binary and mode with which a daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Program {
+pub enum DaemonMode {
     /// The regular `cairn` binary.
     Cairn,
     /// `cairn-subject` with syncs disabled, so that no write is durable.
     Unsynced,
     /// `cairn-subject` with a wall clock that the test can shift.
-    MovedClocks,
+    OffsetClock,
 }
 
 /// A configured daemon, which may or may not be running.
@@ -47,7 +47,7 @@ pub enum Program {
 struct Daemon {
     name: String,
     kind: &'static str,
-    program: Program,
+    program: DaemonMode,
     running: Option<ForegroundDaemon>,
 }
 
@@ -73,7 +73,7 @@ fn hold_address() -> ReservedAddress {
 /// # Panics
 /// Panics if the directory cannot be created.
 #[must_use]
-pub fn folder_on_disk() -> TempDir {
+pub fn create_cluster_directory() -> TempDir {
     let parent = profile_directory().join("clusters");
     fs::create_dir_all(&parent).expect("failed to write to the target directory");
     tempfile::Builder::new().prefix("bare-").tempdir_in(parent).expect("failed to create a directory")
@@ -82,7 +82,7 @@ pub fn folder_on_disk() -> TempDir {
 impl BareCluster {
     /// Writes configuration files for `count` masters without starting them.
     #[must_use]
-    pub fn of_masters(count: u64, layout: &str, program: Program) -> Self {
+    pub fn with_masters(count: u64, layout: &str, program: DaemonMode) -> Self {
         let held: Vec<_> = (0..count).map(|_| hold_address()).collect();
         let members: Vec<(u64, String)> = (1..).zip(held.iter().map(|held| held.address().to_string())).collect();
         let listen = members.clone();
@@ -91,9 +91,14 @@ impl BareCluster {
         cluster
     }
 
-    /// Like [`Self::of_masters`], but with explicit addresses: masters advertise `members` and bind to `listen`.
+    /// Like [`Self::with_masters`], but with explicit addresses: masters advertise `members` and bind to `listen`.
     #[must_use]
-    pub fn with_members(members: Vec<(u64, String)>, listen: &[(u64, String)], layout: &str, program: Program) -> Self {
+    pub fn with_members(
+        members: Vec<(u64, String)>,
+        listen: &[(u64, String)],
+        layout: &str,
+        program: DaemonMode,
+    ) -> Self {
         let mut cluster = Self {
             daemons: Vec::new(),
             members,
@@ -101,7 +106,7 @@ impl BareCluster {
             short_logs: false,
             short_timeouts: false,
             held: Vec::new(),
-            root: folder_on_disk(),
+            root: create_cluster_directory(),
         };
         for (id, listen) in listen {
             cluster.set_listen(*id, listen);
@@ -123,7 +128,7 @@ impl BareCluster {
     /// Configures the masters to expire idle sessions and collect deleted blobs within seconds. Call this before
     /// starting them.
     #[must_use]
-    pub fn with_short_memory(mut self) -> Self {
+    pub fn with_short_timeouts(mut self) -> Self {
         self.short_timeouts = true;
         for (id, address) in &self.members {
             self.set_listen(*id, address);
@@ -158,7 +163,7 @@ impl BareCluster {
     ///
     /// # Panics
     /// Panics if the configuration file cannot be written.
-    pub fn add_node(&mut self, name: &str, program: Program) {
+    pub fn add_node(&mut self, name: &str, program: DaemonMode) {
         let held = hold_address();
         let (dir, listen, masters) = (self.data(name), held.address().to_string(), self.addresses());
         let dir = path_str(&dir);
@@ -191,7 +196,7 @@ impl BareCluster {
     ///
     /// # Panics
     /// Panics if the configuration file cannot be written.
-    pub fn leave_out(&self, name: &str, key: &str) {
+    pub fn unset(&self, name: &str, key: &str) {
         self.set(name, key, None);
     }
 
@@ -281,7 +286,7 @@ impl BareCluster {
     ///
     /// # Panics
     /// Panics if the process cannot be spawned.
-    pub fn start_to_crash(&mut self, name: &str, point: &str) {
+    pub fn start_with_failpoint(&mut self, name: &str, point: &str) {
         let arm_file = self.arm_file(name);
         // The file exists only if an earlier run was armed.
         let _ = fs::remove_file(&arm_file);
@@ -306,25 +311,25 @@ impl BareCluster {
         let daemon = self.daemon(name);
         let mut arguments = [crash, &[daemon.kind, "--config", path_str(&config)]].concat();
         let program = match daemon.program {
-            Program::Cairn if crash.is_empty() => cairn_program(),
-            Program::Cairn => subject_binary(),
-            Program::Unsynced => {
+            DaemonMode::Cairn if crash.is_empty() => cairn_binary(),
+            DaemonMode::Cairn => subject_binary(),
+            DaemonMode::Unsynced => {
                 arguments.push("--unsynced");
                 subject_binary()
             }
-            Program::MovedClocks => {
-                MovedClock::set(&offset, 0);
+            DaemonMode::OffsetClock => {
+                OffsetClock::set(&offset, 0);
                 arguments.extend(["--clock-offset", path_str(&offset)]);
                 subject_binary()
             }
         };
-        daemon.running = Some(ForegroundDaemon::of(&program, &arguments, &log));
+        daemon.running = Some(ForegroundDaemon::spawn(&program, &arguments, &log));
     }
 
     /// Returns a daemon's process, or `None` if the daemon is not running.
     pub fn process(&mut self, name: &str) -> Option<Process> {
         let running = self.daemon(name).running.as_mut()?;
-        running.ended().is_none().then(|| running.process())
+        running.exit_status().is_none().then(|| running.process())
     }
 
     /// Returns the processes of all running daemons.
@@ -351,25 +356,25 @@ impl BareCluster {
     #[track_caller]
     pub fn wait_end(&mut self, name: &str) -> ExitStatus {
         let started = self.daemon(name).running.as_mut();
-        started.unwrap_or_else(|| panic!("{name} was never started")).wait_end(EXIT_TIMEOUT)
+        started.unwrap_or_else(|| panic!("{name} was never started")).wait_for_exit(EXIT_TIMEOUT)
     }
 
-    /// Sets the wall clock offset of a master that was started with [`Program::MovedClocks`].
+    /// Sets the wall clock offset of a master that was started with [`DaemonMode::OffsetClock`].
     pub fn move_clock(&self, name: &str, milliseconds: i64) {
-        MovedClock::set(&self.clock_offset(name), milliseconds);
+        OffsetClock::set(&self.clock_offset(name), milliseconds);
     }
 
     /// Returns a daemon's complete log.
     #[must_use]
-    pub fn said(&self, name: &str) -> String {
+    pub fn read_log(&self, name: &str) -> String {
         fs::read_to_string(self.log(name)).unwrap_or_default()
     }
 
     /// Returns the last lines of every daemon's log.
     #[must_use]
-    pub fn last_words(&self) -> String {
+    pub fn log_tails(&self) -> String {
         let last = |name: &String| {
-            let said = self.said(name);
+            let said = self.read_log(name);
             let lines: Vec<&str> = said.lines().collect();
             format!("log of {name}:\n{}", lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n"))
         };
@@ -385,7 +390,7 @@ impl BareCluster {
 impl Drop for BareCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            notice(&self.last_words());
+            notice(&self.log_tails());
         }
     }
 }

@@ -20,7 +20,7 @@ pub use comparison::{RoundError, SyncProof, SyncProofs, System, SystemError, Ver
 pub use comparison::{clean_up_when_stdin_closes, compare, run_in_directory};
 pub use heartbeats::{HeartbeatsError, HeartbeatsOptions, HeartbeatsReport, HeartbeatsResult};
 pub use heartbeats::{SimulationError, measure_heartbeats, simulate_nodes};
-pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, make_keys, measure_keys};
+pub use keys::{KeysError, KeysOptions, KeysReport, KeysResult, RequestResults, create_keys, measure_keys};
 pub use kv::{KvError, KvOptions, KvReport, Measurement, compare_kv};
 pub use memory_mount::serve_memory_mount;
 pub use repair::{RepairError, RepairOptions, RepairReport, RepairResult, measure_repairs};

@@ -34,7 +34,7 @@ pub fn subject_binary() -> PathBuf {
 /// # Panics
 /// Panics if the binary has not been built.
 #[must_use]
-pub fn cairn_program() -> PathBuf {
+pub fn cairn_binary() -> PathBuf {
     std::env::var_os("CAIRN_PROGRAM").map_or_else(|| built_binary("cairn"), PathBuf::from)
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::answers::ResponseLog;
+use crate::response_log::ResponseLog;
 use crate::wait;
 use crate::workload::random_bytes;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use nix::unistd::Uid;
 use serde::Deserialize;
 
-use crate::finished::Finished;
-use crate::foreground::ForegroundDaemon;
+use crate::command_output::CommandOutput;
+use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse::notice;
 
 /// The command that runs a program in a network namespace. `ip netns exec` would also create a mount namespace, in
@@ -66,7 +66,7 @@ impl Traffic {
 impl Datacenters {
     /// Returns true if this process may create network namespaces. Otherwise prints a notice that the test is skipped.
     #[must_use]
-    pub fn are_possible() -> bool {
+    pub fn is_supported() -> bool {
         let possible = Uid::effective().is_root();
         if !possible {
             notice("skipped: creating network namespaces requires root");
@@ -126,7 +126,7 @@ impl Datacenters {
         let (network, program) = (self.network(number), program.to_str().expect("the path is not UTF-8"));
         let words = [&[network.as_str(), program], arguments].concat();
         // `nsenter` execs the program, so the child process is the daemon itself.
-        ForegroundDaemon::of(Path::new(NSENTER), &words, log)
+        ForegroundDaemon::spawn(Path::new(NSENTER), &words, log)
     }
 
     /// Disconnects or reconnects a datacenter.
@@ -172,8 +172,8 @@ impl Drop for Datacenters {
 }
 
 #[track_caller]
-fn ip(arguments: &[&str]) -> Finished {
-    Finished::of(Command::new("ip").args(arguments), DEADLINE).expect_success()
+fn ip(arguments: &[&str]) -> CommandOutput {
+    CommandOutput::run(Command::new("ip").args(arguments), DEADLINE).expect_success()
 }
 
 fn link(number: usize) -> String {
@@ -192,13 +192,13 @@ mod tests {
 
     use super::Datacenters;
     use crate::Machine;
-    use crate::finished::Finished;
+    use crate::command_output::CommandOutput;
 
     const DEADLINE: Duration = Duration::from_secs(30);
 
     #[test]
     fn namespaces_are_deleted_on_panic() {
-        if !Datacenters::are_possible() {
+        if !Datacenters::is_supported() {
             return;
         }
         let _machine = Machine::shared();
@@ -211,13 +211,13 @@ mod tests {
         assert!(failed.is_err());
         let tag = tag.into_inner().unwrap();
         assert!(!tag.is_empty());
-        let left = Finished::of(Command::new("ip").args(["netns", "list"]), DEADLINE).expect_success().text();
+        let left = CommandOutput::run(Command::new("ip").args(["netns", "list"]), DEADLINE).expect_success().text();
         assert!(!left.contains(&tag), "{left}");
     }
 
     #[test]
     fn link_counts_traffic_and_can_be_cut() {
-        if !Datacenters::are_possible() {
+        if !Datacenters::is_supported() {
             return;
         }
         let _machine = Machine::shared();
@@ -230,13 +230,13 @@ mod tests {
             Path::new("/dev/null"),
         );
         let connect = format!("exec 3<> /dev/tcp/{second}/80");
-        let reaches = || Finished::of(datacenters.command(1, shell).args(["-c", &connect]), DEADLINE).succeeded();
+        let reaches = || CommandOutput::run(datacenters.command(1, shell).args(["-c", &connect]), DEADLINE).succeeded();
         crate::wait::until_true("the server is reachable", DEADLINE, reaches);
         let before = datacenters.traffic(1);
         assert!(before.sent_bytes > 0 && before.received_bytes > 0, "{before:?}");
         datacenters.set_connected(2, false);
         let cut = format!("timeout 1 bash -c '{connect}'");
-        let refused = Finished::of(datacenters.command(1, shell).args(["-c", &cut]), DEADLINE);
+        let refused = CommandOutput::run(datacenters.command(1, shell).args(["-c", &cut]), DEADLINE);
         assert!(!refused.succeeded(), "{refused}");
     }
 }

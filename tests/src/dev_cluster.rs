@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::binary::{cairn_program, profile_directory};
+use crate::binary::{cairn_binary, profile_directory};
+use crate::command_output::CommandOutput;
 use crate::disk_usage::allocated_bytes;
-use crate::finished::Finished;
 use crate::fuse;
 use crate::mount::Mount;
 use crate::options::ClusterOptions;
 use crate::process::Process;
 use crate::status::{ClusterStatus, DaemonStatus, DevStatus};
 use crate::wait;
-use crate::watchdog::{Watchdog, end};
+use crate::watchdog::{Watchdog, kill_cluster};
 
 /// Timeout for `cairn dev --daemon` to report that the cluster is ready.
 const START_DEADLINE: Duration = Duration::from_secs(90);
@@ -71,7 +71,7 @@ impl DevCluster {
     #[must_use]
     #[track_caller]
     pub fn start_in(parent: &Path, options: ClusterOptions) -> Self {
-        Self::start_on(parent, options, |_| ())
+        Self::start_with_data(parent, options, |_| ())
     }
 
     /// Like [`Self::start_in`], but first lets `prepare` populate the `--dir` of `cairn dev`.
@@ -80,7 +80,7 @@ impl DevCluster {
     /// Panics if the cluster fails to start.
     #[must_use]
     #[track_caller]
-    pub fn start_on(parent: &Path, options: ClusterOptions, prepare: impl FnOnce(&Path)) -> Self {
+    pub fn start_with_data(parent: &Path, options: ClusterOptions, prepare: impl FnOnce(&Path)) -> Self {
         let root =
             tempfile::Builder::new().prefix("cluster-").tempdir_in(parent).expect("failed to create a directory");
         let dir = root.path().join("dev");
@@ -98,7 +98,7 @@ impl DevCluster {
         if is_new {
             cluster.start_on_free_ports();
         } else {
-            cluster.start_again();
+            cluster.restart();
         }
         cluster.masters = cluster.master_addresses();
         cluster
@@ -124,14 +124,14 @@ impl DevCluster {
 
     /// Starts every daemon on its existing data, as after a reboot, and waits until the cluster is ready.
     #[track_caller]
-    pub fn start_again(&self) {
+    pub fn restart(&self) {
         self.start_command(START_DEADLINE).expect_success();
     }
 
     /// Runs `cairn dev` with this cluster's options. Does not check the exit status.
     #[track_caller]
-    pub fn start_command(&self, deadline: Duration) -> Finished {
-        let mut command = Command::new(cairn_program());
+    pub fn start_command(&self, deadline: Duration) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
         command.args(["dev", "--daemon", "--dir"]).arg(self.dir());
         command.arg("--masters").arg(self.options.masters.to_string());
         command.arg("--nodes").arg(self.options.nodes.to_string());
@@ -150,7 +150,7 @@ impl DevCluster {
             fs::create_dir_all(self.mount_path()).expect("failed to write to the test directory");
             command.arg("--mount").arg(self.mount_path());
         }
-        Finished::of(&mut command, deadline)
+        CommandOutput::run(&mut command, deadline)
     }
 
     fn root(&self) -> &Path {
@@ -174,7 +174,7 @@ impl DevCluster {
     /// # Panics
     /// Panics if the directory cannot be created.
     #[must_use]
-    pub fn folder(&self, name: &str) -> PathBuf {
+    pub fn scratch_dir(&self, name: &str) -> PathBuf {
         let folder = self.root().join(name);
         fs::create_dir_all(&folder).expect("failed to write to the test directory");
         folder
@@ -243,7 +243,7 @@ impl DevCluster {
     /// Returns a `cairn` command with `arguments` and with the cluster's masters in its environment.
     #[must_use]
     pub fn cairn(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(cairn_program());
+        let mut command = Command::new(cairn_binary());
         command.args(arguments).current_dir(self.root()).env("CAIRN_MASTERS", &self.masters);
         if self.options.secure {
             command.env("CAIRN_ACCESS_KEY_FILE", self.credentials("administrator"));
@@ -253,15 +253,15 @@ impl DevCluster {
 
     /// Runs `cairn` with `arguments` and waits for it to exit.
     #[track_caller]
-    pub fn run(&self, arguments: &[&str]) -> Finished {
-        Finished::of(&mut self.cairn(arguments), COMMAND_DEADLINE)
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::run(&mut self.cairn(arguments), COMMAND_DEADLINE)
     }
 
     #[track_caller]
-    fn dev(&self, action: &str, arguments: &[&str]) -> Finished {
-        let mut command = Command::new(cairn_program());
+    fn dev(&self, action: &str, arguments: &[&str]) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
         command.args(["dev", action, "--dir"]).arg(self.dir()).args(arguments);
-        Finished::of(&mut command, START_DEADLINE)
+        CommandOutput::run(&mut command, START_DEADLINE)
     }
 
     /// Returns the parsed output of `cairn status`.
@@ -285,7 +285,7 @@ impl DevCluster {
 
     /// Runs `cairn dev stop`. Does not check the exit status.
     #[track_caller]
-    pub fn dev_stop(&self) -> Finished {
+    pub fn dev_stop(&self) -> CommandOutput {
         self.dev("stop", &[])
     }
 
@@ -339,7 +339,7 @@ impl DevCluster {
     #[must_use]
     #[track_caller]
     pub fn mount_with(&self, name: &str, options: &[&str]) -> Mount {
-        let log = self.folder("test-logs").join(format!("{name}.log"));
+        let log = self.scratch_dir("test-logs").join(format!("{name}.log"));
         Mount::start(&self.root().join(name), &self.masters, options, &log)
     }
 
@@ -358,7 +358,7 @@ impl DevCluster {
 
 impl Drop for DevCluster {
     fn drop(&mut self) {
-        end(&self.dir(), &self.mount_path());
+        kill_cluster(&self.dir(), &self.mount_path());
         if thread::panicking() {
             self.print_log_tails();
             let kept = self.root.take().expect("the directory is only taken on drop").keep();

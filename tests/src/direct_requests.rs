@@ -142,7 +142,7 @@ impl DirectRequests {
 
     /// Waits until `more` further requests have completed.
     #[track_caller]
-    pub fn wait_ended(&self, more: usize) {
+    pub fn wait_completed(&self, more: usize) {
         let enough = self.shared.completed.lock().len() + more;
         let what = format!("{more} more direct requests have completed");
         wait::until_true(&what, WAIT_TIMEOUT, || self.shared.completed.lock().len() >= enough);
@@ -151,7 +151,7 @@ impl DirectRequests {
     /// Waits until `count` requests of each kind that were sent after `moment` have completed, regardless of any
     /// backlog.
     #[track_caller]
-    pub fn wait_ended_of_each(&self, moment: Instant, count: usize) {
+    pub fn wait_completed_of_each_kind(&self, moment: Instant, count: usize) {
         let what = format!("{count} direct requests of each kind have completed");
         wait::until_true(&what, WAIT_TIMEOUT, || {
             let completed = self.shared.completed.lock();
@@ -163,7 +163,7 @@ impl DirectRequests {
     /// Returns true if a request of each kind that was sent before `moment` is still in flight. First waits for further
     /// requests to be sent, so that responses already in transit have arrived.
     #[track_caller]
-    pub fn are_under_way_since(&self, moment: Instant) -> bool {
+    pub fn has_requests_in_flight_since(&self, moment: Instant) -> bool {
         let enough = self.shared.in_flight.lock().sent + FURTHER_REQUESTS;
         wait::until_true("further direct requests are sent", WAIT_TIMEOUT, || {
             self.shared.in_flight.lock().sent >= enough

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::answers::ResponseLog;
 use crate::history::{Action, History};
+use crate::response_log::ResponseLog;
 use crate::value_load::ValueLoad;
 
 const WRITERS: u64 = 2;
@@ -71,7 +71,7 @@ impl FileLoad {
         let shared = Arc::new(Shared {
             masters,
             history: load.history().clone(),
-            responses: load.answers().clone(),
+            responses: load.responses().clone(),
             next_size: AtomicU64::new(1),
             failures: Mutex::default(),
         });

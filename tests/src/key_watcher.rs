@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde::Deserialize;
 
 use crate::dev_cluster::DevCluster;
-use crate::foreground::ForegroundDaemon;
+use crate::foreground_daemon::ForegroundDaemon;
 use crate::wait;
 
 /// Timeout for the watcher to become ready, to pause or to exit.
@@ -44,23 +44,23 @@ impl KeyWatcher {
     #[must_use]
     #[track_caller]
     pub fn start(cluster: &DevCluster, arguments: &[&str]) -> Self {
-        let log = cluster.folder("test-logs").join(format!("watch-{}.log", arguments.join("-").replace('/', "_")));
+        let log = cluster.scratch_dir("test-logs").join(format!("watch-{}.log", arguments.join("-").replace('/', "_")));
         let arguments = [&["watch", "--masters", cluster.masters()], arguments].concat();
         let watcher = Self { daemon: ForegroundDaemon::start(&arguments, &log) };
-        wait::until_true("the watcher is ready", DEADLINE, || watcher.said().contains("ready\n"));
+        wait::until_true("the watcher is ready", DEADLINE, || watcher.read_log().contains("ready\n"));
         watcher
     }
 
     /// Returns the watcher's complete output, including status messages.
     #[must_use]
-    pub fn said(&self) -> String {
-        self.daemon.said()
+    pub fn read_log(&self) -> String {
+        self.daemon.read_log()
     }
 
     /// Returns the complete event lines printed so far.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
-        let said = self.said();
+        let said = self.read_log();
         let whole = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
         whole.lines().filter(|line| !line.is_empty() && !line.starts_with(MESSAGE_PREFIX)).map(str::to_owned).collect()
     }
@@ -72,9 +72,9 @@ impl KeyWatcher {
     #[track_caller]
     pub fn wait_lines(&self, count: usize, deadline: Duration) -> Vec<String> {
         let Some(lines) = wait::within(deadline, || Some(self.lines()).filter(|lines| lines.len() >= count)) else {
-            panic!("fewer than {count} changes were reported within {deadline:?}; output:\n{}", self.said());
+            panic!("fewer than {count} changes were reported within {deadline:?}; output:\n{}", self.read_log());
         };
-        assert_eq!(lines.len(), count, "the watcher reported too many changes:\n{}", self.said());
+        assert_eq!(lines.len(), count, "the watcher reported too many changes:\n{}", self.read_log());
         lines
     }
 
@@ -104,6 +104,6 @@ impl KeyWatcher {
     #[track_caller]
     pub fn stop(mut self) -> ExitStatus {
         self.daemon.process().signal(Signal::SIGINT);
-        self.daemon.wait_end(DEADLINE)
+        self.daemon.wait_for_exit(DEADLINE)
     }
 }

@@ -23,13 +23,13 @@ impl Machine {
     }
 
     /// Acquires exclusive access, for a test that asserts timings that other tests would distort.
-    pub fn alone() -> Self {
+    pub fn exclusive() -> Self {
         Self::Exclusive(MACHINE.write().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Acquires exclusive access at full scale, where the test needs most of the machine, and shared access otherwise.
-    pub fn alone_at_full_size() -> Self {
-        if Scale::from_environment() == FULL { Self::alone() } else { Self::shared() }
+    pub fn exclusive_at_full_size() -> Self {
+        if Scale::from_environment() == FULL { Self::exclusive() } else { Self::shared() }
     }
 }
 
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn exclusive_and_shared_machine_locks_exclude_each_other() {
-        let alone = Machine::alone();
+        let alone = Machine::exclusive();
         assert!(MACHINE.try_read().is_err());
         drop(alone);
         let _first = Machine::shared();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use crate::foreground::ForegroundDaemon;
+use crate::foreground_daemon::ForegroundDaemon;
 use crate::fuse;
 use crate::process::Process;
 use crate::wait;
@@ -37,9 +37,15 @@ impl Mount {
         // Successive mounts may share a log file, so skip its existing content.
         let said_before = fs::read(log).map_or(0, |said| said.len());
         let mut mount = Self { path: path.to_path_buf(), daemon: ForegroundDaemon::start(&arguments, log) };
-        let is_ready = |mount: &Self| mount.daemon.said()[said_before..].lines().any(|line| line.starts_with(READY));
-        let up = wait::within(MOUNT_DEADLINE, || (mount.daemon.ended().is_some() || is_ready(&mount)).then_some(()));
-        assert!(up.is_some() && fuse::is_mounted(path), "failed to mount; the daemon's log:\n{}", mount.daemon.said());
+        let is_ready =
+            |mount: &Self| mount.daemon.read_log()[said_before..].lines().any(|line| line.starts_with(READY));
+        let up =
+            wait::within(MOUNT_DEADLINE, || (mount.daemon.exit_status().is_some() || is_ready(&mount)).then_some(()));
+        assert!(
+            up.is_some() && fuse::is_mounted(path),
+            "failed to mount; the daemon's log:\n{}",
+            mount.daemon.read_log()
+        );
         mount
     }
 
@@ -58,13 +64,13 @@ impl Mount {
     /// Waits for the mount's daemon to exit and returns its exit status.
     #[track_caller]
     pub fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
-        self.daemon.wait_end(deadline)
+        self.daemon.wait_for_exit(deadline)
     }
 
     /// Returns the complete log of the mount's daemon.
     #[must_use]
-    pub fn said(&self) -> String {
-        self.daemon.said()
+    pub fn read_log(&self) -> String {
+        self.daemon.read_log()
     }
 }
 

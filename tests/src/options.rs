@@ -82,7 +82,7 @@ impl ClusterOptions {
     }
 
     /// Extends the watchdog timeout by `extra`.
-    pub fn longer_life(mut self, extra: Duration) -> Self {
+    pub fn extend_lifetime(mut self, extra: Duration) -> Self {
         self.max_lifetime += extra;
         self
     }

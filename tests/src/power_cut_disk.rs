@@ -14,7 +14,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use nix::unistd::Uid;
 
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::fuse::{detach, notice};
 use crate::process::Process;
 use crate::wait;
@@ -30,7 +30,7 @@ const NO_LOG_FLUSH: u32 = 2;
 
 /// The state of the processes at the time of a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AtWork {
+pub enum ProcessState {
     /// The processes are paused first, so everything that they acknowledged must survive.
     Stopped,
     /// The processes keep running, so the cut interrupts their writes. Acknowledgements after the cut begins are
@@ -67,7 +67,7 @@ impl PowerCutDisk {
         let image = File::create_new(&disk.image).expect("failed to write to the test directory");
         image.set_len(SIZE_BYTES).expect("failed to resize the disk image");
         fs::create_dir(&disk.mount).expect("failed to write to the test directory");
-        Finished::of(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&disk.image), DEADLINE).expect_success();
+        CommandOutput::run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&disk.image), DEADLINE).expect_success();
         disk.mount();
         disk
     }
@@ -84,8 +84,8 @@ impl PowerCutDisk {
     /// # Panics
     /// Panics if unsynced data survived the cut.
     #[track_caller]
-    pub fn cut(&self, processes: &[Process], at_work: AtWork) {
-        if at_work == AtWork::Stopped {
+    pub fn cut(&self, processes: &[Process], at_work: ProcessState) {
+        if at_work == ProcessState::Stopped {
             // A sync that races with the cut could be acknowledged as successful, so pause the processes first.
             for process in processes {
                 process.signal(Signal::SIGSTOP);
@@ -95,7 +95,7 @@ impl PowerCutDisk {
             }
         }
         let canary = self.write_canary();
-        if at_work == AtWork::Running {
+        if at_work == ProcessState::Running {
             self.sync_another_file();
         }
         self.shut_down();
@@ -136,13 +136,13 @@ impl PowerCutDisk {
 
     fn mount(&self) {
         let mut mount = Command::new("mount");
-        Finished::of(mount.args(["-o", "loop"]).arg(&self.image).arg(&self.mount), DEADLINE).expect_success();
+        CommandOutput::run(mount.args(["-o", "loop"]).arg(&self.image).arg(&self.mount), DEADLINE).expect_success();
     }
 
     /// Unmounts the disk and waits until the loop device is released. A mount namespace created in the meantime can
     /// keep the file system alive, and remounting would then reuse the instance that was shut down.
     fn unmount(&self) {
-        Finished::of(Command::new("umount").arg(&self.mount), DEADLINE).expect_success();
+        CommandOutput::run(Command::new("umount").arg(&self.mount), DEADLINE).expect_success();
         wait::until_true("the loop device is released", DEADLINE, || !self.is_in_use());
     }
 
@@ -169,7 +169,7 @@ mod tests {
     use std::process::{Command, Stdio};
     use std::time::Duration;
 
-    use super::{AtWork, PowerCutDisk};
+    use super::{PowerCutDisk, ProcessState};
     use crate::Machine;
     use crate::binary::profile_directory;
     use crate::fuse::UNMOUNT_OTHER_TESTS;
@@ -192,11 +192,11 @@ mod tests {
             synced.write_all(b"and more").unwrap();
             fs::write(&lost, "not synced").unwrap();
             drop(synced);
-            let at_work = if round == 0 { AtWork::Running } else { AtWork::Stopped };
+            let at_work = if round == 0 { ProcessState::Running } else { ProcessState::Stopped };
             disk.cut(&[], at_work);
             let left = fs::read_to_string(&kept).unwrap();
             // The unrelated sync journaled the new file size, but the data never reached the disk.
-            let synced = if at_work == AtWork::Running { left.trim_end_matches('\0') } else { &left };
+            let synced = if at_work == ProcessState::Running { left.trim_end_matches('\0') } else { &left };
             assert_eq!(synced, "synced");
             assert_eq!(fs::read(&lost).unwrap_or_default(), b"");
         }
@@ -216,7 +216,7 @@ mod tests {
         apart.args(["--mount", "bash", "-c", &script]).arg(&up).stdin(Stdio::piped());
         let mut apart = apart.spawn().unwrap();
         wait::until_true("the mount namespace is ready", Duration::from_secs(10), || up.exists());
-        disk.cut(&[], AtWork::Stopped);
+        disk.cut(&[], ProcessState::Stopped);
         // Closing standard input makes the script exit.
         drop(apart.stdin.take());
         apart.wait().unwrap();

@@ -76,13 +76,13 @@ impl Process {
     #[track_caller]
     pub fn kill(self) {
         self.signal(Signal::SIGKILL);
-        self.wait_gone(KILL_DEADLINE);
+        self.wait_for_exit(KILL_DEADLINE);
     }
 
     /// Like [`Self::kill`], but does nothing if the process no longer exists.
     pub fn kill_if_alive(self) {
         match signal::kill(self.0, Signal::SIGKILL) {
-            Ok(()) => self.wait_gone(KILL_DEADLINE),
+            Ok(()) => self.wait_for_exit(KILL_DEADLINE),
             Err(Errno::ESRCH) => {}
             Err(error) => panic!("cannot kill {}: {error}", self.0),
         }
@@ -90,7 +90,7 @@ impl Process {
 
     /// Waits for the process to exit.
     #[track_caller]
-    pub fn wait_gone(self, deadline: Duration) {
+    pub fn wait_for_exit(self, deadline: Duration) {
         wait::until_true(&format!("process {} has exited", self.0), deadline, || !self.is_alive());
     }
 

@@ -18,7 +18,7 @@ const SEED: &str = "CAIRN_SEED";
 /// Panics if `CAIRN_SEED` is set and is not a number.
 #[must_use]
 #[expect(clippy::print_stdout, reason = "the seed is needed to reproduce a failure")]
-pub fn some_of<T: Clone>(count: usize, cases: &[T]) -> Vec<T> {
+pub fn sample_cases<T: Clone>(count: usize, cases: &[T]) -> Vec<T> {
     if Scale::from_environment() == FULL {
         return cases.to_vec();
     }

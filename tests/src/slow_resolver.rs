@@ -7,8 +7,8 @@ use std::time::Duration;
 use nix::mount::{MsFlags, mount};
 use tokio::runtime::Builder;
 
-use crate::own_hosts::OwnHosts;
-use crate::own_network::in_own_network;
+use crate::private_hosts::PrivateHosts;
+use crate::private_network::in_private_network;
 
 const HEADER_BYTES: usize = 12;
 /// The type and class of a question for an IPv4 address.
@@ -22,9 +22,9 @@ const LOOPBACK_RECORD: [u8; 16] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, 127, 
 /// # Panics
 /// Panics if `test` panics.
 pub fn with_slow_resolver(delay: Duration, test: impl FnOnce() + Send) {
-    // `OwnHosts` is only used for its mount namespace.
-    OwnHosts::with(|_| {
-        in_own_network(|| {
+    // `PrivateHosts` is only used for its mount namespace.
+    PrivateHosts::with(|_| {
+        in_private_network(|| {
             let config = tempfile::NamedTempFile::new().expect("failed to write a temporary file");
             fs::write(config.path(), "nameserver 127.0.0.1\n").expect("failed to write a temporary file");
             mount(Some(config.path()), "/etc/resolv.conf", None::<&str>, MsFlags::MS_BIND, None::<&str>)

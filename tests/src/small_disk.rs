@@ -10,7 +10,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::Uid;
 
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::fuse::{detach, notice};
 
 /// Timeout for mounting the tmpfs.
@@ -40,7 +40,7 @@ impl SmallDisk {
         fs::create_dir_all(mount).expect("failed to write to the test directory");
         let mut command = Command::new("mount");
         command.args(["-t", "tmpfs", "-o", &format!("size={size_bytes}"), "small-disk"]).arg(mount);
-        Finished::of(&mut command, DEADLINE).expect_success();
+        CommandOutput::run(&mut command, DEADLINE).expect_success();
         Self(mount.to_owned())
     }
 

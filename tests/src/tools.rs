@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::binary::cairn_program;
-use crate::finished::Finished;
+use crate::binary::cairn_binary;
+use crate::command_output::CommandOutput;
 use crate::fuse::UNMOUNT_OTHER_TESTS;
 use crate::scale::Scale;
 use crate::workload::{self, SourceFile};
@@ -16,8 +16,8 @@ pub const BULK_DEADLINE: Duration = Duration::from_mins(10);
 
 /// Copies `file` to `target` with `cp`. Does not check the exit status.
 #[track_caller]
-pub fn copy(file: &Path, target: &Path) -> Finished {
-    Finished::of(Command::new("cp").arg(file).arg(target), BULK_DEADLINE)
+pub fn copy(file: &Path, target: &Path) -> CommandOutput {
+    CommandOutput::run(Command::new("cp").arg(file).arg(target), BULK_DEADLINE)
 }
 
 /// Copies all `files` into a directory with a single `cp` command.
@@ -25,14 +25,14 @@ pub fn copy(file: &Path, target: &Path) -> Finished {
 pub fn copy_all(files: &[SourceFile], directory: &Path) {
     let mut command = Command::new("cp");
     command.args(files.iter().map(|file| &file.path)).arg(directory);
-    Finished::of(&mut command, BULK_DEADLINE).expect_success();
+    CommandOutput::run(&mut command, BULK_DEADLINE).expect_success();
 }
 
 /// Generates a large file and a tree of files, copies them into the cluster's mount, and returns the originals.
 #[track_caller]
 pub fn copy_big_file_and_tree(cluster: &DevCluster, scale: Scale) -> (SourceFile, Vec<SourceFile>) {
-    let big = workload::random_file(&cluster.folder("source"), "big.bin", scale.big_file_bytes, 1);
-    let tree = workload::tree(&cluster.folder("tree"), scale.tree_files, 2);
+    let big = workload::random_file(&cluster.scratch_dir("source"), "big.bin", scale.big_file_bytes, 1);
+    let tree = workload::tree(&cluster.scratch_dir("tree"), scale.tree_files, 2);
     copy(&big.path, &cluster.mount_path()).expect_success();
     copy_all(&tree, &cluster.mount_path());
     (big, tree)
@@ -50,7 +50,7 @@ pub fn assert_read_back<'files>(directory: &Path, files: impl IntoIterator<Item 
     for file in files {
         command.arg(&file.name).arg(&file.path);
     }
-    Finished::of(&mut command, BULK_DEADLINE).expect_success();
+    CommandOutput::run(&mut command, BULK_DEADLINE).expect_success();
 }
 
 /// Asserts that the output of `cairn get` matches the original `file`.
@@ -58,24 +58,24 @@ pub fn assert_read_back<'files>(directory: &Path, files: impl IntoIterator<Item 
 /// # Panics
 /// Panics if the command fails or the content differs.
 #[track_caller]
-pub fn assert_got(cluster: &DevCluster, file: &SourceFile) {
+pub fn assert_get_matches(cluster: &DevCluster, file: &SourceFile) {
     let script = "set -o pipefail; \"$1\" get \"$2\" - | cmp - \"$3\"";
     let mut command = Command::new("bash");
-    command.args(["-c", script, "bash"]).arg(cairn_program()).arg(&file.name).arg(&file.path);
-    Finished::of(command.env("CAIRN_MASTERS", cluster.masters()), BULK_DEADLINE).expect_success();
+    command.args(["-c", script, "bash"]).arg(cairn_binary()).arg(&file.name).arg(&file.path);
+    CommandOutput::run(command.env("CAIRN_MASTERS", cluster.masters()), BULK_DEADLINE).expect_success();
 }
 
 /// Runs a shell script in `directory`. Does not check the exit status.
 #[track_caller]
-pub fn shell(script: &str, directory: &Path, deadline: Duration) -> Finished {
-    Finished::of(Command::new("bash").args(["-c", script]).current_dir(directory), deadline)
+pub fn shell(script: &str, directory: &Path, deadline: Duration) -> CommandOutput {
+    CommandOutput::run(Command::new("bash").args(["-c", script]).current_dir(directory), deadline)
 }
 
 /// Runs a shell script as root in new mount and PID namespaces, whose mounts and processes end with the script. There,
 /// `cairn` is on the `PATH` and every user may open `/dev/fuse`, as on most machines.
 #[track_caller]
-pub fn shell_apart(script: &str, directory: &Path, cluster: &DevCluster) -> Finished {
-    let programs = cairn_program();
+pub fn shell_in_namespace(script: &str, directory: &Path, cluster: &DevCluster) -> CommandOutput {
+    let programs = cairn_binary();
     let prepare = "export LC_ALL=C HOME=\"$PWD\"; unset XDG_STATE_HOME
         mount --bind \"$PROGRAMS\" /usr/local/sbin; mknod -m 666 fuse c 10 229; mount --bind fuse /dev/fuse";
     let mut command = Command::new("unshare");
@@ -85,14 +85,14 @@ pub fn shell_apart(script: &str, directory: &Path, cluster: &DevCluster) -> Fini
     let prepare = format!("set -e -o pipefail; {UNMOUNT_OTHER_TESTS}; {prepare}");
     command.arg(format!("{prepare}; {script}\n:")).current_dir(directory).env("CAIRN_MASTERS", cluster.masters());
     command.env("PROGRAMS", programs.parent().expect("the binary has no parent directory"));
-    Finished::of(&mut command, COMMAND_DEADLINE)
+    CommandOutput::run(&mut command, COMMAND_DEADLINE)
 }
 
 /// Returns true if `program` is on the `PATH`.
 #[must_use]
 pub fn is_installed(program: &str) -> bool {
     let script = "command -v -- \"$1\" > /dev/null";
-    Finished::of(Command::new("bash").args(["-c", script, "bash", program]), BULK_DEADLINE).succeeded()
+    CommandOutput::run(Command::new("bash").args(["-c", script, "bash", program]), BULK_DEADLINE).succeeded()
 }
 
 /// Asserts that a program that the test depends on is installed.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{ClusterOptions, DevCluster, Finished, Machine, Mount, fuse, tools};
+use crate::{ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools};
 
 /// Definitions that every script gets. `here` and `there` are the two mounts, and the script runs in `here`.
 const PRELUDE: &str = r#"
@@ -84,7 +84,7 @@ impl TwoMounts {
         python.arg("-c").arg(format!("{PRELUDE}\n{script}")).args([self.here.path(), self.there.path()]);
         python.arg(self.cluster.cairn(&[]).get_program()).arg(self.here.process().id().to_string());
         python.env("CAIRN_MASTERS", self.cluster.masters());
-        let finished = Finished::of(&mut python, tools::BULK_DEADLINE);
-        assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", self.here.said());
+        let finished = CommandOutput::run(&mut python, tools::BULK_DEADLINE);
+        assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", self.here.read_log());
     }
 }

@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::answers::ResponseLog;
 use crate::history::{Action, History, OperationId};
 use crate::linearizability::{STEPS_LIMIT, check};
+use crate::response_log::ResponseLog;
 use crate::wait;
 
 /// Number of worker threads that all clients share.
@@ -103,7 +103,7 @@ impl ValueLoad {
     }
 
     /// Returns the log of response times.
-    pub fn answers(&self) -> &ResponseLog {
+    pub fn responses(&self) -> &ResponseLog {
         &self.shared.responses
     }
 
@@ -114,7 +114,7 @@ impl ValueLoad {
 
     /// Waits for `more` further responses.
     #[track_caller]
-    pub fn wait_answers(&self, more: usize) {
+    pub fn wait_for_responses(&self, more: usize) {
         let enough = self.shared.responses.count() + more;
         let what = format!("{more} more responses have arrived; failures: {:?}", self.shared.failures.lock());
         wait::until_true(&what, WAIT_TIMEOUT, || self.shared.responses.count() >= enough);
@@ -122,8 +122,8 @@ impl ValueLoad {
 
     /// Runs the load for two seconds without faults. Panics if the request rate is too low for a conclusive run.
     #[track_caller]
-    pub fn quiet(&self) {
-        self.wait_answers(1);
+    pub fn warm_up(&self) {
+        self.wait_for_responses(1);
         let end = Instant::now() + WARM_UP;
         wait::until_true("the warm-up period has passed", WAIT_TIMEOUT, || Instant::now() >= end);
         self.shared.responses.require_load(WARM_UP / 2);
@@ -131,8 +131,8 @@ impl ValueLoad {
 
     /// Waits for a response to a request sent after `moment`, and returns the time from `moment` to that response.
     #[track_caller]
-    pub fn wait_service(&self, moment: Instant, limit: Duration) -> Duration {
-        wait::until("requests succeed again", limit, || self.shared.responses.service_after(moment))
+    pub fn wait_for_recovery(&self, moment: Instant, limit: Duration) -> Duration {
+        wait::until("requests succeed again", limit, || self.shared.responses.recovery_time_after(moment))
     }
 
     /// Stops the clients, waits for their last requests, and reads every key that they used once more.
@@ -150,7 +150,7 @@ impl ValueLoad {
         });
         LoadResults {
             history: self.shared.history.clone(),
-            answers: self.shared.responses.clone(),
+            responses: self.shared.responses.clone(),
             failures: std::mem::take(&mut *self.shared.failures.lock()),
         }
     }
@@ -167,7 +167,7 @@ pub struct LoadResults {
     /// The history of requests and responses.
     pub history: History,
     /// The log of response times.
-    pub answers: ResponseLog,
+    pub responses: ResponseLog,
     /// The error messages of the failed requests.
     pub failures: Vec<String>,
 }

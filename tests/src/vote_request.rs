@@ -36,7 +36,7 @@ impl VoteRequester {
     /// # Panics
     /// Panics if a master has not written its identity file yet.
     #[must_use]
-    pub fn of(cluster: &BareCluster, target: u64) -> Self {
+    pub fn new(cluster: &BareCluster, target: u64) -> Self {
         let addresses = cluster.addresses();
         let read = |id: usize| identity(&cluster.data(&format!("master-{id}")));
         let identities: Vec<Identity> = (1..=addresses.len()).map(read).collect();
@@ -48,7 +48,7 @@ impl VoteRequester {
     }
 
     /// Requests a vote for `candidate` in `term`, claiming a log that is longer than any real one.
-    pub fn ask(&self, candidate: u64, term: u64) -> Result<wire::VoteResponse, Status> {
+    pub fn request_vote(&self, candidate: u64, term: u64) -> Result<wire::VoteResponse, Status> {
         let header = wire::RaftHeader {
             cluster: self.cluster.to_wire(),
             target: self.target,

@@ -51,7 +51,7 @@ pub fn until_true(what: &str, deadline: Duration, mut holds: impl FnMut() -> boo
 
 /// Like [`until_true`], but polls infrequently, so as not to disturb a measurement.
 #[track_caller]
-pub fn until_true_at_leisure(what: &str, deadline: Duration, mut holds: impl FnMut() -> bool) {
+pub fn until_true_polling_slowly(what: &str, deadline: Duration, mut holds: impl FnMut() -> bool) {
     let held = within_every(MAX_PROBE_INTERVAL, deadline, || holds().then_some(()));
     assert!(held.is_some(), "timed out after {deadline:?} waiting until {what}");
 }

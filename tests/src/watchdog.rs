@@ -30,7 +30,7 @@ impl Watchdog {
                     "the watchdog is killing the cluster in {} after {max_lifetime:?}",
                     dir.display()
                 ));
-                end(&dir, &mount);
+                kill_cluster(&dir, &mount);
             }
         });
         Self { _alive: alive }
@@ -55,7 +55,7 @@ pub(crate) fn named_processes_of(dir: &Path) -> Vec<(String, Process)> {
 }
 
 /// Kills every daemon of a dev cluster and unmounts `mount`.
-pub(crate) fn end(dir: &Path, mount: &Path) {
+pub(crate) fn kill_cluster(dir: &Path, mount: &Path) {
     for process in processes_of(dir) {
         process.kill_if_alive();
     }

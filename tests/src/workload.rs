@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 const TREE_FILE_LIMIT_BYTES: u64 = 5_000_000;
 
 /// A BLAKE3 checksum.
-pub type Sum = [u8; 32];
+pub type Checksum = [u8; 32];
 
 /// A generated file and its expected checksum.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ pub struct SourceFile {
     /// The path of the original file.
     pub path: PathBuf,
     /// The BLAKE3 checksum of the content.
-    pub sum: Sum,
+    pub sum: Checksum,
 }
 
 /// Returns `length` pseudorandom bytes determined by `seed`.
@@ -51,7 +51,7 @@ pub fn random_file(directory: &Path, name: &str, size_bytes: u64, seed: u64) -> 
     SourceFile { name: name.to_owned(), path, sum }
 }
 
-fn write_random(path: &Path, size_bytes: u64, seed: u64) -> io::Result<Sum> {
+fn write_random(path: &Path, size_bytes: u64, seed: u64) -> io::Result<Checksum> {
     let mut source = random_stream(seed);
     let mut file = BufWriter::new(File::create_new(path)?);
     let mut hash = blake3::Hasher::new();
@@ -100,7 +100,7 @@ fn size_of_any_magnitude(generator: &mut SmallRng) -> u64 {
 }
 
 /// Returns the BLAKE3 checksum of a file, reading it sequentially.
-pub fn sum_of_file(path: &Path) -> io::Result<Sum> {
+pub fn file_checksum(path: &Path) -> io::Result<Checksum> {
     let mut file = File::open(path)?;
     let mut hash = blake3::Hasher::new();
     let mut piece = vec![0; BUFFER_BYTES];
@@ -114,21 +114,21 @@ pub fn sum_of_file(path: &Path) -> io::Result<Sum> {
 
 /// Returns the BLAKE3 checksum of `bytes`.
 #[must_use]
-pub fn sum_of_bytes(bytes: &[u8]) -> Sum {
+pub fn checksum(bytes: &[u8]) -> Checksum {
     blake3::hash(bytes).into()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{random_bytes, random_file, sum_of_bytes, sum_of_file, tree};
+    use super::{checksum, file_checksum, random_bytes, random_file, tree};
     use std::fs;
 
     #[test]
     fn generated_file_matches_its_checksum() {
         let directory = tempfile::tempdir().unwrap();
         let file = random_file(directory.path(), "file", 3 * 1024 * 1024 + 5, 7);
-        assert_eq!(sum_of_file(&file.path).unwrap(), file.sum);
-        assert_eq!(sum_of_bytes(&fs::read(&file.path).unwrap()), file.sum);
+        assert_eq!(file_checksum(&file.path).unwrap(), file.sum);
+        assert_eq!(checksum(&fs::read(&file.path).unwrap()), file.sum);
         assert_eq!(fs::metadata(&file.path).unwrap().len(), 3 * 1024 * 1024 + 5);
     }
 

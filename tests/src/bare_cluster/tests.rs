@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use cairn_proto::transport::ReservedAddress;
 
-use super::{BareCluster, Program};
+use super::{BareCluster, DaemonMode};
 
 #[test]
 fn daemon_ports_are_reserved_before_start() {
-    let mut cluster = BareCluster::of_masters(3, "1+0", Program::Cairn);
-    cluster.add_node("node-1", Program::Cairn);
-    cluster.add_node("node-2", Program::Cairn);
+    let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
+    cluster.add_node("node-1", DaemonMode::Cairn);
+    cluster.add_node("node-2", DaemonMode::Cairn);
     let listen_addresses = listen_addresses(cluster.root());
     assert_eq!(listen_addresses.len(), 5);
     for address in listen_addresses {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::cpu_time;
 use crate::process::Process;
-use crate::resident::current_bytes;
+use crate::resident_memory::current_bytes;
 use counting_connector::CountingConnector;
 use measured_master::MeasuredMaster;
 use node_process::{JOIN_TIMEOUT, NodeProcess};

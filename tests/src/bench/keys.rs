@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use cairn_fs::client::ClientError;
 
 use crate::binary::profile_directory;
-use crate::resident::{current_bytes, peak_bytes};
+use crate::resident_memory::{current_bytes, peak_bytes};
 use crate::{ClusterOptions, DevCluster, Mount};
-pub use create::make_keys;
+pub use create::create_keys;
 pub use report::KeysReport;
 pub use requests::RequestResults;
 use requests::Requests;
@@ -90,7 +90,7 @@ pub fn measure_keys(options: &KeysOptions, on_result: &mut dyn FnMut(&KeysResult
     let mut existing = 0;
     for keys in sizes {
         let started = Instant::now();
-        make_keys(&cluster.addresses(), existing..keys)?;
+        create_keys(&cluster.addresses(), existing..keys)?;
         let made_a_second = f64::from(keys.saturating_sub(existing)) / started.elapsed().as_secs_f64();
         existing = existing.max(keys);
         let listings = measure_listings(&cluster, existing, made_a_second)?;

@@ -98,7 +98,7 @@ pub fn measure_repairs(
 }
 
 fn store_files(cluster: &DevCluster, options: RepairOptions) -> Result<(), RepairError> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let sizes = std::iter::repeat_n(1 << 30, options.big_files as usize)
         .chain(std::iter::repeat_n(SMALL_FILE_BYTES, options.small_files as usize));
     for (number, size_bytes) in (0..).zip(sizes) {
@@ -115,14 +115,14 @@ fn measure_loss(cluster: &DevCluster, node: &str) -> Result<RepairResult, Repair
     let (before, written_before) = (heal_status(cluster), written_bytes(cluster, Some(node))?);
     cluster.dev_start(node).expect_success();
     let returned = Instant::now();
-    wait::until_true_at_leisure("the repair has started", REPAIR_TIMEOUT, || {
+    wait::until_true_polling_slowly("the repair has started", REPAIR_TIMEOUT, || {
         let now = heal_status(cluster);
         // Chunks in flight for rebalancing do not count as repair.
         now.items.iter().any(|item| item.reason == "missing") || now.rebuilt_chunks > before.rebuilt_chunks
     });
     let begun = Instant::now();
     let processor_before = cpu_time::of(&daemons(cluster));
-    wait::until_true_at_leisure("every blob has full redundancy", REPAIR_TIMEOUT, || has_full_redundancy(cluster));
+    wait::until_true_polling_slowly("every blob has full redundancy", REPAIR_TIMEOUT, || has_full_redundancy(cluster));
     let healed = begun.elapsed();
     let processor_s = cpu_time::of(&daemons(cluster)).saturating_sub(processor_before).as_secs_f64();
     let (after, written_after) = (heal_status(cluster), written_bytes(cluster, None)?);

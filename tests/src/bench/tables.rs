@@ -12,9 +12,9 @@ use cairn_node::store::{
 use cairn_proto::ids::{SegmentId, SessionId, TransactionId};
 
 use super::latencies::Latencies;
-use crate::bare_cluster::folder_on_disk;
+use crate::bare_cluster::create_cluster_directory;
 use crate::process::Process;
-use crate::resident::{current_bytes, peak_bytes};
+use crate::resident_memory::{current_bytes, peak_bytes};
 
 /// Payload size of the single cell in each table.
 const CELL_BYTES: usize = 16 << 10;
@@ -60,7 +60,7 @@ pub enum TablesError {
 
 /// Fills a new store with synced tables, then closes and reopens it.
 pub fn measure_tables(options: TablesOptions) -> Result<TablesResult, TablesError> {
-    let directory = folder_on_disk();
+    let directory = create_cluster_directory();
     let store_options = StoreOptions {
         database: directory.path().join("db"),
         staging: directory.path().join("staging"),

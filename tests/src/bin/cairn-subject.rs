@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cairn_master::Environment;
 use cairn_master::store::LogWriting;
 use cairn_node::store::WalSyncMode;
-use cairn_tests::moved_clock::MovedClock;
+use cairn_tests::offset_clock::OffsetClock;
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
 
@@ -133,7 +133,7 @@ impl MasterArguments {
             environment.log_writing = LogWriting::Unsynced;
         }
         if let Some(offset) = &self.clock_offset {
-            environment.clock = Arc::new(MovedClock::by(offset.clone()));
+            environment.clock = Arc::new(OffsetClock::new(offset.clone()));
         }
         environment
     }

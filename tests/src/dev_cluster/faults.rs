@@ -3,7 +3,7 @@
 use nix::sys::signal::Signal;
 
 use super::{DevCluster, REJOIN_DEADLINE};
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::fuse;
 use crate::watchdog::processes_of;
 
@@ -34,26 +34,26 @@ impl DevCluster {
             process.signal(Signal::SIGKILL);
         }
         for process in &processes {
-            process.wait_gone(REJOIN_DEADLINE);
+            process.wait_for_exit(REJOIN_DEADLINE);
         }
         fuse::detach(&self.mount_path());
     }
 
     /// Runs `cairn dev kill`. Does not check the exit status.
     #[track_caller]
-    pub fn dev_kill(&self, name: &str) -> Finished {
+    pub fn dev_kill(&self, name: &str) -> CommandOutput {
         self.dev("kill", &[name])
     }
 
     /// Runs `cairn dev start`. Does not check the exit status.
     #[track_caller]
-    pub fn dev_start(&self, name: &str) -> Finished {
+    pub fn dev_start(&self, name: &str) -> CommandOutput {
         self.dev("start", &[name])
     }
 
     /// Restarts the named daemons and waits until every node is active.
     #[track_caller]
-    pub fn revive(&self, names: &[&str]) {
+    pub fn restart_daemons(&self, names: &[&str]) {
         for name in names {
             self.dev_start(name).expect_success();
         }

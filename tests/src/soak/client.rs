@@ -16,8 +16,8 @@ use super::clock::{Clock, Time};
 use super::content::{self, Content};
 use super::event::{Access, Change, ChangeKind, ErrorCode, Event, Failure, Listing, Observation, Outcome, Place, Read};
 use super::history::Recorder;
-use crate::binary::cairn_program;
-use crate::finished::Finished;
+use crate::binary::cairn_binary;
+use crate::command_output::CommandOutput;
 use crate::status::ListedKey;
 
 /// Timeout for a `cairn` command. It exceeds the longest injected outage plus the command's own timeouts.
@@ -170,9 +170,9 @@ impl Client {
     }
 
     /// Runs `cairn` without recording anything.
-    pub(super) fn run(&self, arguments: &[&str]) -> Finished {
-        let mut command = Command::new(cairn_program());
-        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_TIMEOUT)
+    pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
+        CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", &self.environment.masters), COMMAND_TIMEOUT)
     }
 }
 
@@ -224,7 +224,7 @@ impl Target {
     }
 
     /// Runs `cairn`, and records a failure unless it exits with 0 or one of `expected_codes`.
-    fn command(&self, arguments: &[&str], expected_codes: &[i32]) -> Recorded<Finished> {
+    fn command(&self, arguments: &[&str], expected_codes: &[i32]) -> Recorded<CommandOutput> {
         let start = self.now();
         let finished = self.client.run(arguments);
         let code = finished.code().unwrap_or(-1);

@@ -105,7 +105,7 @@ impl Injection {
             return;
         }
         process.signal(if self.kind == FaultKind::KillMount { Signal::SIGKILL } else { Signal::SIGTERM });
-        process.wait_gone(RECOVERY_TIMEOUT);
+        process.wait_for_exit(RECOVERY_TIMEOUT);
         wait::pause(self.duration);
         testbed.remount(mount);
     }
@@ -137,7 +137,7 @@ fn restart_in_turn(testbed: &Testbed, daemons: &[String]) {
     for name in daemons {
         let process = testbed.cluster.process(name);
         process.signal(Signal::SIGTERM);
-        process.wait_gone(RECOVERY_TIMEOUT);
+        process.wait_for_exit(RECOVERY_TIMEOUT);
         testbed.start_daemon(name);
         testbed.command(&["ready", "--wait"]);
     }

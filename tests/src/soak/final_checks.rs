@@ -10,7 +10,7 @@ use super::reader;
 use super::testbed::{RECOVERY_TIMEOUT, Testbed, poll};
 use crate::disk_usage::allocated_bytes;
 use crate::status::ListedNode;
-use crate::{Finished, wait};
+use crate::{CommandOutput, wait};
 
 /// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
@@ -78,7 +78,8 @@ fn delete_everything(client: &Client) -> Recorded {
 }
 
 fn check_fsck(testbed: &Testbed, options: &[&str]) -> Result<Fsck, String> {
-    let finished = Finished::of(&mut testbed.cluster.cairn(&[&["fsck", "--json"], options].concat()), RECOVERY_TIMEOUT);
+    let finished =
+        CommandOutput::run(&mut testbed.cluster.cairn(&[&["fsck", "--json"], options].concat()), RECOVERY_TIMEOUT);
     let mut report: Fsck = serde_json::from_slice(&finished.stdout).map_err(|_| finished.to_string())?;
     if finished.succeeded() && report.pending_repairs == 0 {
         return Ok(report);

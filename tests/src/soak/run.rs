@@ -21,8 +21,8 @@ use super::testbed::{self, RECOVERY_TIMEOUT, Testbed};
 use super::worker::WORKERS;
 use super::worker_process::WorkerConfiguration;
 use super::{final_checks, history, operations, planted_bugs, stalls};
-use crate::binary::{cairn_program, profile_directory};
-use crate::{COMMAND_DEADLINE, Finished, StopAtDrop, wait};
+use crate::binary::{cairn_binary, profile_directory};
+use crate::{COMMAND_DEADLINE, CommandOutput, StopOnDrop, wait};
 
 /// Fault-free time at the end of the load, so that recovery from the last fault also happens under load.
 const FAULT_FREE_TAIL: Duration = Duration::from_secs(10);
@@ -95,15 +95,15 @@ fn run_in(directory: &Path, options: &SoakOptions, mut kinds: Vec<FaultKind>, li
     kinds.retain(|kind| *kind != FaultKind::SlowLinks || links.is_some());
     let mut testbed = Testbed::start(directory, options.duration, links);
     // Record the start time, because the daemons' logs use wall clock time.
-    let date = Finished::of(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
+    let date = CommandOutput::run(Command::new("date").args(["-u", "+%FT%T.%3NZ"]), COMMAND_DEADLINE).text();
     let title =
-        format!("seed {}, binary {}, started at {} (time 0)", options.seed, cairn_program().display(), date.trim());
+        format!("seed {}, binary {}, started at {} (time 0)", options.seed, cairn_binary().display(), date.trim());
     let masters = testbed.cluster.masters().to_owned();
     let environment = Environment { directory: directory.to_owned(), masters, clock: Clock::start() };
     let client = Client::new(environment.clone(), 0);
     let (mut findings, stop) = (Vec::new(), AtomicBool::new(false));
     thread::scope(|scope| {
-        let _stop = StopAtDrop(&stop);
+        let _stop = StopOnDrop(&stop);
         scope.spawn(|| stalls::record_stalls(&client, directory, &stop));
         operations::prepare(&client).expect("cannot create the initial files");
         if options.plant {

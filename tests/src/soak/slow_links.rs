@@ -4,8 +4,8 @@ use std::process::Command;
 
 use nix::unistd::Uid;
 
-use crate::own_network::in_own_network;
-use crate::{COMMAND_DEADLINE, Finished, fuse};
+use crate::private_network::in_private_network;
+use crate::{COMMAND_DEADLINE, CommandOutput, fuse};
 
 const RATE: &str = "4mbit";
 const ADD_ROOT: &str = "qdisc add dev lo root handle 1: htb";
@@ -23,7 +23,7 @@ impl SlowLinks {
             fuse::notice("skipping the slow-links fault: creating a network namespace requires root");
             return run(None);
         }
-        in_own_network(|| {
+        in_private_network(|| {
             let is_supported = tc(ADD_ROOT).succeeded() && tc(DELETE_ROOT).succeeded();
             if !is_supported {
                 fuse::notice("skipping the slow-links fault: the kernel does not support the HTB qdisc");
@@ -47,6 +47,6 @@ impl SlowLinks {
     }
 }
 
-fn tc(arguments: &str) -> Finished {
-    Finished::of(Command::new("tc").args(arguments.split(' ')), COMMAND_DEADLINE)
+fn tc(arguments: &str) -> CommandOutput {
+    CommandOutput::run(Command::new("tc").args(arguments.split(' ')), COMMAND_DEADLINE)
 }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::event::Place;
 use super::slow_links::SlowLinks;
 use crate::watchdog::named_processes_of;
-use crate::{ClusterOptions, DevCluster, Finished, Mount, Process, fuse, wait};
+use crate::{ClusterOptions, CommandOutput, DevCluster, Mount, Process, fuse, wait};
 
 /// Number of nodes: one more than layout 4+2 needs, so that a node can be drained or replaced.
 const NODES: usize = 7;
@@ -28,7 +28,7 @@ pub(super) struct Testbed {
 
 impl Testbed {
     pub(super) fn start(directory: &Path, duration: Duration, links: Option<SlowLinks>) -> Self {
-        let cluster = DevCluster::start_in(directory, ClusterOptions::default().nodes(NODES).longer_life(duration));
+        let cluster = DevCluster::start_in(directory, ClusterOptions::default().nodes(NODES).extend_lifetime(duration));
         let mut testbed = Self { mounts: [None, None], cluster, links, directory: directory.to_owned() };
         for mount in Place::MOUNTS {
             testbed.remount(mount);
@@ -64,7 +64,7 @@ impl Testbed {
     }
 
     /// Retries a `cairn` command until it succeeds.
-    pub(super) fn command(&self, arguments: &[&str]) -> Finished {
+    pub(super) fn command(&self, arguments: &[&str]) -> CommandOutput {
         retry(|| self.cluster.run(arguments))
     }
 
@@ -94,7 +94,7 @@ impl Testbed {
 pub(super) fn kill_interrupted_run(directory: &Path) {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with("cluster-") {
-            crate::watchdog::end(&entry.path().join("dev"), &entry.path().join("mount"));
+            crate::watchdog::kill_cluster(&entry.path().join("dev"), &entry.path().join("mount"));
         }
     }
     for mount in Place::MOUNTS {
@@ -118,7 +118,7 @@ pub(super) fn await_recovery<T>(probe: impl FnMut() -> Result<T, String>) -> T {
         .unwrap_or_else(|error| panic!("the cluster did not recover within {RECOVERY_TIMEOUT:?}: {error}"))
 }
 
-fn retry(mut run: impl FnMut() -> Finished) -> Finished {
+fn retry(mut run: impl FnMut() -> CommandOutput) -> CommandOutput {
     await_recovery(|| {
         let finished = run();
         if finished.succeeded() { Ok(finished) } else { Err(finished.to_string()) }

@@ -33,7 +33,7 @@ pub(crate) async fn run<W>(faults: GenericTest, work: impl Fn(RecordingClient, L
 where
     W: Future<Output = BTreeSet<String>> + Send + 'static,
 {
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let scale = Scale::from_environment();
     let options = GroupOptions { size: faults.servers, limits: faults.limits(), seed: rand::random() };
     println!("network seed: {}", options.seed);

@@ -37,7 +37,7 @@ async fn test_failover_if_elected_master_cannot_send() {
 }
 
 async fn cut_one_way(direction: impl Fn(Peer, Peer) -> (Peer, Peer)) {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let group = StoreGroup::start(&GroupOptions { size: 5, limits: LONG_LOG, seed: rand::random() }).await;
     let history = History::default();
     group.elected().await;

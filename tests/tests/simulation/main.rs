@@ -70,7 +70,7 @@ impl Runs {
 
 #[test]
 fn all_seeds_pass() {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let (seeds, started) = (seeds(), Instant::now());
     let next = AtomicU64::new(seeds.start);
     let runs = Runs { next, end: seeds.end, passed: Mutex::default(), failures: Mutex::default() };

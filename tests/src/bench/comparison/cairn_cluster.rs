@@ -41,7 +41,7 @@ impl SystemUnderTest for CairnCluster {
         if !stopped.succeeded() {
             return Err(SystemError::failed("cairn dev stop", &stopped));
         }
-        self.0.start_again();
+        self.0.restart();
         drop_page_cache()
     }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::peer::PeerScript;
 use super::system::System;
 use super::system_error::SystemError;
-use crate::binary::cairn_program;
+use crate::binary::cairn_binary;
 
 /// The hardware and software of a benchmark run. Results from different machines are not comparable.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -26,7 +26,7 @@ pub struct Machine {
 impl Machine {
     /// Describes the local machine. The peers must already be installed.
     pub(super) fn detect(scripts: &[PeerScript]) -> Result<Self, SystemError> {
-        let mut versions = vec![command_output(Command::new(cairn_program()).arg("--version"))];
+        let mut versions = vec![command_output(Command::new(cairn_binary()).arg("--version"))];
         for script in scripts {
             versions.push(script.run("version")?.trim().to_owned());
         }

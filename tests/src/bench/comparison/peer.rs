@@ -9,8 +9,8 @@ use super::page_cache::drop_page_cache;
 use super::system::System;
 use super::system_error::SystemError;
 use super::system_under_test::{Daemon, SystemUnderTest};
+use crate::command_output::CommandOutput;
 use crate::disk_usage::allocated_bytes;
-use crate::finished::Finished;
 use crate::fuse;
 use crate::process::Process;
 
@@ -46,7 +46,8 @@ impl PeerScript {
             fs::write(&script, text)
         };
         write().map_err(|error| SystemError::failed(format!("cannot write {}", scripts.display()), &error))?;
-        let finished = Finished::of(Command::new("bash").arg(&script).arg(action).arg(&self.directory), SCRIPT_TIMEOUT);
+        let finished =
+            CommandOutput::run(Command::new("bash").arg(&script).arg(action).arg(&self.directory), SCRIPT_TIMEOUT);
         if finished.succeeded() {
             Ok(finished.text())
         } else {

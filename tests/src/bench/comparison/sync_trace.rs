@@ -13,7 +13,7 @@ use super::system_under_test::{Daemon, SystemUnderTest};
 
 use super::sync_proof::{SMALL_BYTES, SyncProof};
 use super::system_error::SystemError;
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::process::Process;
 use crate::wait;
 
@@ -123,7 +123,7 @@ fn write_traced(file: &Path, bytes: u64, output: &Path) -> Result<String, System
     command.args(["-ttt", "-T", "-e", "trace=openat,fsync", "-o"]).arg(&trace);
     command.args(["dd", "if=/dev/zero", "conv=fsync", &format!("bs={block}"), &format!("count={count}")]);
     command.arg(format!("of={}", file.display()));
-    let finished = Finished::of(&mut command, WRITE_TIMEOUT);
+    let finished = CommandOutput::run(&mut command, WRITE_TIMEOUT);
     if !finished.succeeded() {
         return Err(SystemError::failed("the traced write failed", &finished));
     }

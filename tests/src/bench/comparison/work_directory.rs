@@ -13,7 +13,7 @@ use super::memory_baseline::MemoryBaseline;
 use super::peer::PeerScript;
 use super::system::System;
 use super::system_error::SystemError;
-use crate::binary::{cairn_program, profile_directory};
+use crate::binary::{cairn_binary, profile_directory};
 use crate::process::Process;
 use crate::{fuse, wait, watchdog};
 
@@ -96,7 +96,7 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
     for entry in fs::read_dir(directory).map_err(failed)? {
         let cluster = entry.map_err(failed)?.path();
         if cluster.join("dev").is_dir() {
-            watchdog::end(&cluster.join("dev"), &cluster.join("mount"));
+            watchdog::kill_cluster(&cluster.join("dev"), &cluster.join("mount"));
             // Detach any additional mounts, whose processes were killed above.
             for further in fs::read_dir(&cluster).map_err(failed)? {
                 fuse::detach(&further.map_err(failed)?.path());
@@ -115,7 +115,7 @@ fn clean_up(directory: &Path) -> Result<(), SystemError> {
 /// file, such as an orphaned launcher that was about to start daemons.
 fn kill_cairn_processes(directory: &Path) {
     let me = Process::new(std::process::id());
-    let programs = [Some(cairn_program()), std::env::current_exe().ok()].into_iter().flatten();
+    let programs = [Some(cairn_binary()), std::env::current_exe().ok()].into_iter().flatten();
     // Each argument in `/proc/<pid>/cmdline` ends with a NUL byte.
     let programs = programs.map(|program| {
         let mut word = program.into_os_string();

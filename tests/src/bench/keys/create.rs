@@ -9,7 +9,7 @@ use super::concurrent::for_each;
 ///
 /// # Panics
 /// If the Tokio runtime cannot be created.
-pub fn make_keys(masters: &[String], numbers: Range<u32>) -> Result<(), ClientError> {
+pub fn create_keys(masters: &[String], numbers: Range<u32>) -> Result<(), ClientError> {
     for_each(masters, numbers, |client, number| create_file(client, number, &[])).map(drop)
 }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use super::error::KvError;
 use super::etcd_client::is_leader;
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::fuse;
 use crate::process::Process;
 
@@ -77,7 +77,7 @@ impl EtcdMembers {
         fs::write(&script, SCRIPT).map_err(|error| failed(format!("cannot write {}: {error}", script.display())))?;
         let mut command = Command::new("bash");
         command.arg(script).arg(action).arg(&self.directory).args(ports);
-        let finished = Finished::of(&mut command, SCRIPT_TIMEOUT);
+        let finished = CommandOutput::run(&mut command, SCRIPT_TIMEOUT);
         if finished.succeeded() { Ok(()) } else { Err(failed(finished.to_string())) }
     }
 }

@@ -23,7 +23,7 @@ impl KvReport {
     }
 
     /// Fails unless every acknowledged change in every round was applied exactly once.
-    pub fn check_once(&self) -> Result<(), KvError> {
+    pub fn check_exactly_once(&self) -> Result<(), KvError> {
         let lost = self.measurements.iter().map(|measurement| measurement.lost).sum();
         let doubled = self.measurements.iter().map(|measurement| measurement.doubled).sum();
         if lost + doubled > 0 { Err(KvError::NotExactlyOnce { lost, doubled }) } else { Ok(()) }
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn duplicated_change_fails_the_check() {
-        report(0).check_once().unwrap();
+        report(0).check_exactly_once().unwrap();
         assert_eq!(
-            report(2).check_once().unwrap_err().to_string(),
+            report(2).check_exactly_once().unwrap_err().to_string(),
             "not all changes were applied exactly once (lost: 0, duplicated: 2); see the report"
         );
     }

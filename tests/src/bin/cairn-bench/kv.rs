@@ -51,7 +51,7 @@ impl KvArguments {
         };
         let report = compare_kv(&options, &mut show_measurement)?;
         publish(self.output, &report.markdown(), |directory| report.write(directory))?;
-        Ok(report.check_once()?)
+        Ok(report.check_exactly_once()?)
     }
 }
 

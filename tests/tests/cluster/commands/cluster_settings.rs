@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, Finished, Machine, wait};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
 
 /// From the death of a master to the election of the next, on a machine that has other work too.
 const ELECTION_DEADLINE: Duration = Duration::from_secs(30);
@@ -16,16 +16,16 @@ const EXISTS: i32 = 4;
 #[test]
 fn a_cluster_that_writes_once_does_so_under_a_master_whose_configuration_says_otherwise() {
     let _machine = Machine::shared();
-    let mut cluster = BareCluster::of_masters(3, "1+0", Program::Cairn);
+    let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     for name in cluster.names() {
         cluster.configure(&name, "overwrite", "worm");
     }
-    cluster.add_node("node-1", Program::Cairn);
+    cluster.add_node("node-1", DaemonMode::Cairn);
     cluster.start_all();
     let masters = cluster.addresses().join(",");
     let run = |arguments: &[&str]| {
-        let mut command = Command::new(cairn_program());
-        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &masters), COMMAND_DEADLINE)
+        let mut command = Command::new(cairn_binary());
+        CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", &masters), COMMAND_DEADLINE)
     };
     let file = cluster.root().join("file");
     let path = file.to_str().unwrap();
@@ -42,7 +42,7 @@ fn a_cluster_that_writes_once_does_so_under_a_master_whose_configuration_says_ot
     cluster.configure(other, "overwrite", "replace");
     cluster.start(other);
     wait::until_true("it says that its configuration does not count", ELECTION_DEADLINE, || {
-        cluster.said(other).contains("contradicts the cluster's settings")
+        cluster.read_log(other).contains("contradicts the cluster's settings")
     });
     cluster.kill(&elected);
     wait::until_true("it is elected", ELECTION_DEADLINE, || run(&["master", "transfer-leader", id]).succeeded());

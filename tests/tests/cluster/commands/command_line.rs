@@ -4,19 +4,19 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::binary::cairn_program;
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::{ClusterStatus, KeyStatus, ListedKey, MasterStatus};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
 
 #[test]
 fn files_go_in_and_out_by_put_get_and_cat() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let folder = cluster.folder("source");
+    let folder = cluster.scratch_dir("source");
     let file = workload::random_file(&folder, "file", 3_000_000, 1);
     let bytes = fs::read(&file.path).unwrap();
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 
     let target = folder.join("got");
     cluster.run(&["get", "file", target.to_str().unwrap()]).expect_success();
@@ -31,8 +31,8 @@ fn files_go_in_and_out_by_put_get_and_cat() {
 
     let script = "printf 'from a pipe' | \"$CAIRN\" put - piped && \"$CAIRN\" get piped -";
     let mut piped = Command::new("bash");
-    piped.args(["-c", script]).env("CAIRN", cairn_program()).env("CAIRN_MASTERS", cluster.masters());
-    assert_eq!(Finished::of(&mut piped, COMMAND_DEADLINE).expect_success().text(), "from a pipe");
+    piped.args(["-c", script]).env("CAIRN", cairn_binary()).env("CAIRN_MASTERS", cluster.masters());
+    assert_eq!(CommandOutput::run(&mut piped, COMMAND_DEADLINE).expect_success().text(), "from a pipe");
     cluster.run(&["put", "/dev/null", "empty"]).expect_success();
     assert!(cluster.run(&["cat", "empty"]).expect_success().stdout.is_empty());
 }
@@ -41,7 +41,7 @@ fn files_go_in_and_out_by_put_get_and_cat() {
 fn keys_that_are_no_file_names_work_by_command() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = cluster.folder("source").join("file");
+    let file = cluster.scratch_dir("source").join("file");
     fs::write(&file, "bytes").unwrap();
     for key in ["a/b/c", "..", "ключ", "100%25", " spaces and\nlines ", &"k".repeat(1024)] {
         cluster.run(&["put", file.to_str().unwrap(), key]).expect_success();
@@ -56,7 +56,7 @@ fn keys_that_are_no_file_names_work_by_command() {
 fn listings_are_sorted_and_filtered_and_follow_every_change() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = cluster.folder("source").join("file");
+    let file = cluster.scratch_dir("source").join("file");
     fs::write(&file, "12345").unwrap();
     for key in ["beta", "alpha", "gamma", "alpine"] {
         cluster.run(&["put", file.to_str().unwrap(), key]).expect_success();
@@ -82,7 +82,7 @@ fn listings_are_sorted_and_filtered_and_follow_every_change() {
 fn stat_tells_where_every_chunk_is() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", 1_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let status: KeyStatus = cluster.run(&["stat", "file", "--json"]).expect_success().json();
     assert_eq!((status.key.as_str(), status.size), ("file", 1_000_000));
@@ -104,7 +104,7 @@ fn stat_tells_where_every_chunk_is() {
 fn status_shows_masters_nodes_and_what_died() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
-    let file = workload::random_file(&cluster.folder("source"), "file", 1_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     cluster.run(&["ready", "--wait"]).expect_success();
     let status = cluster.status();
@@ -156,7 +156,7 @@ fn ready_says_when_a_cluster_cannot_take_writes() {
     cluster.wait_nodes(Duration::from_secs(15), "dead", &["node-1", "node-2"]);
     let not_ready = cluster.run(&["ready"]).expect_code(5);
     assert!(not_ready.stderr.contains("node-1") && not_ready.stderr.contains("node-2"), "{not_ready}");
-    cluster.revive(&["node-1", "node-2"]);
+    cluster.restart_daemons(&["node-1", "node-2"]);
     cluster.run(&["ready", "--wait"]).expect_success();
 }
 
@@ -167,7 +167,7 @@ fn a_mount_goes_to_the_background_when_ready_and_is_taken_away_by_umount() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let path = cluster.folder("by-hand");
+    let path = cluster.scratch_dir("by-hand");
     let text = path.to_str().unwrap();
     cluster.run(&["mount", text, "--daemon"]).expect_success();
     assert!(fuse::is_mounted(&path), "--daemon returns when the mount is ready");

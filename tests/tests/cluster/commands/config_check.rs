@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::Finished;
-use cairn_tests::binary::cairn_program;
+use cairn_tests::CommandOutput;
+use cairn_tests::binary::cairn_binary;
 use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -28,19 +28,19 @@ impl Host {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(cairn_program());
+        let mut command = Command::new(cairn_binary());
         command.args(arguments).current_dir(self.0.path());
         command
     }
 
     #[track_caller]
-    fn run(&self, arguments: &[&str]) -> Finished {
-        Finished::of(&mut self.command(arguments), DEADLINE)
+    fn run(&self, arguments: &[&str]) -> CommandOutput {
+        CommandOutput::run(&mut self.command(arguments), DEADLINE)
     }
 
     /// Writes `file.toml`: the lines of `base` that `changes` does not replace, then `changes`. Checks it.
     #[track_caller]
-    fn check(&self, base: &str, changes: &str) -> Finished {
+    fn check(&self, base: &str, changes: &str) -> CommandOutput {
         let is_kept = |line: &&str| changes.lines().all(|change| change.split(' ').next() != line.split(' ').next());
         let lines: Vec<&str> = base.lines().filter(is_kept).chain(changes.lines()).collect();
         fs::write(self.path("file.toml"), lines.join("\n")).unwrap();
@@ -104,7 +104,7 @@ fn check_applies_the_environment() {
     let host = Host::new();
     host.check(NODE, "").expect_success();
     let mut check = host.command(&["config", "check", "file.toml"]);
-    let refused = Finished::of(check.env("CAIRN_NODE_LIMIT", "500"), DEADLINE).expect_code(2);
+    let refused = CommandOutput::run(check.env("CAIRN_NODE_LIMIT", "500"), DEADLINE).expect_code(2);
     assert!(refused.stderr.contains("CAIRN_NODE_LIMIT") && refused.stderr.contains("500GiB"), "{refused}");
 }
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, tools, workload};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, workload};
 use nix::unistd::Uid;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ fn smallest() -> ClusterOptions {
 fn flags_give_the_intended_values() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
-    let file = workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     for bandwidth in ["0", "100MB/s"] {
         cluster.run(&["put", file.path.to_str().unwrap(), "key", "--bandwidth", bandwidth]).expect_success();
     }
@@ -60,7 +60,7 @@ fn node_joins_with_the_intended_addresses_and_labels() {
 fn configured_access_key_applies_when_masters_are_named_elsewhere() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest().secure());
-    let home = cluster.folder("home");
+    let home = cluster.scratch_dir("home");
     fs::create_dir(home.join("cairn")).unwrap();
     fs::copy(cluster.credentials("administrator"), home.join("cairn/key.pem")).unwrap();
     let text = format!("masters = '{}'\naccess_key = 'key.pem'", cluster.masters());
@@ -68,7 +68,7 @@ fn configured_access_key_applies_when_masters_are_named_elsewhere() {
     for arguments in [&["ls"][..], &["ls", "--masters", cluster.masters()]] {
         let mut command = cluster.cairn(arguments);
         command.env_remove("CAIRN_ACCESS_KEY_FILE").env("XDG_CONFIG_HOME", &home);
-        Finished::of(&mut command, COMMAND_DEADLINE).expect_success();
+        CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success();
     }
 
     if !fuse::is_usable() || !Uid::effective().is_root() {
@@ -78,7 +78,7 @@ fn configured_access_key_applies_when_masters_are_named_elsewhere() {
         echo "$CAIRN_MASTERS $PWD/place fuse.cairn _netdev,allow_other 0 0" > fstab; unset CAIRN_MASTERS
         XDG_CONFIG_HOME=$PWD mount --fstab fstab "$PWD/place" > /dev/null
         echo here > place/f; cat place/f; umount place"#;
-    assert_eq!(tools::shell_apart(script, &home, &cluster).expect_success().text(), "here\n");
+    assert_eq!(tools::shell_in_namespace(script, &home, &cluster).expect_success().text(), "here\n");
 }
 
 #[test]
@@ -86,9 +86,12 @@ fn new_dev_cluster_takes_the_base_port_of_a_stopped_one() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let master_port: u16 = cluster.masters().rsplit_once(':').unwrap().1.parse().unwrap();
-    let (dir, base_port) = (cluster.folder("second"), (master_port - 1).to_string());
+    let (dir, base_port) = (cluster.scratch_dir("second"), (master_port - 1).to_string());
     let dev = |arguments: &[&str]| {
-        Finished::of(Command::new(cairn_program()).arg("dev").args(arguments).arg("--dir").arg(&dir), COMMAND_DEADLINE)
+        CommandOutput::run(
+            Command::new(cairn_binary()).arg("dev").args(arguments).arg("--dir").arg(&dir),
+            COMMAND_DEADLINE,
+        )
     };
     let start = ["--daemon", "--masters", "1", "--nodes", "1", "--layout", "1+0", "--base-port", &base_port];
     let refused = dev(&start).expect_failure();

@@ -14,7 +14,7 @@ const CHANGES_WHILE_MASTERS_CHANGE: usize = 30;
 const TURNS: usize = 40;
 
 fn put(cluster: &DevCluster, key: &str, contents: &str) {
-    let file = cluster.folder("source").join("file");
+    let file = cluster.scratch_dir("source").join("file");
     fs::write(&file, contents).unwrap();
     cluster.run(&["put", file.to_str().unwrap(), key]).expect_success();
 }
@@ -54,7 +54,7 @@ fn a_watcher_sees_what_another_client_does_in_order() {
 
 #[test]
 fn a_watcher_is_told_each_change_once_while_the_elected_master_changes() {
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default());
     let watcher = KeyWatcher::start(&cluster, &["--json"]);
     let elected = cluster.elected();
@@ -75,7 +75,7 @@ fn a_watcher_is_told_each_change_once_while_the_elected_master_changes() {
     let keys: Vec<String> = told.iter().map(|change| change.key.clone()).collect();
     assert_eq!(keys, expected);
     assert!(told.is_sorted_by(|one, next| one.index < next.index), "{told:?}");
-    assert!(!watcher.said().contains("changes were missed"), "{}", watcher.said());
+    assert!(!watcher.read_log().contains("changes were missed"), "{}", watcher.read_log());
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_watcher_whose_history_is_gone_is_told_so_and_goes_on() {
     cluster.kill("master-1");
     cluster.dev_start("master-1").expect_success();
     watcher.thaw();
-    wait::until_true("the watcher is told", TOLD_DEADLINE, || watcher.said().contains("changes were missed"));
+    wait::until_true("the watcher is told", TOLD_DEADLINE, || watcher.read_log().contains("changes were missed"));
     put(&cluster, "d", "1");
     wait::until_true("it goes on", TOLD_DEADLINE, || watcher.lines().last().is_some_and(|line| line.ends_with(" d")));
 }
@@ -102,7 +102,7 @@ fn a_watcher_whose_history_is_gone_is_told_so_and_goes_on() {
 /// Waits until the mount is told of changes, and so believes what it knows for ten minutes.
 fn wait_followed(mount: &Mount) {
     wait::until_true("the mount is told of changes", TOLD_DEADLINE, || {
-        mount.said().contains("changes made elsewhere are told from now on")
+        mount.read_log().contains("changes made elsewhere are told from now on")
     });
 }
 
@@ -229,7 +229,7 @@ fn s49_a_listing_that_did_not_change_is_served_by_the_kernel() {
         fs::write(mount.path().join(format!("file-{number:02}")), "contents").unwrap();
     }
     // The last file may still be on its way to its end.
-    let asked = || mount.said().matches("entries of the directory are asked for").count();
+    let asked = || mount.read_log().matches("entries of the directory are asked for").count();
     wait::until_true("the kernel serves the listing by itself", TOLD_DEADLINE, || {
         let before = asked();
         assert_eq!(listed(mount.path()).len(), 50);

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use cairn_tests::binary::profile_directory;
-use cairn_tests::own_network::in_own_network;
+use cairn_tests::private_network::in_private_network;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait};
 
 #[test]
 fn a_cluster_of_format_1_that_was_stopped_in_order_opens_whole() {
@@ -38,11 +38,11 @@ fn a_backup_of_the_masters_of_format_2_verifies_and_restores_whole() {
         return;
     }
     let _machine = Machine::shared();
-    in_own_network(|| {
+    in_private_network(|| {
         let cluster = start("formats/2/stopped", ClusterOptions::default().devices(2));
         let sums = file("formats/2/masters", "sha256");
         let files = fs::read_to_string(&sums).unwrap().lines().count();
-        let backup = cluster.folder("backup").join("masters");
+        let backup = cluster.scratch_dir("backup").join("masters");
         fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file("formats/2/masters", "backup.xz"))).stdout)
             .unwrap();
         let backup = backup.to_str().unwrap();
@@ -65,7 +65,7 @@ fn a_backup_of_the_masters_of_format_2_verifies_and_restores_whole() {
 fn start(sample: &str, options: ClusterOptions) -> DevCluster {
     let parent = profile_directory().join("clusters");
     fs::create_dir_all(&parent).unwrap();
-    DevCluster::start_on(&parent, options.nodes(7), |dir| {
+    DevCluster::start_with_data(&parent, options.nodes(7), |dir| {
         run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(dir));
     })
 }
@@ -80,7 +80,7 @@ fn opens_whole(format: u32, name: &str) {
     }
     let _machine = Machine::shared();
     // Its masters know each other by their ports.
-    in_own_network(|| {
+    in_private_network(|| {
         let cluster = start(sample, ClusterOptions::default().devices(devices).mounted());
         let mount = cluster.mount_path();
         assert_as_recorded(&mount, sample, format);
@@ -121,8 +121,8 @@ fn assert_as_recorded(mount: &Path, sample: &str, format: u32) {
     assert_eq!(listed.collect::<BTreeSet<_>>(), names.into_iter().map(str::to_owned).collect());
 }
 
-fn run(command: &mut Command) -> Finished {
-    Finished::of(command, BULK_DEADLINE).expect_success()
+fn run(command: &mut Command) -> CommandOutput {
+    CommandOutput::run(command, BULK_DEADLINE).expect_success()
 }
 
 fn file(sample: &str, extension: &str) -> PathBuf {

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::binary::{cairn_program, profile_directory};
+use cairn_tests::binary::{cairn_binary, profile_directory};
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{Finished, Machine, StopAtDrop, fuse};
+use cairn_tests::{CommandOutput, Machine, StopOnDrop, fuse};
 
 /// The version that wrote `formats/1`.
 const EARLIER: &str = "b327958";
@@ -35,7 +35,7 @@ fn earlier_program() -> PathBuf {
         build.args(["-c", script]).arg(&target).arg(EARLIER).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         build.env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_LTO", "off");
         build.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-        Finished::of(&mut build, BUILD_DEADLINE).expect_success();
+        CommandOutput::run(&mut build, BUILD_DEADLINE).expect_success();
     }
     program
 }
@@ -46,25 +46,25 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     #[track_caller]
-    fn run(&self, program: &Path, arguments: &[&str]) -> Finished {
+    fn run(&self, program: &Path, arguments: &[&str]) -> CommandOutput {
         let mut command = Command::new(program);
         command.args(arguments).env("CAIRN_CONFIG", self.dir.join("cairn.toml")).env_remove("CAIRN_MASTERS");
-        Finished::of(&mut command, DEADLINE)
+        CommandOutput::run(&mut command, DEADLINE)
     }
 
     #[track_caller]
-    fn dev(&self, program: &Path, arguments: &[&str]) -> Finished {
+    fn dev(&self, program: &Path, arguments: &[&str]) -> CommandOutput {
         let dir = self.dir.to_str().expect("the test's folder has a plain name");
         self.run(program, &[&["dev"], arguments, &["--dir", dir]].concat())
     }
 
     /// Stops a daemon in order, and starts it with another program.
     #[track_caller]
-    fn restart(&self, daemon: &str, program: &Path) -> Finished {
+    fn restart(&self, daemon: &str, program: &Path) -> CommandOutput {
         let pid = std::fs::read_to_string(self.dir.join("run").join(format!("{daemon}.pid"))).unwrap();
         let pid = pid.split_whitespace().next().unwrap();
         let stop = format!("kill -TERM {pid}; while kill -0 {pid} 2>/dev/null; do sleep 0.05; done");
-        Finished::of(Command::new("bash").args(["-c", &stop]), DEADLINE).expect_success();
+        CommandOutput::run(Command::new("bash").args(["-c", &stop]), DEADLINE).expect_success();
         self.dev(program, &["start", daemon])
     }
 
@@ -73,12 +73,12 @@ impl Cluster<'_> {
     fn exchange(&self, daemon: &str, program: &Path) {
         let mut started = self.restart(daemon, program);
         // The earlier masters keep a node suspect if it answers a heartbeat before it joins. The guide has the remedy.
-        let has_earlier_masters = daemon.starts_with("node") && program == cairn_program();
+        let has_earlier_masters = daemon.starts_with("node") && program == cairn_binary();
         if has_earlier_masters && started.code() == Some(NOT_READY) {
             started = self.restart(daemon, program);
         }
         started.expect_success();
-        self.run(&cairn_program(), &["ready", "--wait", "--timeout", "60s"]).expect_success();
+        self.run(&cairn_binary(), &["ready", "--wait", "--timeout", "60s"]).expect_success();
     }
 
     fn get(&self, program: &Path, file: &SourceFile) {
@@ -93,13 +93,13 @@ impl Cluster<'_> {
 #[ignore = "full size"]
 fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
     let earlier = earlier_program();
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
     let (dir, source) = (root.path().join("dev"), root.path().join("source"));
     std::fs::create_dir_all(&source).unwrap();
     let cluster = Cluster { dir: &dir };
     cluster.dev(&earlier, &["--daemon", "--masters", "3", "--nodes", "6"]).expect_success();
-    let now = cairn_program();
+    let now = cairn_binary();
     let names: Vec<String> =
         (1..=6).map(|n| format!("node-{n}")).chain((1..=3).map(|n| format!("master-{n}"))).collect();
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -119,7 +119,7 @@ fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
                 files
             })
         });
-        let stopping = StopAtDrop(&stop);
+        let stopping = StopOnDrop(&stop);
         let exchange_all = |program: &Path| names.iter().for_each(|name| cluster.exchange(name, program));
         exchange_all(&now);
         fuse::notice("every daemon is of this version");

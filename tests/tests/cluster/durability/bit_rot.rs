@@ -51,7 +51,7 @@ struct HealStatus {
 
 fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     let cluster = DevCluster::start(ClusterOptions::one_master());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |name: String, size_bytes, seed| workload::random_file(&source, &name, size_bytes, seed);
     let mut files: Vec<SourceFile> =
         (0..FILES).map(|number| file(format!("file-{number}"), FILE_BYTES + number, number)).collect();
@@ -67,7 +67,7 @@ fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
 fn settle(cluster: &DevCluster, names: &[&str]) {
     for name in names {
         cluster.dev_kill(name).expect_success();
-        cluster.revive(&[*name]);
+        cluster.restart_daemons(&[*name]);
     }
 }
 
@@ -126,7 +126,7 @@ fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
         let daemons = cluster.daemons();
         if daemons.iter().any(|daemon| daemon.name == node.name && daemon.pid.is_none()) {
             println!("{} is started again", node.name);
-            cluster.revive(&[node.name.as_str()]);
+            cluster.restart_daemons(&[node.name.as_str()]);
             cluster.run(&["scrub", "start", &node.name]).expect_success();
             return true;
         }
@@ -136,7 +136,7 @@ fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
     assert!(node.damaged_records.contains("move the folder `db`"), "{}", node.damaged_records);
     cluster.kill(&node.name);
     fs::remove_dir_all(cluster.data(&node.name).join("db")).unwrap();
-    cluster.revive(&[node.name.as_str()]);
+    cluster.restart_daemons(&[node.name.as_str()]);
     cluster.run(&["scrub", "start", &node.name]).expect_success();
     true
 }
@@ -165,7 +165,7 @@ fn scrub(cluster: &DevCluster, meanwhile: impl Fn()) -> (u64, bool) {
 
 fn assert_all_got(cluster: &DevCluster, files: &[SourceFile]) {
     for file in files {
-        tools::assert_got(cluster, file);
+        tools::assert_get_matches(cluster, file);
     }
 }
 
@@ -192,7 +192,7 @@ fn bits_that_flip_on_as_many_nodes_as_a_blob_may_lose_are_found_and_put_right_by
 fn a_node_whose_manifest_or_current_is_damaged_refuses_to_start_and_the_cluster_repairs_round_it() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let files: Vec<SourceFile> = (0..20)
         .map(|number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES + number, number))
         .collect();

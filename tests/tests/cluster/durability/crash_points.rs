@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use cairn_fs::client::{Client, ClientError, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::node_stats::node_stats;
-use cairn_tests::planted_orphan::plant_orphan;
-use cairn_tests::sample::some_of;
+use cairn_tests::orphan_chunk::create_orphan_chunk;
+use cairn_tests::sample::sample_cases;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{Machine, wait};
 use rand::RngExt;
@@ -45,9 +45,9 @@ struct Subjects {
 
 impl Subjects {
     fn start() -> Self {
-        let mut cluster = BareCluster::of_masters(1, "1+1", Program::Cairn).with_short_memory();
-        cluster.add_node("node-1", Program::Cairn);
-        cluster.add_node("node-2", Program::Cairn);
+        let mut cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn).with_short_timeouts();
+        cluster.add_node("node-1", DaemonMode::Cairn);
+        cluster.add_node("node-2", DaemonMode::Cairn);
         cluster.start_all();
         let runtime =
             Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime can be made");
@@ -96,7 +96,7 @@ impl Subjects {
     /// Restarts a daemon to crash at `point`.
     fn prepare(&mut self, daemon: &str, point: &str) {
         self.cluster.kill(daemon);
-        self.cluster.start_to_crash(daemon, point);
+        self.cluster.start_with_failpoint(daemon, point);
     }
 
     /// Puts from a thread of its own.
@@ -167,7 +167,7 @@ impl Subjects {
         wait::until_true("the master crashes in a sweep", PATIENCE, || {
             // What is planted may be swept before: whoever fails here has met the crash, or comes again.
             let _ = self.with_client(&async |client: &Client| {
-                plant_orphan(client, "node-1", &random_bytes(1, 4096)).await;
+                create_orphan_chunk(client, "node-1", &random_bytes(1, 4096)).await;
                 look_through_all_nodes(client).await
             });
             self.cluster.process("master-1").is_none()
@@ -208,21 +208,21 @@ async fn put(client: &Client, key: &Key, bytes: &[u8]) -> Result<(), ClientError
 
 #[test]
 fn a_crash_at_any_step_leaves_the_old_bytes_or_the_new_ones_and_no_others() {
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let mut subjects = Subjects::start();
-    for point in some_of(1, &MASTER_WRITES) {
+    for point in sample_cases(1, &MASTER_WRITES) {
         let size_bytes = if rand::rng().random_bool(0.5) { SMALL } else { LARGE };
         subjects.crash_a_replacement("master-1", point, size_bytes);
     }
-    for point in some_of(1, &NODE_WRITES) {
+    for point in sample_cases(1, &NODE_WRITES) {
         subjects.crash_a_replacement("node-1", point, LARGE);
     }
     // The cells of a small file come with the seal.
     subjects.crash_a_replacement("node-2", "chunk-sealed", SMALL);
-    for (daemon, point) in some_of(1, &DELETIONS) {
+    for (daemon, point) in sample_cases(1, &DELETIONS) {
         subjects.crash_a_deletion(daemon, point);
     }
-    for point in some_of(1, &SWEEPS) {
+    for point in sample_cases(1, &SWEEPS) {
         subjects.crash_a_sweep(point);
     }
     subjects.assert_nothing_is_left();

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::blob_load::BlobLoad;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, tools, wait, workload};
 
@@ -29,16 +29,16 @@ const REPAIR_DEADLINE: Duration = Duration::from_mins(2);
 fn a_flipped_bit_in_a_stored_cell_is_read_around_and_named_in_the_log() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let signature = fs::read(&file.path).unwrap()[ROW_START..ROW_START + SIGNATURE_BYTES].to_vec();
     let (node, table, offset) = kill_holder(&cluster, &signature);
     assert_eq!(table.extension().and_then(|extension| extension.to_str()), Some("sst"), "{}", table.display());
 
     flip_bit(&table, offset + FLIPPED_OFFSET);
-    cluster.revive(&[&node]);
+    cluster.restart_daemons(&[&node]);
     let log_before = cluster.log(&node).len();
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 
     let said = wait::until("the node's log names the cell", COMMAND_DEADLINE, || {
         let said = cluster.log(&node)[log_before..].to_owned();
@@ -53,7 +53,7 @@ fn a_flipped_bit_in_a_stored_cell_is_read_around_and_named_in_the_log() {
 fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_without_anybody() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let files: Vec<_> = (0..LOGGED_FILES)
         .map(|number| workload::random_file(&source, &format!("file-{number}"), LOGGED_FILE_BYTES, number))
         .collect();
@@ -68,7 +68,7 @@ fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_withou
     assert!(length(&log) > LOGGED_FILES * LOGGED_FILE_BYTES / 8, "{} bytes of chunks are in the log", length(&log));
     flip_bit(&log, length(&log) / 2);
     let log_before = cluster.log("node-2").len();
-    cluster.revive(&["node-2"]);
+    cluster.restart_daemons(&["node-2"]);
     let said = cluster.log("node-2")[log_before..].to_owned();
     assert!(said.contains("the end of the log cannot be read"), "the node does not say what it lost: {said}");
 
@@ -81,7 +81,7 @@ fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_withou
         cluster.kill(name);
     }
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn kill_holder(cluster: &DevCluster, signature: &[u8]) -> (String, Pa
             Some((path, offset as u64))
         });
         if place.is_none() {
-            cluster.revive(&[&node]);
+            cluster.restart_daemons(&[&node]);
         }
         place.map(|(path, offset)| (node, path, offset))
     });
@@ -127,8 +127,8 @@ pub(crate) fn flip_bit(path: &Path, offset: u64) {
 #[test]
 fn daemons_whose_logs_cannot_be_written_serve_all_the_same() {
     let _machine = Machine::shared();
-    let mut cluster = BareCluster::of_masters(1, "1+0", Program::Cairn);
-    cluster.add_node("node-1", Program::Cairn);
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
+    cluster.add_node("node-1", DaemonMode::Cairn);
     for name in cluster.names() {
         symlink("/dev/full", cluster.root().join(format!("{name}.log"))).unwrap();
     }
@@ -162,11 +162,11 @@ fn a_data_folder_of_another_cluster_is_refused_and_the_right_one_taken_back() {
     let _machine = Machine::shared();
     let ours = DevCluster::start(ClusterOptions::small());
     let theirs = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&ours.folder("source"), "file", 2_000_000, 1);
+    let file = workload::random_file(&ours.scratch_dir("source"), "file", 2_000_000, 1);
     ours.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     ours.kill("node-1");
     theirs.kill("node-1");
-    let (data, aside) = (ours.data("node-1"), ours.folder("aside").join("node-1"));
+    let (data, aside) = (ours.data("node-1"), ours.scratch_dir("aside").join("node-1"));
     fs::rename(&data, &aside).unwrap();
     copy_folder(&theirs.data("node-1"), &data);
 
@@ -175,15 +175,15 @@ fn a_data_folder_of_another_cluster_is_refused_and_the_right_one_taken_back() {
 
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&aside, &data).unwrap();
-    ours.revive(&["node-1"]);
-    tools::assert_got(&ours, &file);
+    ours.restart_daemons(&["node-1"]);
+    tools::assert_get_matches(&ours, &file);
 }
 
 #[test]
 fn a_truncated_data_folder_is_refused_by_a_node_and_by_a_master() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
-    let file = workload::random_file(&cluster.folder("source"), "file", 2_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();
     for name in ["node-1".to_owned(), master] {
@@ -195,15 +195,15 @@ fn a_truncated_data_folder_is_refused_by_a_node_and_by_a_master() {
             fs::write(&current, whole).unwrap();
         }
     }
-    cluster.revive(&["node-1"]);
-    tools::assert_got(&cluster, &file);
+    cluster.restart_daemons(&["node-1"]);
+    tools::assert_get_matches(&cluster, &file);
 }
 
 #[test]
 fn a_manifest_cut_in_half_is_refused_by_a_node_and_by_a_master_and_taken_back_whole() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
-    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();
     for name in ["node-1".to_owned(), master.clone()] {
@@ -227,8 +227,8 @@ fn a_manifest_cut_in_half_is_refused_by_a_node_and_by_a_master_and_taken_back_wh
             fs::write(&manifest, whole).unwrap();
         }
     }
-    cluster.revive(&["node-1", &master]);
-    tools::assert_got(&cluster, &file);
+    cluster.restart_daemons(&["node-1", &master]);
+    tools::assert_get_matches(&cluster, &file);
 }
 
 /// Whether the mark beside a database says how long its manifest is now. It follows within a second.

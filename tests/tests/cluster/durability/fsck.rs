@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::churn::Churn;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
 
 use super::damaged_data::{flip_bit, kill_holder};
 
@@ -24,7 +24,7 @@ const TABLE_ROW_START: usize = 40 << 20;
 const COPY_DEADLINE: Duration = Duration::from_mins(1);
 
 fn put_files(cluster: &DevCluster, prefix: &str, count: u64) -> Vec<SourceFile> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("{prefix}-{number}"), 300_000 + number, number);
     let files: Vec<SourceFile> = (0..count).map(file).collect();
     for file in &files {
@@ -35,7 +35,7 @@ fn put_files(cluster: &DevCluster, prefix: &str, count: u64) -> Vec<SourceFile> 
 
 fn copy_folder(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
-    Finished::of(command.arg("-a").arg(from).arg(to), COPY_DEADLINE).expect_success();
+    CommandOutput::run(command.arg("-a").arg(from).arg(to), COPY_DEADLINE).expect_success();
 }
 
 #[test]
@@ -58,11 +58,11 @@ fn a_cluster_that_is_written_to_agrees_with_itself_and_one_without_a_node_says_w
     assert_eq!(report.kinds().get("unreachable"), Some(&1), "{report:#?}");
     let false_kinds = ["missing", "different", "orphan", "lost", "uses", "blob-without-key", "key-without-blob"];
     assert!(false_kinds.iter().all(|kind| !report.kinds().contains_key(kind)), "{report:#?}");
-    cluster.revive(&["node-2"]);
+    cluster.restart_daemons(&["node-2"]);
     load.stop();
     cluster.wait_clean(CLEAN_DEADLINE);
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     let deep = cluster.fsck(&["--deep"]);
     assert!(deep.ok && deep.read_blobs >= files.len() as u64, "{deep:#?}");
@@ -76,9 +76,9 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
     let deleted = put_files(&cluster, "deleted", 4);
     // Both files of the same data: nothing runs there meanwhile.
     cluster.dev_kill("node-3").expect_success();
-    let copy = cluster.folder("copy").join("node-3");
+    let copy = cluster.scratch_dir("copy").join("node-3");
     copy_folder(&cluster.data("node-3"), &copy);
-    cluster.revive(&["node-3"]);
+    cluster.restart_daemons(&["node-3"]);
     let later = put_files(&cluster, "later", 4);
     for file in &deleted {
         cluster.run(&["rm", &file.name]).expect_success();
@@ -87,7 +87,7 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
     cluster.dev_kill("node-3").expect_success();
     std::fs::remove_dir_all(cluster.data("node-3")).unwrap();
     copy_folder(&copy, &cluster.data("node-3"));
-    cluster.revive(&["node-3"]);
+    cluster.restart_daemons(&["node-3"]);
     wait::until_true("what came since is made again, and what was deleted is swept", CLEAN_DEADLINE, || {
         let report = cluster.fsck(&[]);
         assert!(report.problems.iter().all(|problem| problem.node.as_deref() == Some("node-3")), "{report:#?}");
@@ -100,7 +100,7 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
         cluster.kill(name);
     }
     for file in kept.iter().chain(&later) {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }
 
@@ -108,19 +108,19 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
 fn a_flipped_bit_that_no_reader_notices_is_named_by_a_deep_look() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", TABLE_FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", TABLE_FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
-    let small = workload::random_file(&cluster.folder("source"), "small", 100_000, 2);
+    let small = workload::random_file(&cluster.scratch_dir("source"), "small", 100_000, 2);
     cluster.run(&["put", small.path.to_str().unwrap(), "small"]).expect_success();
     assert!(cluster.fsck(&["--deep"]).ok);
     let signature = std::fs::read(&file.path).unwrap()[TABLE_ROW_START..TABLE_ROW_START + 64].to_vec();
     let (node, table, offset) = kill_holder(&cluster, &signature);
     flip_bit(&table, offset + 1000);
-    cluster.revive(&[&node]);
+    cluster.restart_daemons(&[&node]);
     assert!(cluster.fsck(&[]).ok, "the node's records say nothing of its cells");
     let report = cluster.fsck(&["--deep"]);
     let damaged = report.problems.iter().find(|problem| problem.kind == "damaged").expect("the chunk is named");
     assert_eq!((damaged.key.as_deref(), damaged.node.as_deref()), (Some("file"), Some(node.as_str())), "{report:#?}");
     assert_eq!(report.read_blobs, 2, "both can be read: {report:#?}");
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 }

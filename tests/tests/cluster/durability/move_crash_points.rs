@@ -8,8 +8,8 @@ use cairn_fs::client::{Client, ClientError, ClientOptions, Precondition};
 use cairn_proto::ids::NodeId;
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::wire::{NodeState, NodeStatus};
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::sample::some_of;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::sample::sample_cases;
 use cairn_tests::workload::random_bytes;
 use cairn_tests::{Machine, wait};
 use tokio::runtime::{Builder, Runtime};
@@ -49,9 +49,9 @@ struct Subjects {
 
 impl Subjects {
     fn start() -> Self {
-        let mut cluster = BareCluster::of_masters(1, "1+1", Program::Cairn).with_short_memory();
+        let mut cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn).with_short_timeouts();
         for name in ["node-1", "node-2", "node-3"] {
-            cluster.add_node(name, Program::Cairn);
+            cluster.add_node(name, DaemonMode::Cairn);
         }
         cluster.start_all();
         let runtime =
@@ -121,7 +121,7 @@ impl Subjects {
 
     fn prepare(&mut self, daemon: &str, step: &str) {
         self.cluster.kill(daemon);
-        self.cluster.start_to_crash(daemon, step);
+        self.cluster.start_with_failpoint(daemon, step);
     }
 
     fn wait_crashed_and_restart(&mut self, daemon: &str, step: &str) {
@@ -190,7 +190,7 @@ fn a_drain_or_a_removal_that_crashes_at_any_step_comes_to_its_end() {
     let mut subjects = Subjects::start();
     subjects.put("first");
     let id = subjects.id("node-1");
-    for (daemon, step) in some_of(1, &DRAIN_STEPS) {
+    for (daemon, step) in sample_cases(1, &DRAIN_STEPS) {
         subjects.prepare(daemon, step);
         subjects.put(step);
         subjects.cluster.arm(daemon);
@@ -216,7 +216,7 @@ fn a_drain_or_a_removal_that_crashes_at_any_step_comes_to_its_end() {
 fn a_repair_that_crashes_at_any_step_is_done_once_more_and_leaves_nothing_over() {
     let _machine = Machine::shared();
     let mut subjects = Subjects::start();
-    for (step, name) in some_of(1, &REPAIR_STEPS).into_iter().zip(["node-1", "node-2", "node-3"]) {
+    for (step, name) in sample_cases(1, &REPAIR_STEPS).into_iter().zip(["node-1", "node-2", "node-3"]) {
         subjects.prepare("master-1", step);
         subjects.put(step);
         let old = subjects.id(name);

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::blob_load::BlobLoad;
 use cairn_tests::linearizability::{NotLinearizable, STEPS_LIMIT, check};
-use cairn_tests::power_cut_disk::{AtWork, PowerCutDisk};
+use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::scale::Scale;
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::vote_request::VoteRequester;
@@ -42,8 +42,8 @@ enum Harm {
 impl Harm {
     /// Daemons do not come back: because of what they find, or for another reason.
     fn of_daemons(why: &str, cluster: &BareCluster) -> Self {
-        let what = format!("{why}: {}", cluster.last_words());
-        let is_lost = |name: &String| SIGNS_OF_LOSS.iter().any(|sign| cluster.said(name).contains(sign));
+        let what = format!("{why}: {}", cluster.log_tails());
+        let is_lost = |name: &String| SIGNS_OF_LOSS.iter().any(|sign| cluster.read_log(name).contains(sign));
         if cluster.names().iter().any(is_lost) { Self::Loss(what) } else { Self::Other(what) }
     }
 }
@@ -62,7 +62,7 @@ fn every_acknowledged_value_outlives_cuts_of_all_masters_at_once() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_masters(3, Program::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_masters(3, DaemonMode::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
     }
 }
 
@@ -72,7 +72,7 @@ fn every_acknowledged_value_outlives_cuts_of_a_master_that_is_alone() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_masters(1, Program::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_masters(1, DaemonMode::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
     }
 }
 
@@ -82,21 +82,21 @@ fn masters_that_sync_nothing_are_caught_by_the_same_cuts() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         for masters in [3, 1] {
-            assert_caught(cut_masters(masters, Program::Unsynced, CONTROL_CUTS));
+            assert_caught(cut_masters(masters, DaemonMode::Unsynced, CONTROL_CUTS));
         }
     }
 }
 
 /// Masters on one disk under clients that change and read values.
-fn cut_masters(masters: u64, program: Program, cuts: u32) -> Result<(), Harm> {
-    let mut cluster = BareCluster::of_masters(masters, "1+0", program).with_short_logs();
+fn cut_masters(masters: u64, program: DaemonMode, cuts: u32) -> Result<(), Harm> {
+    let mut cluster = BareCluster::with_masters(masters, "1+0", program).with_short_logs();
     let disk = PowerCutDisk::new(&cluster.disk());
     cluster.start_all();
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
-    load.quiet();
+    load.warm_up();
     for cut in 0..cuts {
-        load.wait_answers(rand::rng().random_range(50..300));
-        load.answers().require_load(Duration::from_secs(1));
+        load.wait_for_responses(rand::rng().random_range(50..300));
+        load.responses().require_load(Duration::from_secs(1));
         let processes = cluster.processes();
         assert!(cut > 0 || processes.len() as u64 == masters, "void: a master ended before the first cut");
         if let Err(harm) = cut_and_return(&mut cluster, &disk, &load, &processes) {
@@ -106,7 +106,7 @@ fn cut_masters(masters: u64, program: Program, cuts: u32) -> Result<(), Harm> {
     }
     let ended = load.end();
     let verdict = check(&ended.history.operations(), STEPS_LIMIT);
-    println!("{} requests answered; {} failed; {verdict:?}", ended.answers.count(), ended.failures.len());
+    println!("{} requests answered; {} failed; {verdict:?}", ended.responses.count(), ended.failures.len());
     verdict.map_err(|error| match error {
         NotLinearizable::Violation { .. } => Harm::Loss(error.to_string()),
         NotLinearizable::OutOfSteps { .. } => Harm::Other(error.to_string()),
@@ -121,13 +121,15 @@ fn cut_and_return(
     load: &ValueLoad,
     processes: &[Process],
 ) -> Result<(), Harm> {
-    disk.cut(processes, AtWork::Stopped);
+    disk.cut(processes, ProcessState::Stopped);
     let returned_at = Instant::now();
     cluster.start_all();
     let count = cluster.names().len();
     let outcome = wait::within(RETURN_DEADLINE, || {
         let ended = cluster.processes().len() < count;
-        ended.then_some(Err("a master ended by itself")).or_else(|| load.answers().service_after(returned_at).map(Ok))
+        ended
+            .then_some(Err("a master ended by itself"))
+            .or_else(|| load.responses().recovery_time_after(returned_at).map(Ok))
     });
     let serves = outcome.unwrap_or(Err("no master serves after the cut"));
     serves.map(drop).map_err(|why| Harm::of_daemons(why, cluster))
@@ -137,7 +139,7 @@ fn cut_and_return(
 fn a_vote_that_was_granted_outlives_a_cut() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        cut_voter(Program::Cairn).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_voter(DaemonMode::Cairn).unwrap_or_else(|harm| panic!("{harm}"));
     }
 }
 
@@ -145,28 +147,30 @@ fn a_vote_that_was_granted_outlives_a_cut() {
 fn a_voter_that_syncs_nothing_takes_its_vote_back() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        assert_caught(cut_voter(Program::Unsynced));
+        assert_caught(cut_voter(DaemonMode::Unsynced));
     }
 }
 
 /// One master votes for the third, is cut off, and is asked for the second in the same term. Votes of one term are ordered
 /// by the candidate, so that one is lower.
-fn cut_voter(program: Program) -> Result<(), Harm> {
+fn cut_voter(program: DaemonMode) -> Result<(), Harm> {
     const TERM: u64 = 1_000_000;
-    let mut cluster = BareCluster::of_masters(3, "1+0", program);
+    let mut cluster = BareCluster::with_masters(3, "1+0", program);
     let disk = PowerCutDisk::new(&cluster.disk());
     cluster.start_all();
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
-    load.quiet();
+    load.warm_up();
     load.abandon();
     // Nobody leads any more, and nobody else asks for votes.
     cluster.kill("master-2");
     cluster.kill("master-3");
-    let requester = VoteRequester::of(&cluster, 1);
-    wait::until_true("the vote is granted", RETURN_DEADLINE, || requester.ask(3, TERM).is_ok_and(|vote| vote.granted));
-    disk.cut(&cluster.processes(), AtWork::Stopped);
+    let requester = VoteRequester::new(&cluster, 1);
+    wait::until_true("the vote is granted", RETURN_DEADLINE, || {
+        requester.request_vote(3, TERM).is_ok_and(|vote| vote.granted)
+    });
+    disk.cut(&cluster.processes(), ProcessState::Stopped);
     cluster.start("master-1");
-    let answer = wait::within(RETURN_DEADLINE, || requester.ask(2, TERM).ok());
+    let answer = wait::within(RETURN_DEADLINE, || requester.request_vote(2, TERM).ok());
     let Some(answer) = answer else { return Err(Harm::of_daemons("the voter does not come back", &cluster)) };
     let vote = answer.vote.unwrap_or_default();
     if answer.granted || (vote.term, vote.master) != (TERM, 3) {
@@ -180,7 +184,7 @@ fn every_sealed_blob_outlives_cuts_of_its_node() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_node(Program::Cairn, cuts, AtWork::Stopped).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_node(DaemonMode::Cairn, cuts, ProcessState::Stopped).unwrap_or_else(|harm| panic!("{harm}"));
     }
 }
 
@@ -190,7 +194,7 @@ fn every_sealed_blob_outlives_cuts_below_daemons_that_go_on_working() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_node(Program::Cairn, cuts, AtWork::Running).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_node(DaemonMode::Cairn, cuts, ProcessState::Running).unwrap_or_else(|harm| panic!("{harm}"));
     }
 }
 
@@ -199,14 +203,14 @@ fn every_sealed_blob_outlives_cuts_below_daemons_that_go_on_working() {
 fn a_node_that_syncs_nothing_is_caught_by_the_same_cuts() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        assert_caught(cut_node(Program::Unsynced, CONTROL_CUTS, AtWork::Stopped));
+        assert_caught(cut_node(DaemonMode::Unsynced, CONTROL_CUTS, ProcessState::Stopped));
     }
 }
 
 /// Three masters that sync and a node on one disk, without any redundancy, under clients that write blobs small and
 /// large.
-fn cut_node(node: Program, cuts: u32, at_work: AtWork) -> Result<(), Harm> {
-    let mut cluster = BareCluster::of_masters(3, "1+0", Program::Cairn);
+fn cut_node(node: DaemonMode, cuts: u32, at_work: ProcessState) -> Result<(), Harm> {
+    let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     cluster.add_node("node-1", node);
     let disk = PowerCutDisk::new(&cluster.disk());
     for _ in 0..cuts {
@@ -217,7 +221,7 @@ fn cut_node(node: Program, cuts: u32, at_work: AtWork) -> Result<(), Harm> {
         let before = load.committed();
         disk.cut(&cluster.processes(), at_work);
         let after = load.abandon();
-        let committed = if at_work == AtWork::Running { before } else { after };
+        let committed = if at_work == ProcessState::Running { before } else { after };
         cluster.start_all();
         let read = committed.read_all(&cluster.addresses(), RETURN_DEADLINE);
         println!("{} blobs committed, {} bytes: {read:?}", committed.count(), committed.bytes());

@@ -16,7 +16,7 @@ fn after_killing_everything_at_once_all_files_read_right() {
     let (big, tree) = tools::copy_big_file_and_tree(&cluster, scale);
 
     cluster.kill_everything();
-    cluster.start_again();
+    cluster.restart();
     tools::assert_read_back(&cluster.mount_path(), tree.iter().chain([&big]));
     tools::assert_read_back(cluster.mount("second").path(), tree.iter().take(20));
 }
@@ -30,9 +30,9 @@ const COPIED_BYTES: u64 = 64 << 20;
 fn daemons_killed_in_mid_copy_again_and_again_start_every_time() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let kept = workload::random_file(&cluster.folder("source"), "kept", COPIED_BYTES, 1);
+    let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES, 1);
     cluster.run(&["put", kept.path.to_str().unwrap(), "kept"]).expect_success();
-    let copied = workload::random_file(&cluster.folder("source"), "copied", COPIED_BYTES, 2);
+    let copied = workload::random_file(&cluster.scratch_dir("source"), "copied", COPIED_BYTES, 2);
     let path = copied.path.to_str().unwrap();
     let staging = cluster.data("node-1").join("staging");
     for kill in 0..KILLS {
@@ -43,9 +43,9 @@ fn daemons_killed_in_mid_copy_again_and_again_start_every_time() {
             });
             assert!(!copying.is_finished(), "kill {kill} came too late");
             cluster.kill_everything();
-            cluster.start_again();
+            cluster.restart();
         });
-        tools::assert_got(&cluster, &kept);
+        tools::assert_get_matches(&cluster, &kept);
     }
 }
 
@@ -53,20 +53,20 @@ fn daemons_killed_in_mid_copy_again_and_again_start_every_time() {
 fn a_cluster_stopped_and_started_on_the_same_folder_has_its_keys() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", 3_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let identity = cluster.status().cluster;
 
     cluster.dev_stop().expect_success();
     let daemons = cluster.daemons();
     assert!(daemons.iter().all(|daemon| daemon.pid.is_none()), "all are stopped: {daemons:?}");
-    cluster.start_again();
+    cluster.restart();
 
     assert_eq!(cluster.status().cluster, identity);
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
     let again = cluster.start_command(cairn_tests::COMMAND_DEADLINE).expect_success();
     assert!(again.stderr.len() + again.stdout.len() > 0, "a cluster that runs already says so: {again}");
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 }
 
 fn node_state(cluster: &DevCluster, name: &str) -> String {
@@ -94,7 +94,7 @@ fn a_cluster_starts_whose_removed_node_ends_before_another_is_ready() {
     let started = std::thread::scope(|scope| {
         let starting = scope.spawn(|| cluster.start_command(COMMAND_DEADLINE));
         let second_life = || Process::from_pid_file(&pid_file).filter(|process| *process != first_life);
-        wait::until("node-3 is started again", COMMAND_DEADLINE, second_life).wait_gone(COMMAND_DEADLINE);
+        wait::until("node-3 is started again", COMMAND_DEADLINE, second_life).wait_for_exit(COMMAND_DEADLINE);
         cluster.thaw("node-4");
         starting.join().unwrap().expect_success()
     });
@@ -106,7 +106,7 @@ fn a_cluster_starts_whose_removed_node_ends_before_another_is_ready() {
 fn a_cluster_starts_again_whose_nodes_and_masters_are_not_all_to_serve() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(6).layout("2+1"));
-    let file = workload::random_file(&cluster.folder("source"), "file", 3_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     drain(&cluster, "node-2");
     drain(&cluster, "node-3");
@@ -127,9 +127,9 @@ fn a_cluster_starts_again_whose_nodes_and_masters_are_not_all_to_serve() {
         assert_eq!(daemons.iter().find(|daemon| daemon.name == name).unwrap().state, state, "{name}");
     }
     assert_eq!(daemons.iter().filter(|daemon| daemon.state == "ready").count(), daemons.len() - expected.len());
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
     cluster.dev_stop().expect_success();
-    cluster.start_again();
+    cluster.restart();
     let again = cluster.dev_kill("node-2").expect_success();
     assert!(cluster.dev_start("node-2").expect_success().stderr.contains("draining"), "{again}");
 }
@@ -145,7 +145,7 @@ fn dev_kills_and_starts_single_daemons() {
     let node = daemons.iter().find(|daemon| daemon.name == "node-2").expect("a killed daemon is still listed");
     assert_eq!(node.pid, None, "{node:?}");
 
-    cluster.revive(&["node-2"]);
+    cluster.restart_daemons(&["node-2"]);
     assert!(cluster.process("node-2").is_alive());
     assert_ne!(cluster.process("node-2"), before);
     let unknown = cluster.dev_kill("node-99").expect_failure();

@@ -3,13 +3,13 @@
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::{Finished, Machine, fuse};
+use cairn_tests::{CommandOutput, Machine, fuse};
 
 /// Longer than the soak test's own limits, so that it reports a hang itself.
 const DEADLINE: Duration = Duration::from_mins(20);
 
-fn soak(arguments: &[&str]) -> Finished {
-    let finished = Finished::of(Command::new(env!("CARGO_BIN_EXE_cairn-soak")).args(arguments), DEADLINE);
+fn soak(arguments: &[&str]) -> CommandOutput {
+    let finished = CommandOutput::run(Command::new(env!("CARGO_BIN_EXE_cairn-soak")).args(arguments), DEADLINE);
     println!("{}", finished.text());
     finished
 }

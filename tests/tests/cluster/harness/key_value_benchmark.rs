@@ -24,7 +24,7 @@ fn every_work_has_figures_and_each_change_is_there_once() {
     });
     let report = report.unwrap();
     assert_eq!(seen, 3);
-    report.check_once().unwrap();
+    report.check_exactly_once().unwrap();
     let rows = report.markdown().lines().filter(|line| line.starts_with("| 1 |")).count();
     assert_eq!(rows, 3);
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use cairn_tests::binary::profile_directory;
-use cairn_tests::{Finished, Machine, Process, fuse, wait};
+use cairn_tests::{CommandOutput, Machine, Process, fuse, wait};
 use nix::unistd::Uid;
 
 /// From its start until a cluster with a mount is there, and from its death until nothing is.
@@ -48,7 +48,7 @@ fn a_benchmark_that_is_killed_is_cleared_up() {
     let output = tempfile::tempdir().unwrap();
     let mut next = Command::new(env!("CARGO_BIN_EXE_cairn-bench"));
     next.args(["run", "--quick", "--rows", "create", "--output"]).arg(output.path());
-    Finished::of(&mut next, DEADLINE).expect_success();
+    CommandOutput::run(&mut next, DEADLINE).expect_success();
     let figures = fs::read(output.path().join("bench.json")).unwrap();
     let figures: serde_json::Value = serde_json::from_slice(&figures).unwrap();
     let systems: Vec<&str> =

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
 
 /// A command tries for 10 s; the rest is for a machine that has other work too.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -20,11 +20,11 @@ fn s42_without_an_elected_master_programs_on_a_mount_wait_no_longer_than_is_said
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1").mounted());
     let mount = cluster.mount_path();
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), &mount, tools::BULK_DEADLINE);
-    let within = |limit: Duration, finished: Finished| assert!(finished.took < limit, "{limit:?}: {finished}");
+    let within = |limit: Duration, finished: CommandOutput| assert!(finished.elapsed < limit, "{limit:?}: {finished}");
     run("seq 9 > f").expect_success();
     let victims = ["master-1", "master-2"];
     let processes = victims.map(|name| cluster.process(name).id().to_string()).join(" ");
-    let waited = cluster.folder("elsewhere").join("waited");
+    let waited = cluster.scratch_dir("elsewhere").join("waited");
     let inherits = format!(
         "exec 3> inherited; echo a >&3; kill -9 {processes}; SECONDS=0; /bin/true; echo $SECONDS > '{}'",
         waited.display()
@@ -46,15 +46,15 @@ fn s42_without_an_elected_master_programs_on_a_mount_wait_no_longer_than_is_said
             scope.spawn(|| within(REQUEST_LIMIT, run(change).expect_failure()));
         }
     });
-    cluster.revive(&victims);
+    cluster.restart_daemons(&victims);
     run("echo > a; cat f").expect_success();
 }
 
 #[test]
 fn with_all_masters_dead_every_command_ends_soon_with_6_and_says_what_it_tried() {
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default());
-    let file = workload::random_file(&cluster.folder("source"), "file", 100_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
     let path = file.path.to_str().unwrap();
     cluster.run(&["put", path, "file"]).expect_success();
     let masters = cluster.master_names();
@@ -75,7 +75,7 @@ fn with_all_masters_dead_every_command_ends_soon_with_6_and_says_what_it_tried()
         for command in commands {
             scope.spawn(|| {
                 let answer = cluster.run(command).expect_code(6);
-                assert!(answer.took < LIMIT, "took {:?}: {answer}", answer.took);
+                assert!(answer.elapsed < LIMIT, "took {:?}: {answer}", answer.elapsed);
                 assert!(answer.stdout.is_empty(), "messages go to standard error: {answer}");
                 let said = &answer.stderr;
                 let tried = cluster.masters().split(',').all(|address| said.contains(address));
@@ -84,6 +84,6 @@ fn with_all_masters_dead_every_command_ends_soon_with_6_and_says_what_it_tried()
             });
         }
     });
-    cluster.revive(&masters.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.restart_daemons(&masters.iter().map(String::as_str).collect::<Vec<_>>());
     cluster.run(&["stat", "file"]).expect_success();
 }

@@ -22,7 +22,7 @@ const KILLS_PER_LOSS: u32 = 3;
 const CLEAN_DEADLINE: Duration = Duration::from_mins(5);
 
 fn put_files(cluster: &DevCluster) -> Vec<SourceFile> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES + number, number);
     let files: Vec<SourceFile> = (0..FILES).map(file).collect();
     for file in &files {
@@ -49,7 +49,7 @@ fn redundancy_is_whole(cluster: &DevCluster) -> bool {
 #[test]
 #[ignore = "full size"]
 fn nothing_is_lost_or_left_over_when_elected_masters_die_in_the_midst_of_work() {
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(7));
     let files = put_files(&cluster);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);
@@ -69,6 +69,6 @@ fn nothing_is_lost_or_left_over_when_elected_masters_die_in_the_midst_of_work() 
     wait::until_true("all is whole again", CLEAN_DEADLINE, || redundancy_is_whole(&cluster));
     cluster.wait_clean(CLEAN_DEADLINE);
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_fs::client::{Client, ClientError, ClientOptions};
 use cairn_proto::records::Key;
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::workload::random_bytes;
-use cairn_tests::{Finished, Machine, Mount, fuse, tools, wait};
+use cairn_tests::{CommandOutput, Machine, Mount, fuse, tools, wait};
 use tokio::runtime::{Builder, Runtime};
 
 /// Of each master: the smallest of which as much stays free as masters need at once.
@@ -40,9 +40,9 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let mut cluster = BareCluster::of_masters(3, "1+0", Program::Cairn);
+        let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
         let disks = cluster.names().iter().map(|name| SmallDisk::new(&cluster.data(name), DISK_BYTES)).collect();
-        cluster.add_node("node-1", Program::Cairn);
+        cluster.add_node("node-1", DaemonMode::Cairn);
         cluster.start_all();
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let scene = Self { disks, cluster, runtime };
@@ -50,10 +50,10 @@ impl Scene {
         scene
     }
 
-    fn cairn(&self, arguments: &[&str]) -> Finished {
-        let mut command = Command::new(cairn_program());
+    fn cairn(&self, arguments: &[&str]) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
         command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
-        Finished::of(&mut command, DEADLINE)
+        CommandOutput::run(&mut command, DEADLINE)
     }
 
     fn client(&self) -> Client {
@@ -77,7 +77,7 @@ impl Scene {
 
     fn assert_none_ended(&mut self) {
         for name in self.cluster.names() {
-            assert!(self.cluster.process(&name).is_some(), "{name} ended: {}", self.cluster.said(&name));
+            assert!(self.cluster.process(&name).is_some(), "{name} ended: {}", self.cluster.read_log(&name));
         }
     }
 }
@@ -114,7 +114,7 @@ fn masters_full_of_values_refuse_more_and_take_it_again_once_there_is_room() {
         if answers[1].succeeded() {
             fs::remove_file(mount.path().join("new")).unwrap();
         }
-        Some(answers).filter(|answers| !answers.iter().any(Finished::succeeded))
+        Some(answers).filter(|answers| !answers.iter().any(CommandOutput::succeeded))
     });
     let [put, copy, ready] = refusals.expect("full masters refuse values and files, and are not ready");
     let put = put.expect_code(1);
@@ -201,7 +201,7 @@ fn one_full_master_holds_nobody_up_and_two_do_until_they_have_room() {
 
     scene.disks[*second_disk].fill_up_to(30 << 20);
     // A master that was just elected has not heard from all yet.
-    let names_both = |put: &Finished| put.stderr.contains(first) && put.stderr.contains(second);
+    let names_both = |put: &CommandOutput| put.stderr.contains(first) && put.stderr.contains(second);
     let refused = wait::until("more is refused", DEADLINE, || Some(put()).filter(names_both)).expect_code(1);
     assert!(refused.stderr.contains("no space left"), "{refused}");
     assert!(!refused.stderr.contains(&elected), "{refused}");

@@ -67,8 +67,8 @@ fn a_place_can_be_mounted_again_right_after_a_copy_and_an_unmount() {
         fuse::notice("skipped: only root may use umount");
         return;
     }
-    let place = cluster.folder("m");
-    let program = cairn_tests::binary::cairn_program();
+    let place = cluster.scratch_dir("m");
+    let program = cairn_tests::binary::cairn_binary();
     let environment = format!("export CAIRN='{}' CAIRN_MASTERS={}", program.display(), cluster.masters());
     let said = succeeds(&format!("{environment}; {REMOUNTS}"), place.parent().unwrap());
     fuse::detach(&place);
@@ -82,7 +82,7 @@ fn s56_files_in_a_setgid_directory_get_its_group() {
     if !is_root() {
         return;
     }
-    let (mount, local) = (cluster.mount_path(), cluster.folder("local"));
+    let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = "chgrp 100 .; chmod 2775 .; echo > f; touch g; mv f h; stat -c '%n %g %a' . g h
         chmod g-s .; echo > i; stat -c '%n %g %a' . i";
     assert_eq!(succeeds(script, &mount), succeeds(script, &local));
@@ -92,7 +92,7 @@ fn s56_files_in_a_setgid_directory_get_its_group() {
 fn s55_reserving_room_for_a_file_does_what_a_local_disk_does() {
     let Some((_machine, cluster)) = cluster() else { return };
     tools::assert_installed("fallocate");
-    let (mount, local) = (cluster.mount_path(), cluster.folder("local"));
+    let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = "fallocate -l 3000000 f; stat -c %s f; printf end | dd of=f bs=1 seek=2999997 conv=notrunc status=none
         seq 9 > g; fallocate -l 10 g; fallocate -o 5 -l 20 g; stat -c %s g; fallocate --keep-size -l 5000000 g; stat -c %s g
         cksum f g";

@@ -9,8 +9,8 @@ use std::process::Command;
 use nix::errno::Errno;
 use nix::sys::stat::{Mode, SFlag, mknod};
 
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse};
 
 #[track_caller]
 fn assert_errno<T>(result: io::Result<T>, expected: Errno) {
@@ -101,8 +101,8 @@ fn port_of_nobody() -> u16 {
 }
 
 #[track_caller]
-fn cairn(arguments: &[&str], folder: &Path) -> Finished {
-    let mut command = Command::new(cairn_program());
+fn cairn(arguments: &[&str], folder: &Path) -> CommandOutput {
+    let mut command = Command::new(cairn_binary());
     command.args(arguments).current_dir(folder).env_remove("CAIRN_MASTERS").env("HOME", folder);
-    Finished::of(&mut command, COMMAND_DEADLINE)
+    CommandOutput::run(&mut command, COMMAND_DEADLINE)
 }

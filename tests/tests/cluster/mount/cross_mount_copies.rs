@@ -32,7 +32,7 @@ fn layouts_from_one_copy_to_wide_ones_read_back() {
     let _machine = Machine::shared();
     for (layout, nodes) in [("1+0", 1), ("1+2", 3), ("6+3", 9)] {
         let cluster = DevCluster::start(ClusterOptions::small().nodes(nodes).layout(layout).mounted());
-        let files = workload::tree(&cluster.folder("tree"), 20, 3);
+        let files = workload::tree(&cluster.scratch_dir("tree"), 20, 3);
         tools::copy_all(&files, &cluster.mount_path());
         tools::assert_read_back(cluster.mount("second").path(), &files);
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use cairn_fs::client::{Client, ClientOptions};
 use cairn_proto::records::{Attributes, Key};
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, Mount, fuse, tools, wait};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools, wait};
 use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
@@ -47,12 +47,12 @@ fn chmod(path: &Path, mode: u32) {
 
 /// Waits until the mount's watch is connected. Before that it defers nothing.
 fn wait_until_deferring(mount: &Mount) {
-    wait::until_true("the mount watches", COMMAND_DEADLINE, || mount.said().contains("told from now on"));
+    wait::until_true("the mount watches", COMMAND_DEADLINE, || mount.read_log().contains("told from now on"));
 }
 
 /// Creates files, and mounts them with their entries cached, so that changing them needs no request.
 fn mount_with_cached(cluster: &DevCluster, names: &[&str]) -> Mount {
-    let source = cluster.folder("source").join("file");
+    let source = cluster.scratch_dir("source").join("file");
     fs::write(&source, "contents").unwrap();
     chmod(&source, 0o644);
     for name in names {
@@ -69,13 +69,13 @@ fn mount_with_cached(cluster: &DevCluster, names: &[&str]) -> Mount {
 /// Another client then sets the mode to 640 before the mount reaches the master again. Returns the result of the next
 /// `fsync` of the directory.
 fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::Result<()> {
-    cluster.add_node("node-1", Program::Cairn);
-    cluster.add_node("node-2", Program::Cairn);
-    cluster.start_to_crash("master-1", "request-carried-out");
+    cluster.add_node("node-1", DaemonMode::Cairn);
+    cluster.add_node("node-2", DaemonMode::Cairn);
+    cluster.start_with_failpoint("master-1", "request-carried-out");
     cluster.start_all();
     let masters = cluster.addresses().join(",");
     let ready = ["ready", "--wait", "--masters", &masters];
-    Finished::of(Command::new(cairn_program()).args(ready), COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(Command::new(cairn_binary()).args(ready), COMMAND_DEADLINE).expect_success();
     let mount = Mount::start(&cluster.root().join("mount"), &masters, &[], &cluster.root().join("mount.log"));
     wait_until_deferring(&mount);
     let path = mount.path().join("file");
@@ -83,7 +83,7 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
 
     cluster.arm("master-1");
     chmod(&path, 0o600);
-    wait::until_true("the first call gives up", OUTAGE_DEADLINE, || mount.said().contains("wait for the masters"));
+    wait::until_true("the first call gives up", OUTAGE_DEADLINE, || mount.read_log().contains("wait for the masters"));
     mount.process().signal(Signal::SIGSTOP);
     cluster.start("master-1");
     let (runtime, key) = (Runtime::new().unwrap(), Key::try_from("file").unwrap());
@@ -113,7 +113,7 @@ fn s65_a_change_whose_response_was_lost_applies_once_after_a_long_outage() {
         return;
     }
     let _machine = Machine::shared();
-    lose_response_to_chmod(BareCluster::of_masters(1, "1+1", Program::Cairn), false).unwrap();
+    lose_response_to_chmod(BareCluster::with_masters(1, "1+1", DaemonMode::Cairn), false).unwrap();
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn s65_a_change_whose_response_was_lost_with_the_session_applies_once() {
         return;
     }
     let _machine = Machine::shared();
-    let cluster = BareCluster::of_masters(1, "1+1", Program::Cairn);
+    let cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn);
     let timing = ["session_timeout", "open_file_timeout"].map(|key| (key.to_owned(), "5s".into()));
     cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
     let synced = lose_response_to_chmod(cluster, true);
@@ -142,7 +142,7 @@ fn s43_umount_names_the_deletions_and_attribute_changes_that_are_lost() {
     chmod(&mount.path().join("private"), 0o600);
     let refused = cluster.run(&["umount", mount.path().to_str().unwrap()]).expect_code(1);
     assert_eq!(mount.wait_end(COMMAND_DEADLINE).code(), Some(1));
-    for said in [refused.stderr, mount.said()] {
+    for said in [refused.stderr, mount.read_log()] {
         for loss in ["deleted: cannot delete the file", "private: cannot change the file's attributes"] {
             assert!(said.contains(loss), "{said}");
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::status::KeyStatus;
-use cairn_tests::workload::{random_file, sum_of_bytes};
+use cairn_tests::workload::{checksum, random_file};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 
 /// Extents that a file has at most.
@@ -47,7 +47,7 @@ fn a_file_held_open_outlives_its_key_and_gives_its_space_back_when_it_is_closed(
     let _machine = Machine::shared();
     let rounds = if Scale::from_environment() == FULL { 10 } else { 1 };
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (source, mount, other) = (cluster.folder("source"), cluster.mount_path(), cluster.mount("other"));
+    let (source, mount, other) = (cluster.scratch_dir("source"), cluster.mount_path(), cluster.mount("other"));
     let empty_bytes = cluster.stored_bytes();
     let held = random_file(&source, "held", LARGE_BYTES, 1);
     tools::copy(&held.path, &mount).expect_success();
@@ -70,7 +70,7 @@ fn a_file_held_open_outlives_its_key_and_gives_its_space_back_when_it_is_closed(
     for mut file in open {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).unwrap();
-        assert!(sum_of_bytes(&bytes) == held.sum, "other bytes than were opened");
+        assert!(checksum(&bytes) == held.sum, "other bytes than were opened");
     }
     wait::until_true("the space of the held file is back", COLLECTED_DEADLINE, || {
         cluster.stored_bytes() < empty_bytes + SLACK_BYTES
@@ -84,7 +84,7 @@ fn a_mount_without_masters_says_so_in_time_and_goes_on_when_they_are_back() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (source, mount) = (cluster.folder("source"), cluster.mount_path());
+    let (source, mount) = (cluster.scratch_dir("source"), cluster.mount_path());
     let file = random_file(&source, "file", 100_000, 1);
     tools::copy(&file.path, &mount).expect_success();
     cluster.kill("master-1");
@@ -95,7 +95,7 @@ fn a_mount_without_masters_says_so_in_time_and_goes_on_when_they_are_back() {
     assert!(took < NO_MASTER_LIMIT, "{took:?} until {listed}");
     assert!(listed.stderr.contains("No route to host"), "{listed}");
 
-    cluster.revive(&["master-1"]);
+    cluster.restart_daemons(&["master-1"]);
     wait::until_true("the mount lists again", BACK_DEADLINE, || {
         tools::shell("ls", &mount, tools::BULK_DEADLINE).text() == "file\n"
     });

@@ -52,7 +52,7 @@ fn s09_tail_that_has_followed_appends_continues_after_a_truncation() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.folder("output"));
+    let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("output"));
     let mut expected = String::from("first\n");
     succeeds("echo first > log", &mount);
     wait::until_true("the second mount has it", COMMAND_DEADLINE, || second.path().join("log").exists());
@@ -80,7 +80,7 @@ fn s39_tail_by_name_follows_a_log_that_is_emptied_before_it_ever_grew() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.folder("output"));
+    let (mount, second, output) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("output"));
     let mut expected = String::from("a long first line\n");
     succeeds("echo a long first line > log; cat log", &mount);
     let mounts = [(mount.as_path(), "local"), (second.path(), "remote")];
@@ -140,7 +140,7 @@ fn a_file_that_is_read_is_written_over_through_a_descriptor_that_only_names_it()
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let (mount, local) = (cluster.mount_path(), cluster.folder("local"));
+    let (mount, local) = (cluster.mount_path(), cluster.scratch_dir("local"));
     let script = format!("python3 - <<'END'{OVERWRITING}END");
     assert_eq!(succeeds(&script, &mount), "3 3\nnew 0o100600 5\n");
     assert_eq!(succeeds(&script, &local), "3 3\nnew 0o100600 5\n");

@@ -36,7 +36,7 @@ fn cluster() -> Option<(Machine, DevCluster)> {
 #[test]
 fn s58_a_line_of_fstab_mounts_with_the_options_that_people_write_there() {
     let Some((_machine, cluster)) = cluster() else { return };
-    let text = tools::shell_apart(LINES, &cluster.folder("work"), &cluster).expect_success().text();
+    let text = tools::shell_in_namespace(LINES, &cluster.scratch_dir("work"), &cluster).expect_success().text();
     let refusals = "Read-only file system\n".repeat(7) + "Permission denied\n";
     assert_eq!(text, format!("{SAID}{refusals}closed:\n\nopen:\n"));
 }
@@ -46,11 +46,11 @@ fn mount_at_boot_waits_for_masters_that_start_at_the_same_time() {
     let Some((_machine, cluster)) = cluster() else { return };
     let script = "mkdir place; mount -t fuse.cairn $CAIRN_MASTERS \"$PWD/place\" -o _netdev > /dev/null
         echo here > place/f; cat place/f; umount place";
-    let work = cluster.folder("work");
+    let work = cluster.scratch_dir("work");
     cluster.kill("master-1");
     let mounted = std::thread::scope(|scope| {
-        let mounting = scope.spawn(|| tools::shell_apart(script, &work, &cluster));
-        cluster.revive(&["master-1"]);
+        let mounting = scope.spawn(|| tools::shell_in_namespace(script, &work, &cluster));
+        cluster.restart_daemons(&["master-1"]);
         mounting.join().expect("mount ends")
     });
     assert_eq!(mounted.expect_success().text(), "here\n");

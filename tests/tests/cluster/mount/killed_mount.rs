@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cairn_tests::scale::{FULL, Scale};
-use cairn_tests::{ClusterOptions, DevCluster, Finished, KeyWatcher, Machine, fuse, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, KeyWatcher, Machine, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
 /// The session timeout of `cairn dev`. The guard of a killed mount closes the session sooner.
@@ -19,7 +19,7 @@ const LEFT_LIMIT_BYTES: u64 = 16 << 20;
 
 fn lease_epoch(cluster: &DevCluster) -> u64 {
     wait::until("a master is elected", STOP_LIMIT, || {
-        let leader = Some(cluster.run(&["master", "leader", "--json"])).filter(Finished::succeeded)?;
+        let leader = Some(cluster.run(&["master", "leader", "--json"])).filter(CommandOutput::succeeded)?;
         leader.json::<serde_json::Value>()["epoch"].as_u64()
     })
 }
@@ -31,7 +31,7 @@ fn s44_a_mount_that_died_is_cleared_by_the_next_at_the_same_place() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let kept = workload::random_file(&cluster.folder("source"), "kept", 1_000_000, 1);
+    let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", 1_000_000, 1);
     let mount = cluster.mount("second");
     tools::copy(&kept.path, mount.path()).expect_success();
     mount.process().kill();
@@ -53,7 +53,7 @@ fn programs_end_when_a_mount_dies_while_it_tells_the_kernel_of_a_change() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let files = ["gone", "kept"].map(|name| workload::random_file(&source, name, 1000, 1));
     let mount = cluster.mount("second");
     tools::copy_all(&files, mount.path());
@@ -78,7 +78,7 @@ fn programs_end_when_a_mount_dies_while_it_tells_the_kernel_of_a_change() {
         fuse::abort(mount.path());
     }
     assert!(ended.is_some_and(|status| !status.success()), "touch waited for a process that is dead");
-    killed.wait_gone(STOP_LIMIT);
+    killed.wait_for_exit(STOP_LIMIT);
 }
 
 #[test]
@@ -86,9 +86,9 @@ fn a_mount_killed_in_mid_copy_leaves_no_key_and_gives_its_space_back() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let kept = workload::random_file(&source, "kept", 5_000_000, 1);
     tools::copy(&kept.path, &cluster.mount_path()).expect_success();
     let scale = Scale::from_environment();
@@ -99,8 +99,9 @@ fn a_mount_killed_in_mid_copy_leaves_no_key_and_gives_its_space_back() {
     let (before, epoch) = (cluster.stored_bytes(), lease_epoch(&cluster));
 
     let (copy, killed_at) = std::thread::scope(|scope| {
-        let copy = scope
-            .spawn(|| Finished::of(Command::new("cp").arg(&lost.path).arg(cluster.mount_path()), tools::BULK_DEADLINE));
+        let copy = scope.spawn(|| {
+            CommandOutput::run(Command::new("cp").arg(&lost.path).arg(cluster.mount_path()), tools::BULK_DEADLINE)
+        });
         wait::until_true("a quarter is stored", tools::BULK_DEADLINE, || cluster.stored_bytes() > before + size / 4);
         cluster.kill("mount");
         (copy.join().expect("cp ends when its mount dies"), Instant::now())
@@ -127,5 +128,5 @@ fn a_mount_killed_in_mid_copy_leaves_no_key_and_gives_its_space_back() {
         killed_at.elapsed()
     );
     no_key("after the sweep");
-    tools::assert_got(&cluster, &kept);
+    tools::assert_get_matches(&cluster, &kept);
 }

@@ -69,7 +69,7 @@ fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() 
     // Closing waits until the mount has stopped retrying. The requests in the master's sockets are lost with it.
     drop(file);
     cluster.kill("master-1");
-    cluster.revive(&["master-1"]);
+    cluster.restart_daemons(&["master-1"]);
 
     let _ = cluster.run(&["stat", "file"]).expect_code(3);
     wait::until_true("the chunks are deleted", COMMAND_DEADLINE, || cluster.stored_chunks() == 0);

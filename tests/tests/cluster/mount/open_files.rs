@@ -1,10 +1,10 @@
 //! Goal: programs that share an open file, or map it, find what they find on a local disk.
 
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools};
 use nix::unistd::Uid;
 
 #[track_caller]
-fn run(script: &str, cluster: &DevCluster) -> Finished {
+fn run(script: &str, cluster: &DevCluster) -> CommandOutput {
     tools::shell(script, &cluster.mount_path(), COMMAND_DEADLINE)
 }
 

@@ -45,7 +45,7 @@ fn said_to_everybody(script: &str) -> Option<[String; 2]> {
             setpriv --reuid {user} --regid nogroup --clear-groups bash -e -o pipefail -c '{}'",
             script.replace('\'', "'\\''")
         );
-        tools::shell_apart(&script, folder.path(), &cluster).expect_success().text()
+        tools::shell_in_namespace(&script, folder.path(), &cluster).expect_success().text()
     }))
 }
 

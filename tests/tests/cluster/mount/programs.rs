@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use cairn_tests::sample::some_of;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, tools, wait};
+use cairn_tests::sample::sample_cases;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait};
 use nix::unistd::Uid;
 
 /// What several writers of one database add.
@@ -32,7 +32,7 @@ fn succeeds(script: &str, folder: &Path) -> String {
     tools::shell(&script, folder, tools::BULK_DEADLINE).expect_success().text()
 }
 
-fn fio(how: &str, block: &str, further: &str, folder: &Path) -> Finished {
+fn fio(how: &str, block: &str, further: &str, folder: &Path) -> CommandOutput {
     let script = format!(
         "fio --name={how}-{block} --filename={how}-{block} --rw={how} --bs={block} --size=6M --ioengine=psync \
          --fallocate=none --verify=crc32c --verify_state_save=0 --verify_fatal=1 {further}"
@@ -45,7 +45,7 @@ fn fio_finds_the_blocks_it_wrote_in_any_order_and_size() {
     let Some((_machine, cluster)) = cluster(&["fio"]) else { return };
     let (mount, second) = (cluster.mount_path(), cluster.mount("second"));
     let further = ["write", "randwrite"].map(|how| ["4k", "24k", "96k", "1m"].map(|block| (how, block))).concat();
-    for (how, block) in [("write", "4k")].into_iter().chain(some_of(2, &further[1..])) {
+    for (how, block) in [("write", "4k")].into_iter().chain(sample_cases(2, &further[1..])) {
         fio(how, block, "--do_verify=0", &mount).expect_success();
         fio(how, block, "--verify_only", second.path()).expect_success();
     }
@@ -57,7 +57,7 @@ fn fio_finds_the_blocks_it_wrote_in_any_order_and_size() {
 #[test]
 fn a_git_repository_travels_as_an_archive_and_needs_directories_otherwise() {
     let Some((_machine, cluster)) = cluster(&["git"]) else { return };
-    let (mount, second, work) = (cluster.mount_path(), cluster.mount("second"), cluster.folder("work"));
+    let (mount, second, work) = (cluster.mount_path(), cluster.mount("second"), cluster.scratch_dir("work"));
     let git =
         "export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_SYSTEM=/dev/null; git=(git -c user.name=a -c user.email=a@b)";
     let make = "\"${git[@]}\" init -q source
@@ -84,7 +84,7 @@ fn a_git_repository_travels_as_an_archive_and_needs_directories_otherwise() {
 #[test]
 fn vim_writes_with_swap_file_and_backup_and_starts_programs_meanwhile() {
     let Some((_machine, cluster)) = cluster(&["vim"]) else { return };
-    let (mount, scripts) = (cluster.mount_path(), cluster.folder("scripts"));
+    let (mount, scripts) = (cluster.mount_path(), cluster.scratch_dir("scripts"));
     let script = "set swapfile directory=. updatecount=1
         %s/2/two/
         preserve
@@ -125,7 +125,7 @@ fn s52_locks_exclude_programs_of_one_mount_and_s53_so_do_transactions() {
 #[test]
 fn s53_acknowledged_sqlite_rows_survive_a_killed_mount() {
     let Some((_machine, cluster)) = cluster(&["sqlite3"]) else { return };
-    let (first, acknowledged) = (cluster.mount("first"), cluster.folder("acknowledged").join("rows"));
+    let (first, acknowledged) = (cluster.mount("first"), cluster.scratch_dir("acknowledged").join("rows"));
     succeeds("sqlite3 db 'create table t(a)'", first.path());
     let script = format!(
         "row=0; while sqlite3 db \"pragma synchronous = extra; insert into t values($((++row)))\"
@@ -156,7 +156,7 @@ fn s53_of_two_mounts_that_write_a_database_the_later_is_refused() {
     let script = r#"printf '%s\n' 'begin;' 'insert into t values(1);' "$BETWEEN" 'commit;' | sqlite3 -bail db"#;
     let mut later = Command::new("bash");
     later.args(["-c", script]).env("BETWEEN", between).current_dir(&mount);
-    let later = Finished::of(&mut later, COMMAND_DEADLINE).expect_failure();
+    let later = CommandOutput::run(&mut later, COMMAND_DEADLINE).expect_failure();
     assert_eq!(later.text(), "inserted\n", "{later}");
     assert!(later.stderr.contains("disk I/O error"), "{later}");
 }
@@ -164,7 +164,7 @@ fn s53_of_two_mounts_that_write_a_database_the_later_is_refused() {
 #[test]
 fn s47_rsync_of_a_whole_folder_transfers_nothing_the_second_time() {
     let Some((_machine, cluster)) = cluster(&["rsync"]) else { return };
-    let (mount, source) = (cluster.mount_path(), cluster.folder("source"));
+    let (mount, source) = (cluster.mount_path(), cluster.scratch_dir("source"));
     let make = "for n in $(seq 100); do
             seq $n > f$n
             chmod $((400 + n % 8 * 10 + n % 7)) f$n
@@ -191,7 +191,7 @@ fn tar_keeps_mode_owner_and_time_of_what_it_unpacks() {
         return;
     }
     let mount = cluster.mount_with("open", &["-o", "allow_other"]);
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let make = "seq 9 > a; seq 99 > b; : > c; chmod 4751 a; chmod 600 b; chmod 444 c; chown 12:34 a b; chown 56:78 c
         touch -d @1000000000 a; touch -d @-5 b; touch -d '2030-01-02 03:04:05.678 UTC' c; chmod 777 .";
     succeeds(make, &source);
@@ -201,7 +201,7 @@ fn tar_keeps_mode_owner_and_time_of_what_it_unpacks() {
     assert_eq!(succeeds(attributes, mount.path()), succeeds(attributes, &source));
 
     // Relative to its folder, which it is in already: it may not pass through those around it.
-    let local = cluster.folder("local");
+    let local = cluster.scratch_dir("local");
     succeeds(&format!("chmod 777 .; cp '{}/all.tar' .", mount.path().display()), &local);
     let other = "rm -f a b c; chmod 644 all.tar
         setpriv --reuid 1234 --regid 99 --clear-groups tar -xf all.tar ./a ./b ./c

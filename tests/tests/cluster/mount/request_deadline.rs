@@ -5,7 +5,7 @@ use std::io::Read;
 use std::thread;
 use std::time::Duration;
 
-use cairn_tests::tools::{BULK_DEADLINE, assert_got, shell};
+use cairn_tests::tools::{BULK_DEADLINE, assert_get_matches, shell};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, wait, workload};
 
 /// The deadline is 30 s. The rest allows for a busy machine.
@@ -22,7 +22,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let source = file.path.to_str().unwrap();
     cluster.run(&["put", source, "stored"]).expect_success();
     let write = format!("dd if='{source}' bs=1M status=none");
@@ -39,7 +39,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
             scope.spawn(|| shell(script, mount.path(), BULK_DEADLINE).expect_success());
         }
     });
-    assert_got(&cluster, &file);
+    assert_get_matches(&cluster, &file);
     let compare = format!("for n in $(seq 36); do cmp copy-$n '{source}' || exit; done");
     shell(&compare, cluster.mount("fast").path(), BULK_DEADLINE).expect_success();
 }
@@ -51,7 +51,7 @@ fn s42_without_masters_queued_callers_fail_at_the_deadline_while_a_transfer_cont
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let mount = cluster.mount_with("slow", &SLOW);
     let mut reader = File::open(mount.path().join("file")).unwrap();
@@ -64,12 +64,12 @@ fn s42_without_masters_queued_callers_fail_at_the_deadline_while_a_transfer_cont
             scope.spawn(move || {
                 let failed = shell(&format!("export LC_ALL=C; {script}"), path, BULK_DEADLINE).expect_failure();
                 assert!(["timed out", "No route to host"].iter().any(|why| failed.stderr.contains(why)), "{failed}");
-                assert!(failed.took < REQUEST_LIMIT, "took {:?}: {failed}", failed.took);
+                assert!(failed.elapsed < REQUEST_LIMIT, "took {:?}: {failed}", failed.elapsed);
             });
         }
         let mut bytes = vec![0; usize::try_from(FILE_BYTES).unwrap()];
         reader.read_exact(&mut bytes).unwrap();
-        assert!(workload::sum_of_bytes(&bytes) == file.sum, "the bytes differ");
+        assert!(workload::checksum(&bytes) == file.sum, "the bytes differ");
     });
     cluster.thaw("master-1");
     let works = || shell("touch new", mount.path(), COMMAND_DEADLINE).succeeded();

@@ -186,8 +186,8 @@ fn shell_commands_behave_the_same_on_the_mount_and_a_local_directory() {
             fuse::notice(&format!("skipped {:?}: {program} is not installed", row.what));
             continue;
         }
-        let local = cluster.folder(&format!("local-{number}"));
-        let elsewhere = |side: &str| cluster.folder("elsewhere").join(format!("{number}-{side}"));
+        let local = cluster.scratch_dir(&format!("local-{number}"));
+        let elsewhere = |side: &str| cluster.scratch_dir("elsewhere").join(format!("{number}-{side}"));
         let expected = outcome(row.script, &local, &elsewhere("local"));
         let found = outcome(row.script, &mount, &elsewhere("mount"));
         if found != expected {

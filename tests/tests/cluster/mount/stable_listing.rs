@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use cairn_tests::bench::make_keys;
+use cairn_tests::bench::create_keys;
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, StopAtDrop, fuse, tools};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools};
 
 const LISTINGS: u32 = 5;
 /// Stands behind the name of a key that stays, so that keys come and go between those.
@@ -44,12 +44,12 @@ fn a_listing_shows_each_key_that_stays_once_while_others_come_and_go() {
     let _machine = Machine::shared();
     let keys = Scale::from_environment().listed_keys;
     let cluster = DevCluster::start(ClusterOptions::small().nodes(1).layout("1+0").mounted());
-    make_keys(&cluster.addresses(), 0..keys).unwrap();
+    create_keys(&cluster.addresses(), 0..keys).unwrap();
     let other = cluster.mount("other");
     let (ends, changes) = (AtomicBool::new(false), AtomicU32::new(0));
     let listings: Vec<(String, u32)> = std::thread::scope(|scope| {
         let passing = scope.spawn(|| add_and_remove(other.path(), keys, &ends, &changes));
-        let stopping = StopAtDrop(&ends);
+        let stopping = StopOnDrop(&ends);
         let list = |_| {
             let before = changes.load(Ordering::Acquire);
             let listing = tools::shell("ls -U", &cluster.mount_path(), tools::BULK_DEADLINE);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_tests::scale::Scale;
-use cairn_tests::workload::{self, Sum};
+use cairn_tests::workload::{self, Checksum};
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 
 /// From the end of the copy until another mount shows it.
@@ -15,11 +15,11 @@ const VISIBLE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// What a reader saw, one entry a change: `None` for ENOENT, else the sum of all it read.
 #[derive(Debug, Default)]
-struct Seen(Vec<Option<Sum>>);
+struct Seen(Vec<Option<Checksum>>);
 
 impl Seen {
     fn look(&mut self, path: &Path) {
-        let now = match workload::sum_of_file(path) {
+        let now = match workload::file_checksum(path) {
             Ok(sum) => Some(sum),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => panic!("a reader got {error}"),
@@ -30,7 +30,7 @@ impl Seen {
     }
 }
 
-fn watch_while<T>(path: &Path, last: Sum, work: impl FnOnce() -> T + Send) -> Seen
+fn watch_while<T>(path: &Path, last: Checksum, work: impl FnOnce() -> T + Send) -> Seen
 where
     T: Send,
 {
@@ -61,7 +61,7 @@ fn a_reader_polling_during_a_copy_sees_no_key_and_then_the_whole_file() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let size = Scale::from_environment().big_file_bytes;
-    let file = workload::random_file(&cluster.folder("source"), "big", size, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "big", size, 1);
     let reader = cluster.mount("reader");
     let seen = watch_while(&reader.path().join("big"), file.sum, || {
         tools::copy(&file.path, &cluster.mount_path()).expect_success();
@@ -76,7 +76,7 @@ fn a_reader_polling_during_an_overwrite_sees_the_old_file_and_then_the_new_one()
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let old = workload::random_file(&source, "old", 5_000_000, 1);
     let new = workload::random_file(&source, "new", 60_000_000, 2);
     let target = cluster.mount_path().join("file");
@@ -95,7 +95,7 @@ fn a_reader_keeps_the_bytes_it_opened_while_the_key_is_overwritten_and_removed()
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let old = workload::random_file(&source, "old", 30_000_000, 1);
     let new = workload::random_file(&source, "new", 1_000_000, 2);
     let target = cluster.mount_path().join("file");
@@ -106,5 +106,5 @@ fn a_reader_keeps_the_bytes_it_opened_while_the_key_is_overwritten_and_removed()
     fs::remove_file(&target).unwrap();
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut open, &mut bytes).unwrap();
-    assert_eq!(workload::sum_of_bytes(&bytes), old.sum);
+    assert_eq!(workload::checksum(&bytes), old.sum);
 }

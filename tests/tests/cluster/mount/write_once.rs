@@ -29,7 +29,7 @@ fn s48_programs_are_told_that_the_file_exists() {
 fn commands_end_with_the_code_for_what_exists() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().write_once());
-    let source = cluster.folder("source").join("file");
+    let source = cluster.scratch_dir("source").join("file");
     fs::write(&source, "one").unwrap();
     let source = source.to_str().unwrap();
     cluster.run(&["put", source, "a"]).expect_success();
@@ -42,7 +42,7 @@ fn commands_end_with_the_code_for_what_exists() {
     assert_eq!(cluster.run(&["cat", "a"]).expect_success().text(), "one");
     // The masters keep to it after a restart.
     cluster.kill_everything();
-    cluster.start_again();
+    cluster.restart();
     assert_eq!(cluster.run(&["put", source, "a"]).code(), Some(4));
     cluster.run(&["rm", "a"]).expect_success();
     cluster.run(&["put", source, "a"]).expect_success();

@@ -5,12 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_tests::bare_cluster::folder_on_disk;
-use cairn_tests::binary::cairn_program;
+use cairn_tests::bare_cluster::create_cluster_directory;
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::datacenters::{Datacenters, Traffic};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
-use cairn_tests::workload::{SourceFile, random_file, sum_of_bytes, tree};
-use cairn_tests::{COMMAND_DEADLINE, Finished, ForegroundDaemon, Machine, fuse, tools, wait};
+use cairn_tests::workload::{SourceFile, checksum, random_file, tree};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, fuse, tools, wait};
 use tempfile::TempDir;
 
 const DATACENTERS: usize = 3;
@@ -33,7 +33,7 @@ struct Spread {
 
 impl Spread {
     fn start(layout: &str, nodes_each: usize) -> Self {
-        let (datacenters, root) = (Datacenters::new(DATACENTERS), folder_on_disk());
+        let (datacenters, root) = (Datacenters::new(DATACENTERS), create_cluster_directory());
         let mut spread = Self { daemons: Vec::new(), datacenters, nodes: nodes_each * DATACENTERS, root };
         for number in spread.datacenters.numbers() {
             spread.start_daemon(number, "master", &format!("master-{number}"), &spread.master(number, layout));
@@ -52,7 +52,7 @@ impl Spread {
         let config = format!("name = {name:?}\ndir = \"{}\"\ninsecure = true\n{config}", dir.display());
         fs::write(&file, config).unwrap();
         let arguments = [kind, "--config", file.to_str().unwrap()];
-        let daemon = self.datacenters.daemon(number, &cairn_program(), &arguments, &file.with_extension("log"));
+        let daemon = self.datacenters.daemon(number, &cairn_binary(), &arguments, &file.with_extension("log"));
         self.daemons.push(daemon);
     }
 
@@ -75,10 +75,10 @@ impl Spread {
     }
 
     /// `cairn` in a datacenter, which it knows.
-    fn run(&self, number: usize, arguments: &[&str]) -> Finished {
-        let mut command = self.datacenters.command(number, &cairn_program());
+    fn run(&self, number: usize, arguments: &[&str]) -> CommandOutput {
+        let mut command = self.datacenters.command(number, &cairn_binary());
         command.args(arguments).env("CAIRN_MASTERS", self.addresses().join(","));
-        Finished::of(command.env("CAIRN_LOCALITY", format!("dc={number}")), COMMAND_DEADLINE)
+        CommandOutput::run(command.env("CAIRN_LOCALITY", format!("dc={number}")), COMMAND_DEADLINE)
     }
 
     #[track_caller]
@@ -93,15 +93,15 @@ impl Spread {
             cp "$2" mount; copied=$?; "$1" umount mount && exit $copied"#;
         self.folder("mount");
         let mut command = self.datacenters.command(number, Path::new("bash"));
-        command.args(["-c", script, "bash"]).arg(cairn_program()).arg(&file.path).current_dir(self.root.path());
+        command.args(["-c", script, "bash"]).arg(cairn_binary()).arg(&file.path).current_dir(self.root.path());
         command.env("CAIRN_MASTERS", self.addresses().join(",")).env("CAIRN_LOCALITY", format!("dc={number}"));
-        Finished::of(&mut command, COMMAND_DEADLINE).expect_success();
+        CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success();
     }
 
     #[track_caller]
     fn assert_reads(&self, number: usize, file: &SourceFile) {
         let got = self.run(number, &["get", &file.name, "-"]).expect_success();
-        assert!(sum_of_bytes(&got.stdout) == file.sum, "{} read in datacenter {number} differs", file.name);
+        assert!(checksum(&got.stdout) == file.sum, "{} read in datacenter {number} differs", file.name);
     }
 
     /// What the cluster says of the loss of a whole datacenter: how many there are, and the blobs that do not bear it.
@@ -147,7 +147,7 @@ fn one_file(folder: &Path) -> SourceFile {
 
 #[test]
 fn copies_cross_once_when_written_and_never_when_read_next_to_one() {
-    if !Datacenters::are_possible() {
+    if !Datacenters::is_supported() {
         return;
     }
     let _machine = Machine::shared();
@@ -172,7 +172,7 @@ fn copies_cross_once_when_written_and_never_when_read_next_to_one() {
 
 #[test]
 fn s54_two_copies_in_a_remote_datacenter_cross_into_it_once() {
-    if !Datacenters::are_possible() || !fuse::is_usable() {
+    if !Datacenters::is_supported() || !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
@@ -199,7 +199,7 @@ fn s54_two_copies_in_a_remote_datacenter_cross_into_it_once() {
 
 #[test]
 fn everything_reads_while_any_one_datacenter_is_cut_off() {
-    if !Datacenters::are_possible() {
+    if !Datacenters::is_supported() {
         return;
     }
     let _machine = Machine::shared();
@@ -226,7 +226,7 @@ fn everything_reads_while_any_one_datacenter_is_cut_off() {
 
 #[test]
 fn a_layout_that_does_not_bear_the_loss_of_a_datacenter_says_so_before_and_names_what_is_lost() {
-    if !Datacenters::are_possible() {
+    if !Datacenters::is_supported() {
         return;
     }
     let _machine = Machine::shared();

@@ -3,9 +3,9 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
-use cairn_tests::own_hosts::OwnHosts;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::private_hosts::PrivateHosts;
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::{ForegroundDaemon, Machine, wait};
 
@@ -22,8 +22,8 @@ type Places = [u8; MASTERS as usize];
 
 #[test]
 fn clients_and_masters_follow_names_that_move_to_other_addresses() {
-    let _machine = Machine::alone_at_full_size();
-    OwnHosts::with(|hosts| {
+    let _machine = Machine::exclusive_at_full_size();
+    PrivateHosts::with(|hosts| {
         let port = free_port();
         let mut places: Places = [1, 2, 3];
         hosts.set(&names(places));
@@ -32,13 +32,13 @@ fn clients_and_masters_follow_names_that_move_to_other_addresses() {
         let ids = 1..=u64::from(MASTERS);
         let listening: Vec<_> = ids.clone().map(|id| (id, listen(id, places))).collect();
         let members = ids.clone().map(member).collect();
-        let mut cluster = BareCluster::with_members(members, &listening, "1+0", Program::Cairn);
+        let mut cluster = BareCluster::with_members(members, &listening, "1+0", DaemonMode::Cairn);
         cluster.start_all();
         let group = format!("{GROUP}:{port}");
         let load = ValueLoad::start(vec![group.clone()], CLIENTS);
-        load.quiet();
+        load.warm_up();
         for id in ids {
-            load.answers().require_load(Duration::from_secs(1));
+            load.responses().require_load(Duration::from_secs(1));
             cluster.kill(&format!("master-{id}"));
             places[usize::try_from(id - 1).unwrap()] += 10;
             hosts.set(&names(places));
@@ -46,8 +46,8 @@ fn clients_and_masters_follow_names_that_move_to_other_addresses() {
             let moved_at = Instant::now();
             cluster.start(&format!("master-{id}"));
             // Once the second one has moved, no majority is where it was.
-            println!("master {id} moved: served after {:?}", load.wait_service(moved_at, SERVICE_LIMIT));
-            load.wait_answers(300);
+            println!("master {id} moved: served after {:?}", load.wait_for_recovery(moved_at, SERVICE_LIMIT));
+            load.wait_for_responses(300);
         }
         let key = load.current_keys().pick();
         load.end().check();
@@ -56,18 +56,24 @@ fn clients_and_masters_follow_names_that_move_to_other_addresses() {
 }
 
 /// A client that has never met a master: it has nothing but the name.
-fn a_command_waits_for_a_name_to_move(hosts: &OwnHosts, cluster: &BareCluster, group: &str, key: &str, places: Places) {
+fn a_command_waits_for_a_name_to_move(
+    hosts: &PrivateHosts,
+    cluster: &BareCluster,
+    group: &str,
+    key: &str,
+    places: Places,
+) {
     let nowhere = places.map(|place| place + 10);
     hosts.set(&names(nowhere));
     let log = cluster.root().join("command.log");
-    let mut command = ForegroundDaemon::of(&cairn_program(), &["kv", "get", "--masters", group, key], &log);
+    let mut command = ForegroundDaemon::spawn(&cairn_binary(), &["kv", "get", "--masters", group, key], &log);
     wait::until_true("the command finds nobody", COMMAND_DEADLINE, || {
-        assert_eq!(command.ended(), None, "void: it ended before the name moved: {}", command.said());
-        command.said().contains("no elected master yet")
+        assert_eq!(command.exit_status(), None, "void: it ended before the name moved: {}", command.read_log());
+        command.read_log().contains("no elected master yet")
     });
     hosts.set(&names(places));
-    let status = command.wait_end(COMMAND_DEADLINE);
-    assert!(status.success(), "{status}: {}", command.said());
+    let status = command.wait_for_exit(COMMAND_DEADLINE);
+    assert!(status.success(), "{status}: {}", command.read_log());
 }
 
 fn own_name(id: u64) -> String {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Machine, resident, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, resident_memory, tools, workload};
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WRITE_DEADLINE: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ fn messages() -> Vec<Vec<u8>> {
 fn garbage_on_any_port_disturbs_nobody() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", 2_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "before"]).expect_success();
     let daemons = cluster.daemons();
     let mut open = Vec::new();
@@ -53,9 +53,9 @@ fn garbage_on_any_port_disturbs_nobody() {
         let process = cluster.process(&daemon.name);
         assert_eq!(u32::try_from(process.id()).ok(), daemon.pid, "{} was restarted", daemon.name);
         assert!(process.is_alive(), "{} died", daemon.name);
-        assert!(resident::peak_bytes(process) < MEMORY_LIMIT_BYTES, "{} swallowed memory", daemon.name);
+        assert!(resident_memory::peak_bytes(process) < MEMORY_LIMIT_BYTES, "{} swallowed memory", daemon.name);
         assert!(!cluster.log(&daemon.name).contains("panicked"), "{} panicked", daemon.name);
     }
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 }

@@ -9,10 +9,10 @@ use cairn_fs::client::{Client, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_proto::transport::{ByteStream, Connector, Dialling, TcpConnector, lazy_channel};
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::slow_resolver::with_slow_resolver;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, workload};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
@@ -91,19 +91,19 @@ fn cluster_starts_and_serves_with_a_slow_resolver() {
     with_slow_resolver(RESOLVER_DELAY, || {
         let addresses = |host: &str| (1..=3).map(|id| (id, format!("{host}:{}", 7000 + id))).collect::<Vec<_>>();
         let members = addresses("masters.cairn.test");
-        let mut cluster = BareCluster::with_members(members, &addresses("127.0.0.1"), "1+0", Program::Cairn);
-        cluster.add_node("node-1", Program::Cairn);
+        let mut cluster = BareCluster::with_members(members, &addresses("127.0.0.1"), "1+0", DaemonMode::Cairn);
+        cluster.add_node("node-1", DaemonMode::Cairn);
         cluster.configure("node-1", "listen", "127.0.0.1:7100");
         cluster.configure("node-1", "advertise", "node.cairn.test:7100");
         cluster.start_all();
         let cairn = |arguments: &[&str]| {
-            let mut command = Command::new(cairn_program());
+            let mut command = Command::new(cairn_binary());
             command.args(arguments).env("CAIRN_MASTERS", cluster.addresses().join(","));
-            Finished::of(&mut command, COMMAND_DEADLINE).expect_success()
+            CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success()
         };
         cairn(&["ready", "--wait"]);
         let file = workload::random_file(cluster.root(), "file", FILE_BYTES as u64, 1);
         cairn(&["put", file.path.to_str().unwrap(), "file"]);
-        assert!(workload::sum_of_bytes(&cairn(&["cat", "file"]).stdout) == file.sum, "the copy differs");
+        assert!(workload::checksum(&cairn(&["cat", "file"]).stdout) == file.sum, "the copy differs");
     });
 }

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use cairn_tests::own_network::in_own_network;
+use cairn_tests::private_network::in_private_network;
 use cairn_tests::tools::{self, BULK_DEADLINE};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, workload};
 
 /// With its code chunks it takes 36 s, and the failure detector allows 20 s without progress.
 const FILE_BYTES: u64 = 12_000_000;
@@ -12,18 +12,18 @@ const FILE_BYTES: u64 = 12_000_000;
 const THROTTLE: &str = "ip link set lo mtu 1500 && tc qdisc add dev lo root tbf rate 4mbit burst 32k latency 400ms";
 
 fn throttle() {
-    Finished::of(Command::new("sh").args(["-c", THROTTLE]), COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(Command::new("sh").args(["-c", THROTTLE]), COMMAND_DEADLINE).expect_success();
 }
 
 #[test]
 fn put_over_a_slow_link_loses_no_node() {
     let _machine = Machine::shared();
     tools::assert_installed("tc");
-    in_own_network(|| {
+    in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::one_master());
-        let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+        let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
         throttle();
-        let put = Finished::of(&mut cluster.cairn(&["put", file.path.to_str().unwrap(), "file"]), BULK_DEADLINE);
+        let put = CommandOutput::run(&mut cluster.cairn(&["put", file.path.to_str().unwrap(), "file"]), BULK_DEADLINE);
         assert_eq!(put.expect_success().stderr, "");
         let stat = cluster.run(&["stat", "--json", "file"]).expect_success().text();
         assert_eq!(stat.matches("\"ok\"").count(), 6, "{stat}");
@@ -39,9 +39,9 @@ fn s42_reads_that_share_a_slow_link_outlast_the_deadline() {
     }
     let _machine = Machine::shared();
     tools::assert_installed("tc");
-    in_own_network(|| {
+    in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-        let file = workload::random_file(&cluster.folder("source"), "file", 1 << 20, 1);
+        let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1 << 20, 1);
         let source = file.path.to_str().unwrap();
         for number in 1..=READERS {
             cluster.run(&["put", source, &number.to_string()]).expect_success();

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::time::{Duration, Instant};
 
-use cairn_tests::sample::some_of;
+use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
 
@@ -35,7 +35,7 @@ fn everything_reads_with_each_pair_of_nodes_dead() {
     let pairs = pairs(&names);
     assert_eq!(pairs.len(), 15);
     let files: Vec<_> = tree.iter().chain([&big]).collect();
-    for (number, pair) in some_of(SOME_PAIRS, &pairs).iter().enumerate() {
+    for (number, pair) in sample_cases(SOME_PAIRS, &pairs).iter().enumerate() {
         for name in pair {
             cluster.kill(name);
         }
@@ -44,7 +44,7 @@ fn everything_reads_with_each_pair_of_nodes_dead() {
         // Each file is read with some of the pairs dead, and with each pair some of the files.
         tools::assert_read_back(mount.path(), files.iter().copied().skip(number % SOME_PAIRS).step_by(SOME_PAIRS));
         drop(mount);
-        cluster.revive(pair);
+        cluster.restart_daemons(pair);
     }
 }
 
@@ -55,7 +55,7 @@ fn with_one_of_six_nodes_dead_copies_succeed_and_read_right() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let files: Vec<_> =
         (0..6).map(|n| workload::random_file(&source, &format!("file-{n}"), 1 << (10 + 3 * n), n)).collect();
 
@@ -66,7 +66,7 @@ fn with_one_of_six_nodes_dead_copies_succeed_and_read_right() {
     tools::copy_all(&files[3..], &cluster.mount_path());
     tools::assert_read_back(cluster.mount("second").path(), &files);
 
-    cluster.revive(&["node-4"]);
+    cluster.restart_daemons(&["node-4"]);
     tools::assert_read_back(cluster.mount("third").path(), &files);
 }
 
@@ -75,9 +75,9 @@ fn with_two_of_six_nodes_dead_opening_for_write_fails_at_once_and_names_them() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-    let file = workload::random_file(&cluster.folder("source"), "file", 1 << 20, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1 << 20, 1);
     tools::copy(&file.path, &cluster.mount_path()).expect_success();
     let dead = ["node-2", "node-5"];
     for name in dead {
@@ -104,6 +104,6 @@ fn with_two_of_six_nodes_dead_opening_for_write_fails_at_once_and_names_them() {
     assert_eq!(other.code(), Some(3), "a refused write leaves no key: {other}");
     tools::assert_read_back(&cluster.mount_path(), [&file]);
 
-    cluster.revive(&dead);
+    cluster.restart_daemons(&dead);
     tools::copy(&file.path, &cluster.mount_path().join("new")).expect_success();
 }

@@ -43,7 +43,7 @@ fn node_devices(cluster: &DevCluster, name: &str) -> NodeDevices {
 }
 
 fn put_files(cluster: &DevCluster) -> Vec<SourceFile> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let sizes = (0..SMALL_FILES).map(|number| SMALL_FILE_BYTES + number).chain([BIG_FILE_BYTES]);
     let file = |(number, bytes)| workload::random_file(&source, &format!("file-{number}"), bytes, number);
     let files: Vec<SourceFile> = (0..).zip(sizes).map(file).collect();
@@ -81,10 +81,10 @@ fn a_node_goes_on_without_a_lost_disk_and_takes_a_new_one_in_its_place() {
 
     let config = cluster.dir().join("config/node-2.toml");
     let arguments = ["node", "--config", config.to_str().unwrap(), "--without-device", "device-2"];
-    let without = ForegroundDaemon::start(&arguments, &cluster.folder("without").join("node-2.log"));
+    let without = ForegroundDaemon::start(&arguments, &cluster.scratch_dir("without").join("node-2.log"));
     cluster.wait_nodes(START_DEADLINE, "active", &["node-2"]);
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     wait_healed(&cluster, files.len());
     cluster.wait_clean(HEAL_DEADLINE);
@@ -96,13 +96,13 @@ fn a_node_goes_on_without_a_lost_disk_and_takes_a_new_one_in_its_place() {
     let renewed = node_devices(&cluster, "node-2");
     assert_eq!((renewed.devices.len(), renewed.chunks), (2, before.chunks), "{renewed:?}");
     // The empty disk takes what is written from now on.
-    let more = workload::random_file(&cluster.folder("source"), "more", BIG_FILE_BYTES, 99);
+    let more = workload::random_file(&cluster.scratch_dir("source"), "more", BIG_FILE_BYTES, 99);
     cluster.run(&["put", more.path.to_str().unwrap()]).expect_success();
     wait::until_true("the empty disk is filled", START_DEADLINE, || {
         node_devices(&cluster, "node-2").devices[1].used_bytes > BIG_FILE_BYTES / 4
     });
     for file in files.iter().chain([&more]) {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     cluster.wait_clean(HEAL_DEADLINE);
 }

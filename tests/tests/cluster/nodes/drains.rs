@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, StopAtDrop, tools, wait, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, tools, wait, workload};
 
 /// From an order to its end, on a machine that has other work too.
 const DEADLINE: Duration = Duration::from_mins(5);
@@ -29,7 +29,8 @@ fn heal_status(cluster: &DevCluster) -> serde_json::Value {
 }
 
 fn put(cluster: &DevCluster, number: u64) -> SourceFile {
-    let file = workload::random_file(&cluster.folder("source"), &format!("file-{number}"), FILE_BYTES + number, number);
+    let file =
+        workload::random_file(&cluster.scratch_dir("source"), &format!("file-{number}"), FILE_BYTES + number, number);
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     file
 }
@@ -69,7 +70,7 @@ fn a_node_is_drained_under_writes_and_removed() {
         let cluster = &cluster;
         let stop = &stop;
         let writers = WRITERS.map(|writer| scope.spawn(move || write_on(cluster, writer, stop)));
-        let writing = StopAtDrop(stop);
+        let writing = StopOnDrop(stop);
         cluster.run(&["node", "drain", "node-3", "--yes"]).expect_success();
         wait_drained(cluster, "node-3");
         drop(writing);
@@ -90,7 +91,7 @@ fn a_node_is_drained_under_writes_and_removed() {
         cluster.kill(name);
     }
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }
 
@@ -112,7 +113,7 @@ fn the_old_id_of_a_node_that_was_wiped_is_removed_by_that_id() {
     let left = listed(&cluster);
     assert!(left.len() == 7 && left.iter().all(|node| node.id != old && node.state == "active"), "{left:?}");
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }
 
@@ -136,6 +137,6 @@ fn a_node_is_not_rebuilt_during_its_maintenance_and_is_afterwards() {
     });
     wait::until_true("what it had is rebuilt", DEADLINE, || node(&cluster, "node-5").chunks == 0);
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }

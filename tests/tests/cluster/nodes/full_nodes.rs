@@ -29,7 +29,7 @@ fn limited(cluster: &DevCluster, name: &str) -> ForegroundDaemon {
     let masters = cluster.masters().split(',').collect();
     let config = NodeConfig { name, dir: cluster.data(name), listen: cluster.address(name), masters, limit: LIMIT };
     cluster.dev_kill(name).expect_success();
-    let folder = cluster.folder("limited");
+    let folder = cluster.scratch_dir("limited");
     let file = folder.join(format!("{name}.toml"));
     fs::write(&file, toml::to_string(&config).unwrap()).unwrap();
     ForegroundDaemon::start(&["node", "--config", file.to_str().unwrap()], &folder.join(format!("{name}.log")))
@@ -48,7 +48,7 @@ fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     let limit = cluster.status().node("node-1").limit_bytes;
     assert_eq!(limit, 96 << 20, "the limit of the configuration is reported");
 
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let kept = workload::random_file(&source, "kept", 20 << 20, 1);
     let too_much = workload::random_file(&source, "too-much", TOO_MUCH_BYTES, 2);
     tools::copy(&kept.path, &cluster.mount_path()).expect_success();

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use cairn_tests::own_network::in_own_network;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait, workload};
+use cairn_tests::private_network::in_private_network;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait, workload};
 use nix::sys::signal::Signal;
 
 /// One row of the default layout.
@@ -115,7 +115,7 @@ fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
     for node in cluster.node_names() {
         let process = cluster.process(&node);
         process.signal(Signal::SIGTERM);
-        process.wait_gone(COMMAND_DEADLINE);
+        process.wait_for_exit(COMMAND_DEADLINE);
         busy.append(2 * ROW_BYTES);
         cluster.dev_start(&node).expect_success();
         busy.append(2 * ROW_BYTES);
@@ -142,7 +142,7 @@ fn s47_ready_waits_until_open_files_are_restored() {
 
     mount.process().signal(Signal::SIGSTOP);
     cluster.kill("node-1");
-    cluster.revive(&["node-1"]);
+    cluster.restart_daemons(&["node-1"]);
     let (waited, looked) = (cluster.run(&["ready", "--wait", "--timeout", "500ms"]), cluster.run(&["ready"]));
     mount.process().signal(Signal::SIGCONT);
     assert!(looked.expect_success().stderr.contains("a lost chunk: 1"));
@@ -153,7 +153,7 @@ fn s47_ready_waits_until_open_files_are_restored() {
         wait::until_true("the mount is heard", COMMAND_DEADLINE, || !cluster.run(&["ready"]).stderr.contains("cannot"));
         wait_ready(&cluster);
         cluster.kill(node);
-        cluster.revive(&[node]);
+        cluster.restart_daemons(&[node]);
     }
     wait_ready(&cluster);
     let second = cluster.mount("second");
@@ -185,7 +185,7 @@ fn s47_an_open_file_survives_nodes_that_pause_one_after_the_other() {
 /// The length of an outage is the fault itself, so there is no event to wait for.
 fn let_outage_pass() {
     let start = Instant::now();
-    wait::until_true_at_leisure("the outage is over", 2 * OUTAGE, || start.elapsed() >= OUTAGE);
+    wait::until_true_polling_slowly("the outage is over", 2 * OUTAGE, || start.elapsed() >= OUTAGE);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn s66_a_paused_mount_keeps_its_open_files() {
     cluster.run(&["rm", "marker"]).expect_success();
     wait::until_true("the reader is reported", COMMAND_DEADLINE, || cluster.fsck(&[]).deleted_blobs == 0);
     program.run("exclusive = open('exclusive', 'xb', 0); append(exclusive, 4 * ROW)");
-    let stop = cluster.folder("signals").join("stop");
+    let stop = cluster.scratch_dir("signals").join("stop");
     program.run("busy = open('busy', 'wb', 0); append(busy, 32 * ROW)");
     program
         .run(&format!("thread = threading.Thread(target=stream, args=(busy, '{}')); thread.start()", stop.display()));
@@ -218,7 +218,7 @@ fn s66_a_paused_mount_keeps_its_open_files() {
     paused.process().signal(Signal::SIGCONT);
     assert_eq!(created.expect_err("the name is reserved").kind(), ErrorKind::AlreadyExists);
 
-    let copy = cluster.folder("copies").join("deleted");
+    let copy = cluster.scratch_dir("copies").join("deleted");
     program.run(&format!("open('{}', 'wb', 0).write(reader.readall())", copy.display()));
     assert!(fs::read(copy).unwrap() == content, "the deleted file differs");
     program.run(&format!("thread.join(); finish(exclusive, '{0}'); finish(busy, '{0}')", other.path().display()));
@@ -230,12 +230,13 @@ fn s66_a_disconnected_mount_keeps_its_open_files_and_what_is_written_meanwhile()
         return;
     }
     let _machine = Machine::shared();
-    in_own_network(|| {
+    in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::small().mounted());
         let mut log = Recording::start(&cluster.mount_path(), "log", ROW_BYTES);
         let idle = Recording::start(&cluster.mount_path(), "idle", ROW_BYTES);
         let set_link = |state| {
-            Finished::of(Command::new("ip").args(["link", "set", "lo", state]), COMMAND_DEADLINE).expect_success();
+            CommandOutput::run(Command::new("ip").args(["link", "set", "lo", state]), COMMAND_DEADLINE)
+                .expect_success();
         };
         set_link("down");
         log.append(ROW_BYTES);

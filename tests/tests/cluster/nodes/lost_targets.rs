@@ -61,9 +61,10 @@ fn a_copy_outlives_two_of_seven_nodes_killed_in_its_middle() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7).mounted());
-    let file = workload::random_file(&cluster.folder("source"), "file", Scale::from_environment().big_file_bytes, 1);
+    let file =
+        workload::random_file(&cluster.scratch_dir("source"), "file", Scale::from_environment().big_file_bytes, 1);
     let copy = copy_stopped_at(&cluster, &file, 3 * STRIPE_BYTES / 2);
     let killed = kill_fullest(&cluster, 2);
     finish(copy);
@@ -71,7 +72,7 @@ fn a_copy_outlives_two_of_seven_nodes_killed_in_its_middle() {
     tools::assert_read_back(cluster.mount("second").path(), [&file]);
     let found = states(&cluster, &file.name);
     assert_eq!((found.len(), count(&found, "missing"), count(&found, "ok")), (6, 1, 5), "{found:?}");
-    cluster.revive(&killed.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.restart_daemons(&killed.iter().map(String::as_str).collect::<Vec<_>>());
     wait::until_true("the hole is filled", tools::BULK_DEADLINE, || {
         states(&cluster, &file.name).iter().all(|state| state == "ok")
     });
@@ -83,9 +84,9 @@ fn a_layout_without_a_chunk_to_spare_for_a_hole_has_none_after_a_node_is_killed(
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(4).mounted());
-    let file = workload::random_file(&cluster.folder("source"), "file", 4 * STRIPE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 4 * STRIPE_BYTES, 1);
     let copy = copy_stopped_at(&cluster, &file, 3 * STRIPE_BYTES / 2);
     kill_fullest(&cluster, 1);
     finish(copy);

@@ -42,7 +42,7 @@ fn a_node_that_was_killed_was_missed_then_dead_then_back() {
     wait_told(&cluster, "node-2", &["joined", "missed", "dead"]);
     let elected = cluster.elected();
     cluster.kill(&elected);
-    cluster.revive(&[&elected, "node-2"]);
+    cluster.restart_daemons(&[&elected, "node-2"]);
     let told = wait_told(&cluster, "node-2", &["joined", "missed", "dead", "back"]);
 
     assert!(told.is_sorted_by_key(|event| event.at_ms) && told[0].at_ms > 0, "{told:?}");

@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
-use cairn_tests::finished::Finished;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::command_output::CommandOutput;
 use cairn_tests::status::ListedNode;
 use cairn_tests::{Machine, wait, workload};
 use serde_json::Value;
@@ -21,10 +21,10 @@ const FILE_BYTES: u64 = 2 << 20;
 /// How far nodes may be apart afterwards, in percent of their limits.
 const WITHIN: u64 = 5;
 
-fn cairn(cluster: &BareCluster, arguments: &[&str]) -> Finished {
-    let mut command = Command::new(cairn_program());
+fn cairn(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
+    let mut command = Command::new(cairn_binary());
     command.args(arguments).current_dir(cluster.root()).env("CAIRN_MASTERS", cluster.addresses().join(","));
-    Finished::of(&mut command, COMMAND_DEADLINE)
+    CommandOutput::run(&mut command, COMMAND_DEADLINE)
 }
 
 fn listed(cluster: &BareCluster) -> Vec<ListedNode> {
@@ -45,9 +45,9 @@ fn gap(cluster: &BareCluster) -> u64 {
 #[test]
 fn two_nodes_that_are_added_are_filled_as_full_as_the_others() {
     let _machine = Machine::shared();
-    let mut cluster = BareCluster::of_masters(1, "2+1", Program::Cairn).with_short_memory();
+    let mut cluster = BareCluster::with_masters(1, "2+1", DaemonMode::Cairn).with_short_timeouts();
     for name in ["node-1", "node-2", "node-3", "node-4", "node-5"] {
-        cluster.add_node(name, Program::Cairn);
+        cluster.add_node(name, DaemonMode::Cairn);
         cluster.set_node_limit(name, LIMIT);
     }
     for name in ["master-1", "node-1", "node-2", "node-3"] {

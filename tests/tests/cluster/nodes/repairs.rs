@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use cairn_tests::disk_usage::allocated_bytes;
-use cairn_tests::sample::some_of;
+use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
@@ -40,7 +40,7 @@ struct Status {
 /// Seven nodes for the six chunks of each blob, with files on them.
 fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let sizes = mixed_sizes(Scale::from_environment().repaired_bytes);
     let files: Vec<SourceFile> = (0..)
         .zip(sizes)
@@ -108,13 +108,13 @@ fn nodes_whose_data_is_deleted_are_filled_again_one_after_the_other() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     let stored = cluster.stored_bytes();
-    for name in some_of(2, &["node-2", "node-5", "node-7"]) {
+    for name in sample_cases(2, &["node-2", "node-5", "node-7"]) {
         lose_node(&cluster, || {
             cluster.kill(name);
             fs::remove_dir_all(cluster.data(name)).unwrap();
             cluster.dev_start(name).expect_success();
             for file in &files {
-                tools::assert_got(&cluster, file);
+                tools::assert_get_matches(&cluster, file);
             }
         });
         wait_healed(&cluster, files.len());
@@ -122,7 +122,7 @@ fn nodes_whose_data_is_deleted_are_filled_again_one_after_the_other() {
     let heal = heal_status(&cluster);
     assert!(heal.rebuilt_chunks >= SMALL_FILES, "{heal:?}");
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     remove_dead(&cluster);
     cluster.wait_clean(HEAL_DEADLINE);
@@ -141,9 +141,9 @@ fn the_chunks_of_a_dead_node_move_to_the_others_and_are_cleared_when_it_returns(
         cluster.kill(name);
     }
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
-    cluster.revive(&["node-1", "node-6", "node-3"]);
+    cluster.restart_daemons(&["node-1", "node-6", "node-3"]);
     wait::until_true("the old chunks are cleared", HEAL_DEADLINE, || {
         // The emptiest node: others may move to it at once.
         allocated_bytes(&cluster.data("node-3")) <= named_bytes(&cluster, "node-3") + EMPTY_NODE_BYTES
@@ -151,6 +151,6 @@ fn the_chunks_of_a_dead_node_move_to_the_others_and_are_cleared_when_it_returns(
     wait_healed(&cluster, files.len());
     cluster.wait_clean(HEAL_DEADLINE);
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::scale::{FULL, Scale};
 use cairn_tests::status::{ClusterStatus, KeyStatus};
-use cairn_tests::workload::{SourceFile, random_file, sum_of_bytes};
-use cairn_tests::{COMMAND_DEADLINE, Finished, Machine, StopAtDrop, wait};
+use cairn_tests::workload::{SourceFile, checksum, random_file};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, StopOnDrop, wait};
 use nix::sys::signal::Signal;
 
 /// From the return of a node until all is whole: what found no node is tried again after a minute.
@@ -30,9 +30,9 @@ struct Cairn(String);
 
 impl Cairn {
     #[track_caller]
-    fn run(&self, arguments: &[&str]) -> Finished {
-        let mut command = Command::new(cairn_program());
-        Finished::of(command.args(arguments).env("CAIRN_MASTERS", &self.0), COMMAND_DEADLINE)
+    fn run(&self, arguments: &[&str]) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
+        CommandOutput::run(command.args(arguments).env("CAIRN_MASTERS", &self.0), COMMAND_DEADLINE)
     }
 
     #[track_caller]
@@ -68,9 +68,9 @@ impl Cairn {
 #[test]
 fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_rebuilt() {
     let _machine = Machine::shared();
-    let mut cluster = BareCluster::of_masters(1, "2+2", Program::Cairn);
+    let mut cluster = BareCluster::with_masters(1, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
-        cluster.add_node(&format!("node-{number}"), Program::Cairn);
+        cluster.add_node(&format!("node-{number}"), DaemonMode::Cairn);
     }
     cluster.start_all();
     let cairn = Cairn(cluster.addresses().join(","));
@@ -83,7 +83,7 @@ fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_r
 
     let is_over = AtomicBool::new(false);
     let written = thread::scope(|scope| {
-        let stop = StopAtDrop(&is_over);
+        let stop = StopOnDrop(&is_over);
         let writer = scope.spawn(|| {
             let numbers = (FILES..).take_while(|_| !is_over.load(Ordering::Relaxed));
             numbers.map(|number| cairn.put(&source, number)).collect::<Vec<_>>()
@@ -96,7 +96,7 @@ fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_r
             heal["awaited"].as_u64().expect("it is a number") > 0
         });
         let absence = if Scale::from_environment() == FULL { LONG_ABSENCE } else { Duration::ZERO };
-        wait::until_true_at_leisure("it was away for long", 2 * LONG_ABSENCE, || gone.elapsed() >= absence);
+        wait::until_true_polling_slowly("it was away for long", 2 * LONG_ABSENCE, || gone.elapsed() >= absence);
         cluster.start("node-3");
         cairn.wait_active();
         drop(stop);
@@ -113,6 +113,6 @@ fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_r
     }
     for file in &files {
         let read = cairn.run(&["get", &file.name, "-"]).expect_success();
-        assert!(sum_of_bytes(&read.stdout) == file.sum, "{} reads otherwise", file.name);
+        assert!(checksum(&read.stdout) == file.sum, "{} reads otherwise", file.name);
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, ForegroundDaemon, Machine, http, wait, workload,
+    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, Machine, http, wait, workload,
 };
 use serde_json::{Value, json};
 
@@ -80,8 +80,8 @@ const STATES: [State; 9] = [
 ];
 
 impl Scene {
-    fn put(&self, key: &str) -> Finished {
-        let file = workload::random_file(&self.cluster.folder("source"), key, 3 << 20, 1);
+    fn put(&self, key: &str) -> CommandOutput {
+        let file = workload::random_file(&self.cluster.scratch_dir("source"), key, 3 << 20, 1);
         self.cluster.run(&["put", file.path.to_str().unwrap()])
     }
 
@@ -116,14 +116,14 @@ impl Scene {
                 self.cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
                 self.cluster.status()
             });
-            self.cluster.revive(&["node-1", "node-2", "node-3"]);
+            self.cluster.restart_daemons(&["node-1", "node-2", "node-3"]);
             assert!(waiting.join().unwrap().nodes.iter().all(|node| node.state == "active"));
         });
     }
 
     fn restore_one_master(&mut self) {
         let (backup, config) =
-            (self.cluster.folder("backup").join("masters"), self.cluster.dir().join("config/master-1.toml"));
+            (self.cluster.scratch_dir("backup").join("masters"), self.cluster.dir().join("config/master-1.toml"));
         let [backup, config] = [&backup, &config].map(|path| path.to_str().unwrap());
         self.cluster.run(&["master", "backup", backup]).expect_success();
         for name in self.cluster.master_names() {
@@ -140,14 +140,14 @@ impl Scene {
     }
 
     fn review_the_node(&mut self) {
-        self.cluster.revive(&["node-1"]);
+        self.cluster.restart_daemons(&["node-1"]);
         self.cluster.run(&["orphans", "list"]).expect_success();
         self.cluster.run(&["orphans", "delete", "--yes"]).expect_success();
     }
 
     /// Restarts the nodes with a limit below what they store.
     fn fill_nodes(&mut self) {
-        let folder = self.cluster.folder("limited");
+        let folder = self.cluster.scratch_dir("limited");
         for name in self.cluster.node_names() {
             let masters: Vec<_> = self.cluster.masters().split(',').collect();
             let (dir, listen) = (self.cluster.data(&name), self.cluster.address(&name));
@@ -226,7 +226,8 @@ fn package_file(name: &str) -> PathBuf {
 
 /// Needs `promtool`, which `make setup` installs.
 fn test_rules(files: &[PathBuf]) {
-    Finished::of(Command::new("promtool").args(["test", "rules"]).args(files), COMMAND_DEADLINE * 3).expect_success();
+    CommandOutput::run(Command::new("promtool").args(["test", "rules"]).args(files), COMMAND_DEADLINE * 3)
+        .expect_success();
 }
 
 #[test]
@@ -245,7 +246,7 @@ fn all_five_views_agree_in_each_state() {
             agreed.unwrap_or_else(|| panic!("expected {} with {:?}, found {difference}", state.level, state.problem));
         alert_tests.push(alert_test(&metrics, state));
     }
-    let file = scene.cluster.folder("alerts").join("test.yml");
+    let file = scene.cluster.scratch_dir("alerts").join("test.yml");
     let tests = json!({"rule_files": [package_file("alerts.yml")], "evaluation_interval": "30m", "tests": alert_tests});
     fs::write(&file, tests.to_string()).unwrap();
     test_rules(&[file]);
@@ -261,12 +262,12 @@ fn alert_rules_pass_their_tests() {
 fn full_redundancy_waits_for_the_chunks_of_a_node_that_returned_without_them() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", 3 << 20, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3 << 20, 1);
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     cluster.kill("node-2");
     fs::remove_dir_all(cluster.data("node-2").join("db")).unwrap();
     cluster.dev_start("node-2").expect_success();
     cluster.run(&["ready", "--wait", "--redundant", "--timeout", "50s"]).expect_success();
     cluster.kill("node-1");
-    cairn_tests::tools::assert_got(&cluster, &file);
+    cairn_tests::tools::assert_get_matches(&cluster, &file);
 }

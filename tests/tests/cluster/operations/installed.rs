@@ -8,9 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_proto::transport::ReservedAddress;
-use cairn_tests::binary::cairn_program;
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::ClusterStatus;
-use cairn_tests::{COMMAND_DEADLINE, Finished, ForegroundDaemon, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, wait};
 
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
@@ -28,12 +28,12 @@ fn example(name: &str) -> String {
 fn an_installed_program_has_its_manual_completions_units_and_examples_with_it() {
     let root = tempfile::tempdir().unwrap();
     let mut install = Command::new(checkout().join(".package/install"));
-    install.arg(cairn_program()).env("DESTDIR", root.path()).env("PREFIX", "/opt/cairn").current_dir(root.path());
-    Finished::of(&mut install, COMMAND_DEADLINE).expect_success();
+    install.arg(cairn_binary()).env("DESTDIR", root.path()).env("PREFIX", "/opt/cairn").current_dir(root.path());
+    CommandOutput::run(&mut install, COMMAND_DEADLINE).expect_success();
 
     let prefix = root.path().join("opt/cairn");
     let mut program = Command::new(prefix.join("bin/cairn"));
-    Finished::of(program.args(["help", "dev"]).current_dir(root.path()), COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(program.args(["help", "dev"]).current_dir(root.path()), COMMAND_DEADLINE).expect_success();
     for file in [
         "share/man/man1/cairn-node-drain.1.gz",
         "share/bash-completion/completions/cairn",
@@ -58,11 +58,12 @@ fn start_service(manager: &UnixDatagram, folder: &Path, kind: &str, config: &str
     let file = folder.join(format!("{kind}.toml"));
     fs::write(&file, config).unwrap();
     let socket = format!("NOTIFY_SOCKET={}", manager.local_addr().unwrap().as_pathname().unwrap().display());
-    let program = cairn_program();
+    let program = cairn_binary();
     let arguments = [&socket, program.to_str().unwrap(), kind, "--config", file.to_str().unwrap()];
-    let daemon = ForegroundDaemon::of(Path::new("/usr/bin/env"), &arguments, &folder.join(format!("{kind}.log")));
+    let daemon = ForegroundDaemon::spawn(Path::new("/usr/bin/env"), &arguments, &folder.join(format!("{kind}.log")));
     let mut told = [0; 100];
-    let length = manager.recv(&mut told).unwrap_or_else(|error| panic!("{kind}: {error}; it said:\n{}", daemon.said()));
+    let length =
+        manager.recv(&mut told).unwrap_or_else(|error| panic!("{kind}: {error}; it said:\n{}", daemon.read_log()));
     (daemon, String::from_utf8_lossy(&told[..length]).into_owned())
 }
 
@@ -86,9 +87,9 @@ fn daemons_of_the_example_configurations_tell_their_service_manager_that_they_se
     let _daemons = [start("master", master.address()), start("node", node.address())];
 
     wait::until_true("the node is in service", START_DEADLINE, || {
-        let mut status = Command::new(cairn_program());
+        let mut status = Command::new(cairn_binary());
         status.args(["status", "--json", "--masters", &master.address().to_string()]);
-        let status = Finished::of(&mut status, COMMAND_DEADLINE);
+        let status = CommandOutput::run(&mut status, COMMAND_DEADLINE);
         status.succeeded() && status.json::<ClusterStatus>().nodes.iter().any(|node| node.state == "active")
     });
 }

@@ -22,7 +22,7 @@ fn readers_that_do_without_a_late_node_leave_its_connections_whole() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES, number);
     let files: Vec<_> = (0..READERS).map(file).collect();
     let mount = cluster.mount_with("readers", &["-o", "cache_size=1M"]);

@@ -36,9 +36,9 @@ fn writers_at_once_all_succeed_however_many_they_are() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-    let source = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let at_once = if Scale::from_environment() == FULL { [16, 64, 256].repeat(ROUNDS) } else { vec![24] };
     for writers in at_once {
         copy_at_once(&cluster, &source, writers);
@@ -50,9 +50,9 @@ fn a_node_stopped_among_many_writers_costs_no_copy() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-    let source = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let source = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let writers = if Scale::from_environment() == FULL { 256 } else { 24 };
     cluster.freeze("node-3");
     copy_at_once(&cluster, &source, writers);

@@ -6,7 +6,7 @@ use std::io::Write;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use cairn_tests::scale::Scale;
-use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, resident, tools, workload};
+use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, resident_memory, tools, workload};
 
 const MOUNT_LIMIT_BYTES: u64 = 512 << 20;
 const NODE_LIMIT_BYTES: u64 = 256 << 20;
@@ -22,7 +22,7 @@ fn assert_bounded(cluster: &DevCluster) {
         .map(|name| (name, NODE_LIMIT_BYTES))
         .chain([("mount".to_owned(), MOUNT_LIMIT_BYTES)])
     {
-        let peak = resident::peak_bytes(cluster.process(&name));
+        let peak = resident_memory::peak_bytes(cluster.process(&name));
         within &= peak < limit;
         report.push(format!("{name}: {} MiB", peak >> 20));
     }
@@ -35,10 +35,10 @@ fn four_large_files_written_at_once_stay_within_the_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let size = Scale::from_environment().parallel_file_bytes;
-    let file = workload::random_file(&cluster.folder("source"), "file", size, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", size, 1);
     std::thread::scope(|scope| {
         for copy in 0..4 {
             let target = cluster.mount_path().join(format!("copy-{copy}"));
@@ -59,10 +59,10 @@ fn many_files_open_at_once_stay_within_the_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone_at_full_size();
+    let _machine = Machine::exclusive_at_full_size();
     raise_open_files();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let originals: Vec<_> = (0..Scale::from_environment().open_files)
         .map(|n| workload::random_file(&source, &format!("file-{n}"), BYTES_EACH as u64, n))
         .collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, path::Path};
 
 use cairn_tests::status::DaemonStatus;
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, fuse, http, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, http, wait, workload};
 use serde_json::Value;
 
 /// From the death of a node until the page says so: 5 s, and a few heartbeats.
@@ -42,7 +42,7 @@ fn every_master_shows_a_killed_node_within_seconds() {
     for name in cluster.node_names() {
         cluster.kill(&name);
         let mut start = cluster.cairn(&["dev", "start", "--dir", cluster.dir().to_str().unwrap(), &name]);
-        Finished::of(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), SHOWN_DEADLINE).expect_success();
+        CommandOutput::run(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), SHOWN_DEADLINE).expect_success();
     }
     cluster.run(&["ready", "--wait", "--redundant"]).expect_success();
     let daemons = cluster.daemons();
@@ -105,7 +105,7 @@ fn in_browser(master: &DaemonStatus) -> Option<String> {
         fuse::notice("chromium is missing: the status page was not looked at in a browser");
         return None;
     }
-    Some(Finished::of(&mut browser, BROWSER_DEADLINE).expect_success().text())
+    Some(CommandOutput::run(&mut browser, BROWSER_DEADLINE).expect_success().text())
 }
 
 /// Returns the names of metrics in expressions, except those of recording rules, which start with `job`.
@@ -132,7 +132,7 @@ fn dashboard_and_alerts_name_metrics_that_a_cluster_has() {
     let options = ClusterOptions::small();
     let is_mounted = fuse::is_usable();
     let cluster = DevCluster::start(if is_mounted { options.mounted() } else { options });
-    let file = workload::random_file(&cluster.folder("source"), "file", 1_000_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
     if is_mounted {
         fs::copy(&file.path, cluster.mount_path().join("file")).unwrap();
     } else {

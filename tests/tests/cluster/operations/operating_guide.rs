@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_tests::own_machines::OwnMachines;
+use cairn_tests::simulated_machines::SimulatedMachines;
 use cairn_tests::{Machine, fuse};
 
 /// For one command of the guide, on a machine that has other work too.
@@ -63,7 +63,7 @@ fn commands_of_the_guide_lead_where_it_says() {
     let steps = steps(&guide);
     assert!(steps.len() > 40, "{} steps", steps.len());
     let root = tempfile::Builder::new().prefix("guide-").tempdir_in(cairn_tests::binary::profile_directory()).unwrap();
-    OwnMachines::with(root.path(), |mut machines| {
+    SimulatedMachines::with(root.path(), |mut machines| {
         for Step { machines: names, script } in &steps {
             for name in names {
                 machines.add(name, &address(name));

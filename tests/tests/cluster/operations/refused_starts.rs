@@ -4,16 +4,16 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, tools, workload};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, workload};
 
 /// A refusal needs no waiting for anything.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(20);
 
 #[track_caller]
-fn cairn(arguments: &[&str]) -> Finished {
-    let mut command = Command::new(cairn_program());
-    Finished::of(command.args(arguments).env_remove("CAIRN_MASTERS"), REFUSAL_DEADLINE)
+fn cairn(arguments: &[&str]) -> CommandOutput {
+    let mut command = Command::new(cairn_binary());
+    CommandOutput::run(command.args(arguments).env_remove("CAIRN_MASTERS"), REFUSAL_DEADLINE)
 }
 
 #[test]
@@ -86,16 +86,16 @@ fn a_mount_whose_layout_does_not_fit_the_cluster_refuses_writes_at_open() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let file = workload::random_file(&cluster.folder("source"), "file", 100_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let wide = cluster.mount_with("wide", &["-o", "layout=4+2"]);
     tools::assert_read_back(wide.path(), [&file]);
     let refused = tools::copy(&file.path, &wide.path().join("new")).expect_failure();
-    assert!(refused.took < Duration::from_secs(1), "refused at open: {refused}");
+    assert!(refused.elapsed < Duration::from_secs(1), "refused at open: {refused}");
     assert!(
-        wide.said().contains('6') && wide.said().contains('3'),
+        wide.read_log().contains('6') && wide.read_log().contains('3'),
         "needed and serving nodes are named: {}",
-        wide.said()
+        wide.read_log()
     );
     assert_eq!(cluster.run(&["stat", "new"]).code(), Some(3));
 }
@@ -107,9 +107,9 @@ fn a_mount_without_a_cluster_ends_with_6_and_leaves_nothing_mounted() {
     }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap();
-    let mut command = Command::new(cairn_program());
+    let mut command = Command::new(cairn_binary());
     command.args(["mount", path, "--masters", "127.0.0.1:1", "--daemon"]);
-    let refused = Finished::of(&mut command, COMMAND_DEADLINE).expect_code(6);
+    let refused = CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_code(6);
     assert!(refused.stderr.contains("127.0.0.1:1"), "{refused}");
     assert!(!fuse::is_mounted(folder.path()));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::own_machines::OwnMachines;
+use cairn_tests::simulated_machines::SimulatedMachines;
 use cairn_tests::{Machine, wait};
 
 const DEADLINE: Duration = Duration::from_mins(2);
@@ -29,14 +29,14 @@ const NODE_IS_ACTIVE: &str = "cairn node list | grep -q active";
 const ONLY_CAIRN_OWNS_DATA: &str = "! find /var/lib/cairn /srv/a -mindepth 1 ! -user cairn | grep .";
 
 /// One host with the configuration of a master and a node.
-struct Host(OwnMachines);
+struct Host(SimulatedMachines);
 
 impl Host {
     fn with(test: impl FnOnce(&Self) + Send) {
         let _machine = Machine::shared();
         let parent = cairn_tests::binary::profile_directory();
         let root = tempfile::Builder::new().prefix("services-").tempdir_in(parent).unwrap();
-        OwnMachines::with(root.path(), |mut machines| {
+        SimulatedMachines::with(root.path(), |mut machines| {
             machines.add("m1", "10.0.0.1");
             let host = Self(machines);
             host.run(CONFIGURE);

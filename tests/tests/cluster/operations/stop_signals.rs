@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::{Machine, wait};
 use nix::sys::signal::Signal;
 
@@ -16,12 +16,12 @@ const STOPPED_TWICE: i32 = 130;
 /// Sends the signals to a master that serves, `ROUNDS` times. Returns its exit codes; none where a signal ended it.
 fn exit_codes(signals: &[Signal]) -> Vec<Option<i32>> {
     let _machine = Machine::shared();
-    let mut cluster = BareCluster::of_masters(1, "1+0", Program::Cairn);
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
     let stop = |round: usize| {
         cluster.start(MASTER);
-        let serves = || cluster.said(MASTER).matches("master serves").count() == round;
+        let serves = || cluster.read_log(MASTER).matches("master serves").count() == round;
         wait::until_true("the master serves", START_DEADLINE, serves);
-        let process = cluster.process(MASTER).unwrap_or_else(|| panic!("{}", cluster.last_words()));
+        let process = cluster.process(MASTER).unwrap_or_else(|| panic!("{}", cluster.log_tails()));
         for signal in signals {
             process.signal(*signal);
         }

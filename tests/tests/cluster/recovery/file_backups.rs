@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools};
 use serde_json::Value;
 
 /// Above what the masters keep.
@@ -23,7 +23,7 @@ const FILE_BYTES: u64 = 300_000;
 const DEADLINE: Duration = Duration::from_mins(2);
 
 fn put_files(cluster: &DevCluster, prefix: &str, count: u64) -> Vec<SourceFile> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("{prefix}-{number}"), FILE_BYTES + number, number);
     let files: Vec<SourceFile> = (0..count).map(file).collect();
     for file in &files {
@@ -41,11 +41,11 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let before = put_files(&cluster, "before", 3);
-    let backup = cluster.folder("backup").join("masters");
+    let backup = cluster.scratch_dir("backup").join("masters");
     cluster.run(&["master", "backup", backup.to_str().unwrap()]).expect_success();
     let since = put_files(&cluster, "since", 3);
     // Written again, it is another file: the one from before the backup is not to win.
-    let again = workload::random_file(&cluster.folder("again"), "before-0", FILE_BYTES, 99);
+    let again = workload::random_file(&cluster.scratch_dir("again"), "before-0", FILE_BYTES, 99);
     cluster.run(&["put", again.path.to_str().unwrap()]).expect_success();
     let masters = cluster.master_names();
     for name in &masters {
@@ -62,7 +62,7 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
     cluster.dev_start("master-1").expect_success();
 
     for file in &before[1..] {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     let status: Value = cluster.run(&["status", "--json"]).expect_success().json();
     assert!(status["older_state"]["cause"].as_str().is_some_and(|cause| cause.contains("backup")), "{status}");
@@ -74,7 +74,7 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
         cluster.run(&["orphans", "adopt", "--all"]).expect_success();
     }
     for file in since.iter().chain([&again]) {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     assert_eq!(cluster.run(&["orphans", "list", "--json"]).expect_success().text(), "");
     cluster.run(&["orphans", "delete", "--yes"]).expect_success();
@@ -82,7 +82,7 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
     cluster.run(&["put", again.path.to_str().unwrap(), "new"]).expect_success();
     cluster.wait_clean(DEADLINE);
     for file in before[1..].iter().chain(&since).chain([&again]) {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }
 
@@ -95,12 +95,12 @@ fn another_cluster_that_gets_the_files_of_a_backup_lists_and_reads_the_same() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mut files = put_files(&cluster, "large", 2);
-    files.push(workload::random_file(&cluster.folder("source"), "small", 1000, 7));
-    files.push(workload::random_file(&cluster.folder("source"), "empty", 0, 8));
+    files.push(workload::random_file(&cluster.scratch_dir("source"), "small", 1000, 7));
+    files.push(workload::random_file(&cluster.scratch_dir("source"), "empty", 0, 8));
     for file in &files[2..] {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
-    let folder = cluster.folder("backup");
+    let folder = cluster.scratch_dir("backup");
     let folder = folder.to_str().unwrap();
     let created = |cluster: &DevCluster| -> Value {
         cluster.run(&["backup", "create", folder, "--json"]).expect_success().json()
@@ -116,18 +116,18 @@ fn another_cluster_that_gets_the_files_of_a_backup_lists_and_reads_the_same() {
     assert_eq!((&again["files"], &again["present"]), (&0.into(), &4.into()));
     assert_eq!(long_listing(&other), listing);
     for file in &files {
-        tools::assert_got(&other, file);
+        tools::assert_get_matches(&other, file);
     }
 
     other.run(&["put", files[2].path.to_str().unwrap(), "large-0"]).expect_success();
     let left = other.run(&["backup", "restore", folder]).expect_code(4);
     assert!(left.stderr.contains("large-0"), "{left}");
     other.run(&["backup", "restore", folder, "--overwrite"]).expect_success();
-    tools::assert_got(&other, &files[0]);
+    tools::assert_get_matches(&other, &files[0]);
 
     let damage =
         format!("f=$(find '{folder}/blobs' -type f -size +200k | head -1); printf x | dd of=\"$f\" conv=notrunc");
-    Finished::of(Command::new("bash").args(["-c", &damage]), DEADLINE).expect_success();
+    CommandOutput::run(Command::new("bash").args(["-c", &damage]), DEADLINE).expect_success();
     let damaged = other.run(&["backup", "verify", folder]).expect_code(1);
     assert!(damaged.stderr.contains("large-"), "{damaged}");
 }
@@ -136,13 +136,14 @@ fn another_cluster_that_gets_the_files_of_a_backup_lists_and_reads_the_same() {
 fn a_bundle_for_a_report_has_state_configuration_and_logs() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let bundle = cluster.folder("bundle").join("bundle.tar");
+    let bundle = cluster.scratch_dir("bundle").join("bundle.tar");
     let (file, dir) = (bundle.to_str().unwrap(), cluster.dir());
     cluster.run(&["debug", "bundle", file, "--dir", dir.to_str().unwrap()]).expect_success();
-    let listed = Finished::of(Command::new("tar").args(["-tvf", file]), DEADLINE).expect_success().text();
+    let listed = CommandOutput::run(Command::new("tar").args(["-tvf", file]), DEADLINE).expect_success().text();
     for name in ["cluster/status.json", "cluster/node-list.json", "dev/config/node-1.toml", "dev/log/master-1.log"] {
         assert!(listed.contains(&format!("cairn-debug/{name}")), "no {name} in\n{listed}");
     }
-    let status = Finished::of(Command::new("tar").args(["-xOf", file, "cairn-debug/cluster/status.json"]), DEADLINE);
+    let status =
+        CommandOutput::run(Command::new("tar").args(["-xOf", file, "cairn-debug/cluster/status.json"]), DEADLINE);
     assert_eq!(status.expect_success().json::<Value>()["keys"], 0);
 }

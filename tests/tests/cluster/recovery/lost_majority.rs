@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools, wait, workload};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
 
 const FILES: u64 = 8;
 /// Above what the masters keep.
@@ -15,7 +15,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 fn the_last_of_three_masters_goes_on_alone_with_every_file() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("file-{number}"), FILE_BYTES, number);
     let files: Vec<_> = (0..FILES).map(file).collect();
     for file in &files {
@@ -44,7 +44,7 @@ fn the_last_of_three_masters_goes_on_alone_with_every_file() {
     let masters: Vec<serde_json::Value> = cluster.run(&["master", "list", "--json"]).expect_success().json();
     assert_eq!(masters.len(), 1, "{masters:?}");
     for file in &files {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
     cluster.run(&["put", files[0].path.to_str().unwrap(), "new"]).expect_success();
     assert!(cluster.fsck(&[]).ok);
@@ -53,7 +53,7 @@ fn the_last_of_three_masters_goes_on_alone_with_every_file() {
     });
 }
 
-fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> Finished {
+fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> CommandOutput {
     let config = cluster.dir().join("config").join(format!("{name}.toml"));
     cluster.run(&[&["master", "recover", "--config", config.to_str().unwrap()], arguments].concat())
 }
@@ -62,7 +62,7 @@ fn recover(cluster: &DevCluster, name: &str, arguments: &[&str]) -> Finished {
 fn excluded_masters_harm_no_chunk_and_never_serve_again_once_they_know() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
-    let file = workload::random_file(&cluster.folder("source"), "file", FILE_BYTES, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     let put = |key| cluster.run(&["put", file.path.to_str().unwrap(), key]);
     let excluded = ["master-2", "master-3"];
     for name in cluster.master_names() {
@@ -88,7 +88,7 @@ fn excluded_masters_harm_no_chunk_and_never_serve_again_once_they_know() {
     cluster.dev_start("master-1").expect_success();
     let has_ended = |name| cluster.log(name).contains("the replicated store has failed");
     wait::until_true("both learn of their exclusion", DEADLINE, || excluded.into_iter().all(has_ended));
-    tools::assert_got(&cluster, &file);
+    tools::assert_get_matches(&cluster, &file);
 
     cluster.kill("master-1");
     for name in excluded {

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use cairn_tests::sample::some_of;
+use cairn_tests::sample::sample_cases;
 use cairn_tests::workload::{self, SourceFile};
-use cairn_tests::{ClusterOptions, DevCluster, Finished, Machine, tools, wait};
+use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -30,14 +30,14 @@ struct BackedUp {
 impl BackedUp {
     fn new() -> Self {
         let cluster = DevCluster::start(ClusterOptions::small());
-        let source = cluster.folder("source");
+        let source = cluster.scratch_dir("source");
         let file = |bytes| workload::random_file(&source, &format!("file-{bytes}"), bytes, bytes);
         let files = Vec::from([1000, 4000, 300_000].map(file));
         for file in &files {
             cluster.run(&["put", text(&file.path)]).expect_success();
         }
         cluster.run(&["kv", "put", "key", "value"]).expect_success();
-        let backup = cluster.folder("backup").join("masters");
+        let backup = cluster.scratch_dir("backup").join("masters");
         cluster.run(&["master", "backup", text(&backup)]).expect_success();
         let listing = cluster.run(&["ls", "-l"]).expect_success().text();
         let config = cluster.dir().join("config/master-1.toml");
@@ -53,7 +53,7 @@ impl BackedUp {
         ["master", "restore", "--config", text(&self.config), text(backup)]
     }
 
-    fn restore(&self, backup: &Path) -> Finished {
+    fn restore(&self, backup: &Path) -> CommandOutput {
         self.cluster.run(&self.restore_command(backup))
     }
 
@@ -63,7 +63,7 @@ impl BackedUp {
         assert_eq!(self.cluster.run(&["kv", "get", "key"]).expect_success().text().trim_end(), "value");
         assert_eq!(self.cluster.run(&["ls", "-l"]).expect_success().text(), self.listing);
         for file in &self.files {
-            tools::assert_got(&self.cluster, file);
+            tools::assert_get_matches(&self.cluster, file);
         }
         let status: Value = self.cluster.run(&["status", "--json"]).expect_success().json();
         assert!(status["older_state"]["cause"].as_str().is_some_and(|cause| cause.contains("backup")), "{status}");
@@ -73,7 +73,7 @@ impl BackedUp {
     /// Starts a command and kills it when `moment` returns.
     fn interrupt(&self, arguments: &[&str], moment: impl FnOnce()) {
         let mut command = self.cluster.cairn(arguments);
-        command.env("TMPDIR", self.cluster.folder("tmp")).stdout(Stdio::null()).stderr(Stdio::null());
+        command.env("TMPDIR", self.cluster.scratch_dir("tmp")).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
         moment();
         child.kill().unwrap();
@@ -101,7 +101,7 @@ fn text(path: &Path) -> &str {
 }
 
 fn seeds(drawn: usize, all: u64) -> impl Iterator<Item = StdRng> {
-    let seeds = some_of(drawn, &(0..all).collect::<Vec<_>>());
+    let seeds = sample_cases(drawn, &(0..all).collect::<Vec<_>>());
     seeds.into_iter().inspect(|seed| println!("case {seed}")).map(StdRng::seed_from_u64)
 }
 
@@ -152,7 +152,7 @@ fn an_interrupted_backup_keeps_a_good_file_and_an_interrupted_restore_can_be_rep
     let _machine = Machine::shared();
     let scene = BackedUp::new();
     let back_up = ["master", "backup", text(&scene.backup)];
-    let took = scene.cluster.run(&back_up).expect_success().took;
+    let took = scene.cluster.run(&back_up).expect_success().elapsed;
     for mut random in seeds(5, 100) {
         scene.interrupt(&back_up, || wait::pause(took.mul_f64(random.random())));
         scene.cluster.run(&["master", "verify", text(&scene.backup)]).expect_success();
@@ -164,7 +164,7 @@ fn an_interrupted_backup_keeps_a_good_file_and_an_interrupted_restore_can_be_rep
     scene.interrupt(&restore, || wait::until_true("the identity is written", DEADLINE, || identity.exists()));
     scene.assert_restore_resumes();
 
-    let took = scene.restore(&scene.backup).expect_success().took;
+    let took = scene.restore(&scene.backup).expect_success().elapsed;
     fs::remove_dir_all(scene.cluster.data(MASTER)).unwrap();
     for mut random in seeds(1, 50) {
         scene.interrupt(&restore, || wait::pause(took.mul_f64(random.random())));

@@ -36,7 +36,7 @@ fn a_damaged_state_does_not_replace_a_good_backup() {
             workload::random_bytes(number, 60_000).iter().map(|byte| char::from(b'0' + byte % 64)).collect();
         cluster.run(&["kv", "put", &format!("key-{number}"), &value]).expect_success();
     }
-    let dir = cluster.folder("backup");
+    let dir = cluster.scratch_dir("backup");
     let backup = dir.join("masters");
     cluster.run(&["master", "backup", text(&backup)]).expect_success();
     let good = fs::read(&backup).unwrap();
@@ -63,17 +63,17 @@ fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
     tools::assert_installed("strace");
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let dir = cluster.folder("backup");
+    let dir = cluster.scratch_dir("backup");
     // A checkpoint links each table.
     let delay = format!("inject=?link,linkat:delay_enter={}", SLOW_DISK.as_micros());
     let master = cluster.process("master-1").id().to_string();
     let arguments = ["-f", "-e", "trace=?link,linkat", "-e", &delay, "-p", &master];
-    let tracer = ForegroundDaemon::of(Path::new("strace"), &arguments, &cluster.folder("trace").join("log"));
-    wait::until_true("strace is attached", DEADLINE, || tracer.said().contains("attached"));
+    let tracer = ForegroundDaemon::spawn(Path::new("strace"), &arguments, &cluster.scratch_dir("trace").join("log"));
+    wait::until_true("strace is attached", DEADLINE, || tracer.read_log().contains("attached"));
 
     let mut backup = cluster.cairn(&["master", "backup", text(&dir.join("masters"))]);
-    let written = cairn_tests::Finished::of(backup.env("TMPDIR", dir.join("missing")), DEADLINE).expect_success();
-    assert!(written.took >= SLOW_DISK, "the master was not delayed: {}", tracer.said());
+    let written = cairn_tests::CommandOutput::run(backup.env("TMPDIR", dir.join("missing")), DEADLINE).expect_success();
+    assert!(written.elapsed >= SLOW_DISK, "the master was not delayed: {}", tracer.read_log());
     assert_eq!(entries(&dir), [dir.join("masters")].into());
 }
 
@@ -81,7 +81,7 @@ fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
 fn a_restore_lists_the_access_keys_that_it_enables() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
-    let dir = cluster.folder("backup");
+    let dir = cluster.scratch_dir("backup");
     let authority = cluster.credentials("authority");
     for name in ["revoked-before", "revoked-since"] {
         let file = dir.join(name);
@@ -128,12 +128,12 @@ fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
     cluster.kill("master-1");
 
     // A file stands where the directory belongs, so the first attempts fail.
-    let dir = cluster.folder("backup").join("rotating");
+    let dir = cluster.scratch_dir("backup").join("rotating");
     fs::write(&dir, "").unwrap();
     let config = cluster.dir().join("config/master-1.toml");
     let setting = format!("[backup]\ndir = '{}'\nevery = '1s'\nkeep = 2\n", dir.display());
     fs::write(&config, fs::read_to_string(&config).unwrap() + &setting).unwrap();
-    let log = cluster.folder("test-logs").join("master.log");
+    let log = cluster.scratch_dir("test-logs").join("master.log");
     let master = ForegroundDaemon::start(&["master", "--config", text(&config)], &log);
     wait::until_true("a failure is counted", DEADLINE, || metric("failures_total") > Some(0));
     fs::remove_file(&dir).unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, tools, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
 
 /// From an order to its end, on a machine that has other work too.
 const DEADLINE: Duration = Duration::from_mins(3);
@@ -19,7 +19,7 @@ const CHUNKS_PER_FILE: u64 = 6;
 const SWEEP_TIME: Duration = Duration::from_secs(8);
 
 fn put_files(cluster: &DevCluster, prefix: &str) -> Vec<SourceFile> {
-    let source = cluster.folder("source");
+    let source = cluster.scratch_dir("source");
     let file = |number| workload::random_file(&source, &format!("{prefix}-{number}"), FILE_BYTES + number, number);
     let files: Vec<SourceFile> = (0..5).map(file).collect();
     for file in &files {
@@ -34,12 +34,12 @@ fn nodes(cluster: &DevCluster) -> Vec<ListedNode> {
 
 fn copy_folder(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
-    Finished::of(command.arg("-a").arg(from).arg(to), COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(command.arg("-a").arg(from).arg(to), COMMAND_DEADLINE).expect_success();
 }
 
 /// Where the data of each master lies, and where its copy does.
 fn folders(cluster: &DevCluster) -> Vec<(PathBuf, PathBuf)> {
-    let copies = cluster.folder("copies");
+    let copies = cluster.scratch_dir("copies");
     cluster.master_names().iter().map(|name| (cluster.data(name), copies.join(name))).collect()
 }
 
@@ -53,7 +53,7 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
     for (data, copy) in folders(&cluster) {
         copy_folder(&data, &copy);
     }
-    cluster.start_again();
+    cluster.restart();
     // Elections that the copy lacks: its masters will have a lower epoch than the nodes have seen.
     for _ in 0..3 {
         let elected = cluster.elected();
@@ -78,7 +78,7 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
         fs::remove_dir_all(&data).unwrap();
         copy_folder(&copy, &data);
     }
-    cluster.start_again();
+    cluster.restart();
     let status: serde_json::Value = cluster.run(&["status", "--json"]).expect_success().json();
     assert!(status["older_state"]["node"].as_str().is_some_and(|node| node.starts_with("node-")), "{status}");
     let ready = cluster.run(&["ready"]).expect_code(5);
@@ -91,7 +91,7 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
     let swept = wait::within(SWEEP_TIME, || (cluster.stored_chunks() != stored).then_some(()));
     assert!(swept.is_none(), "{} chunks are left of {stored}", cluster.stored_chunks());
     for file in &older {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 
     let asked = cluster.run(&["master", "accept-older-state"]).expect_success().text();
@@ -104,6 +104,6 @@ fn masters_put_back_to_an_older_copy_delete_nothing_before_that_is_accepted() {
     cluster.run(&["put", older[0].path.to_str().unwrap(), "new"]).expect_success();
     wait::until_true("what the older copy does not know is deleted", DEADLINE, || cluster.stored_chunks() < stored);
     for file in &older {
-        tools::assert_got(&cluster, file);
+        tools::assert_get_matches(&cluster, file);
     }
 }

@@ -13,30 +13,30 @@ use cairn_fs::client::{Client, ClientError, ClientOptions, FoundBlob};
 use cairn_proto::security::{Credentials, Protection};
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{
-    COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, Mount, fuse, tools, wait, workload,
+    COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, Mount, fuse, tools, wait, workload,
 };
 use tokio::runtime::Runtime;
 
 fn start() -> (DevCluster, SourceFile) {
     let cluster = DevCluster::start(ClusterOptions::small().secure());
-    let file = workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     (cluster, file)
 }
 
 /// Makes an access key that may do this.
 fn create_key(cluster: &DevCluster, name: &str, rights: &[&str]) -> PathBuf {
-    let (authority, key) = (cluster.credentials("authority"), cluster.folder("keys").join(name));
+    let (authority, key) = (cluster.credentials("authority"), cluster.scratch_dir("keys").join(name));
     let [authority, output] = [&authority, &key].map(|path| path.to_str().unwrap());
     cluster.run(&[&["key", "create", name, "--authority", authority, "-o", output], rights].concat()).expect_success();
     key
 }
 
-fn run_with(cluster: &DevCluster, key: &Path, arguments: &[&str]) -> Finished {
-    Finished::of(cluster.cairn(arguments).env("CAIRN_ACCESS_KEY_FILE", key), COMMAND_DEADLINE)
+fn run_with(cluster: &DevCluster, key: &Path, arguments: &[&str]) -> CommandOutput {
+    CommandOutput::run(cluster.cairn(arguments).env("CAIRN_ACCESS_KEY_FILE", key), COMMAND_DEADLINE)
 }
 
 #[track_caller]
-fn assert_refused(answer: Finished, said: &str) {
+fn assert_refused(answer: CommandOutput, said: &str) {
     let answer = answer.expect_failure();
     assert!(answer.stderr.contains(said), "{answer:?}");
 }
@@ -50,11 +50,11 @@ fn an_access_key_reaches_as_far_as_its_rights_and_nobody_else_gets_anything() {
         cluster.run(&["put", source, key]).expect_success();
     }
     let mut keyless = cluster.cairn(&["ls"]);
-    let answer = Finished::of(keyless.env_remove("CAIRN_ACCESS_KEY_FILE"), COMMAND_DEADLINE);
+    let answer = CommandOutput::run(keyless.env_remove("CAIRN_ACCESS_KEY_FILE"), COMMAND_DEADLINE);
     assert_refused(answer, "this cluster asks for an access key");
 
     let reader = create_key(&cluster, "reader", &["--read", "photos/", "--list", "photos/"]);
-    let copy = cluster.folder("copies").join("a");
+    let copy = cluster.scratch_dir("copies").join("a");
     run_with(&cluster, &reader, &["get", "photos/a", copy.to_str().unwrap()]).expect_success();
     assert!(fs::read(&copy).unwrap() == fs::read(&file.path).unwrap(), "the copy differs");
     assert_eq!(run_with(&cluster, &reader, &["ls", "photos/*"]).expect_success().stdout, b"photos/a\n");
@@ -130,10 +130,10 @@ fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
     // As fstab has them.
     let options = format!("prefix=photos/,access_key={}", key.display());
     let mount = Mount::start(
-        &cluster.folder("photos"),
+        &cluster.scratch_dir("photos"),
         cluster.masters(),
         &["-o", &options],
-        &cluster.folder("log").join("log"),
+        &cluster.scratch_dir("log").join("log"),
     );
     let names = || tools::shell("ls", mount.path(), COMMAND_DEADLINE).expect_success().text();
     assert_eq!(names(), "a\n");

@@ -11,7 +11,7 @@ use cairn_fs::client::{Client, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Authority, Credentials, Peer, Protection, write_secret};
 use cairn_proto::wire::{MasterState, NodeState};
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::{Machine, wait};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
@@ -160,10 +160,10 @@ impl Files {
 #[test]
 #[ignore = "full size"]
 fn a_cluster_changes_to_credentials_to_another_authority_and_back_without_a_failed_request() {
-    let _machine = Machine::alone();
-    let mut cluster = BareCluster::of_masters(MASTERS, "2+2", Program::Cairn);
+    let _machine = Machine::exclusive();
+    let mut cluster = BareCluster::with_masters(MASTERS, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
-        cluster.add_node(&format!("node-{number}"), Program::Cairn);
+        cluster.add_node(&format!("node-{number}"), DaemonMode::Cairn);
     }
     cluster.start_all();
     wait_serving(&cluster, None, MASTERS + NODES);
@@ -193,8 +193,8 @@ fn a_cluster_changes_to_credentials_to_another_authority_and_back_without_a_fail
     let load = Load::start(&masters, None);
     with_other.end();
     change(&mut cluster, &load, None, |cluster, name| {
-        cluster.leave_out(name, "credentials");
-        cluster.leave_out(name, "plaintext");
+        cluster.unset(name, "credentials");
+        cluster.unset(name, "plaintext");
     });
     load.end();
 }

@@ -3,8 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, fuse, wait, workload};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait, workload};
 
 const KEY: &str = "private\n\x1b[2J name";
 const QUOTED: &str = r"'private'$'\n\033''[2J name'";
@@ -13,7 +13,7 @@ const NOBODY: u32 = 65534;
 /// Starts a cluster in which `KEY` is unreadable.
 fn cluster_with_lost_key(options: ClusterOptions, before_loss: impl FnOnce(&DevCluster)) -> DevCluster {
     let cluster = DevCluster::start(options);
-    let file = workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), KEY]).expect_success();
     before_loss(&cluster);
     cluster.kill("node-1");
@@ -28,8 +28,8 @@ fn on_terminal(cluster: &DevCluster, arguments: &str) -> String {
     let mut script = Command::new("script");
     script.args(["--quiet", "--command", &format!("\"$CAIRN\" {arguments}"), "/dev/null"]);
     script.envs(cluster.cairn(&[]).get_envs().filter_map(|(name, value)| Some((name, value?))));
-    script.env("CAIRN", cairn_program()).env("KEY", KEY).env("SHELL", "/bin/sh");
-    Finished::of(&mut script, COMMAND_DEADLINE).text()
+    script.env("CAIRN", cairn_binary()).env("KEY", KEY).env("SHELL", "/bin/sh");
+    CommandOutput::run(&mut script, COMMAND_DEADLINE).text()
 }
 
 #[track_caller]
@@ -45,7 +45,7 @@ fn curl(cluster: &DevCluster, daemon: &str, path: &str, options: &[&str], user: 
     if let Some(user) = user {
         curl.uid(user).gid(user).current_dir("/");
     }
-    Finished::of(curl.arg(format!("http://{address}{path}")), COMMAND_DEADLINE).expect_success().text()
+    CommandOutput::run(curl.arg(format!("http://{address}{path}")), COMMAND_DEADLINE).expect_success().text()
 }
 
 fn put_log(cluster: &DevCluster, daemon: &str, levels: &str, options: &[&str], user: Option<u32>) -> String {

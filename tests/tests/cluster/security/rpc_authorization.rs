@@ -144,7 +144,7 @@ fn callers(cluster: &DevCluster) -> Vec<Caller> {
     let authority = Authority::read(&cluster.credentials("authority")).unwrap();
     let file = |path: &Path| Some(std::fs::read_to_string(path).unwrap());
     let key = |name: &str| {
-        let path = cluster.folder("keys").join(name);
+        let path = cluster.scratch_dir("keys").join(name);
         let [authority, output] = [&cluster.credentials("authority"), &path].map(|path| path.display().to_string());
         let rights = ["--all", "mine/"];
         let create = ["key", "create", name, "--authority", &authority, "-o", &output];

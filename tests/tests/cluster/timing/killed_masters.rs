@@ -17,27 +17,27 @@ const END_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
 fn no_answer_is_lost_doubled_or_stale_while_two_of_five_masters_are_killed_again_and_again() {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().masters(5).nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
-    load.quiet();
+    load.warm_up();
     let end = Instant::now() + Scale::from_environment().kill_masters;
     let mut pauses = Vec::new();
     while Instant::now() < end {
         // The first time the elected master is one of them; later, whoever it is.
         let elected = pauses.is_empty().then(|| cluster.elected());
         let victims = two_masters(&cluster, elected);
-        load.answers().require_load(Duration::from_secs(1));
+        load.responses().require_load(Duration::from_secs(1));
         pauses.push(kill(&cluster, &load, &victims));
         for victim in &victims {
             cluster.dev_start(victim).expect_success();
         }
-        load.wait_answers(rand::rng().random_range(300..900));
+        load.wait_for_responses(rand::rng().random_range(300..900));
     }
     let ended = load.end();
-    println!("{} answers; {} times two were killed; pauses {pauses:?}", ended.answers.count(), pauses.len());
+    println!("{} answers; {} times two were killed; pauses {pauses:?}", ended.responses.count(), pauses.len());
     ended.check();
-    assert!(ended.answers.longest_gap() < SERVICE_LIMIT, "no answer for {:?}", ended.answers.longest_gap());
+    assert!(ended.responses.longest_gap() < SERVICE_LIMIT, "no answer for {:?}", ended.responses.longest_gap());
 }
 
 fn two_masters(cluster: &DevCluster, first: Option<String>) -> Vec<String> {
@@ -58,7 +58,7 @@ fn kill(cluster: &DevCluster, load: &ValueLoad, victims: &[String]) -> Duration 
         process.signal(Signal::SIGKILL);
     }
     for process in &processes {
-        process.wait_gone(END_DEADLINE);
+        process.wait_for_exit(END_DEADLINE);
     }
-    load.wait_service(killed_at, SERVICE_LIMIT)
+    load.wait_for_recovery(killed_at, SERVICE_LIMIT)
 }

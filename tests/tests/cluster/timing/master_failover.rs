@@ -14,9 +14,9 @@ fn killing_the_elected_master_in_mid_copy_fails_no_copy() {
     if !fuse::is_usable() {
         return;
     }
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
-    let files = workload::tree(&cluster.folder("tree"), FILES, 5);
+    let files = workload::tree(&cluster.scratch_dir("tree"), FILES, 5);
     let elected = cluster.elected();
 
     std::thread::scope(|scope| {
@@ -30,7 +30,7 @@ fn killing_the_elected_master_in_mid_copy_fails_no_copy() {
             if number == COPIED_BEFORE_THE_KILL {
                 reached.send(()).expect("the killer waits");
             }
-            let took = tools::copy(&file.path, &cluster.mount_path()).expect_success().took;
+            let took = tools::copy(&file.path, &cluster.mount_path()).expect_success().elapsed;
             assert!(took < COPY_LIMIT, "cp of {} (number {number}) took {took:?}", file.name);
         }
     });

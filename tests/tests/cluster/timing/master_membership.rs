@@ -60,9 +60,9 @@ fn masters(cluster: &DevCluster) -> Vec<MasterLine> {
 
 #[test]
 fn a_dead_master_is_replaced_online_and_refused_when_it_comes_back() {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default());
-    let files = workload::tree(&cluster.folder("tree"), 5, 5);
+    let files = workload::tree(&cluster.scratch_dir("tree"), 5, 5);
     let elected = cluster.elected();
     let dead = cluster.master_names().into_iter().find(|name| *name != elected).unwrap();
     let dead_id = dead.rsplit_once('-').unwrap().1.to_owned();
@@ -114,7 +114,7 @@ struct Changed<'c> {
 impl Changed<'_> {
     /// Asks for a change, kills the elected master meanwhile and starts it again, and asks until the change is made.
     fn change(&mut self, arguments: &[&str]) {
-        self.load.answers().require_load(Duration::from_secs(1));
+        self.load.responses().require_load(Duration::from_secs(1));
         let elected = self.cluster.elected();
         let (cluster, load) = (self.cluster, self.load);
         let fourth = self.fourth.process();
@@ -129,7 +129,10 @@ impl Changed<'_> {
             } else {
                 cluster.kill(&elected);
             }
-            println!("{arguments:?}: {elected} killed, served after {:?}", load.wait_service(killed_at, SERVICE_LIMIT));
+            println!(
+                "{arguments:?}: {elected} killed, served after {:?}",
+                load.wait_for_recovery(killed_at, SERVICE_LIMIT)
+            );
         });
         if elected == "master-4" {
             self.fourth = run_fourth(self.cluster);
@@ -137,17 +140,17 @@ impl Changed<'_> {
             println!("{}", self.cluster.dev_start(&elected));
         }
         wait::until_true(&format!("{arguments:?}"), CHANGE_DEADLINE, || self.cluster.run(arguments).succeeded());
-        self.load.wait_answers(300);
+        self.load.wait_for_responses(300);
     }
 }
 
 #[test]
 #[ignore = "full size"]
 fn a_group_that_is_changed_under_load_while_its_elected_master_is_killed_answers_rightly() {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
-    load.quiet();
+    load.warm_up();
     let (fourth, held) = start_fourth(&cluster);
     let mut changed = Changed { cluster: &cluster, load: &load, fourth };
     changed.change(&["master", "add", &held.address().to_string()]);
@@ -161,6 +164,6 @@ fn a_group_that_is_changed_under_load_while_its_elected_master_is_killed_answers
     assert_eq!(left.len(), 3, "{left:?}");
     assert!(left.iter().all(|line| line.role == "voter" && line.id.to_string() != leaving_id), "{left:?}");
     let ended = load.end();
-    println!("{} answers, longest pause {:?}", ended.answers.count(), ended.answers.longest_gap());
+    println!("{} answers, longest pause {:?}", ended.responses.count(), ended.responses.longest_gap());
     ended.check();
 }

@@ -20,32 +20,32 @@ const LEAST_REFUSED: usize = 20;
 
 #[test]
 fn an_elected_master_that_was_stopped_serves_nothing_stale_when_it_goes_on() {
-    let _machine = Machine::alone();
+    let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let masters = cluster.addresses();
     let elected = cluster.elected();
     let load = ValueLoad::start(masters.clone(), CLIENTS);
     let files = FileLoad::start(&load, masters);
     let direct = DirectRequests::start(&load, &cluster.address(&elected));
-    load.quiet();
-    direct.wait_ended(500);
+    load.warm_up();
+    direct.wait_completed(500);
 
     let process = cluster.process(&elected);
     let stopped_at = stop_at_work(process, &direct);
-    let pause = load.wait_service(stopped_at, FAILOVER_LIMIT);
+    let pause = load.wait_for_recovery(stopped_at, FAILOVER_LIMIT);
     assert_ne!(cluster.elected(), elected);
     let goes_on = stopped_at + Scale::from_environment().stop_master;
     wait::until_true("it was stopped for long enough", Duration::from_mins(1), || Instant::now() >= goes_on);
-    load.answers().require_load(Duration::from_secs(1));
+    load.responses().require_load(Duration::from_secs(1));
     assert!(process.is_stopped(), "void: it was not stopped all the time");
 
     let goes_on_at = Instant::now();
     process.signal(Signal::SIGCONT);
-    direct.wait_ended_of_each(goes_on_at, LEAST_REFUSED);
+    direct.wait_completed_of_each_kind(goes_on_at, LEAST_REFUSED);
     let requests = direct.end(&load);
     files.end();
     let ended = load.end();
-    println!("{} answers, a pause of {pause:?}; {} direct requests", ended.answers.count(), requests.len());
+    println!("{} answers, a pause of {pause:?}; {} direct requests", ended.responses.count(), requests.len());
     check_direct(&requests, stopped_at, goes_on_at);
     ended.check();
 }
@@ -57,11 +57,11 @@ fn stop_at_work(process: Process, direct: &DirectRequests) -> Instant {
         process.signal(Signal::SIGSTOP);
         process.wait_stopped(STOP_DEADLINE);
         let stopped_at = Instant::now();
-        if direct.are_under_way_since(stopped_at) {
+        if direct.has_requests_in_flight_since(stopped_at) {
             return stopped_at;
         }
         process.signal(Signal::SIGCONT);
-        direct.wait_ended(100);
+        direct.wait_completed(100);
     }
     panic!("void: never had the master a request of each kind in hand");
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use cairn_fs::client::{Client, ClientOptions};
 use cairn_master::clock::{SystemClock, WallClock};
 use cairn_proto::wire;
-use cairn_tests::bare_cluster::{BareCluster, Program};
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::value_load::ValueLoad;
 use cairn_tests::{Machine, wait};
 
@@ -27,11 +27,11 @@ const TRIES: usize = 3;
 #[test]
 #[ignore = "full size"]
 fn wall_clocks_of_single_masters_that_jump_under_load_change_nothing() {
-    let _machine = Machine::alone();
-    let mut cluster = BareCluster::of_masters(3, "1+0", Program::MovedClocks);
+    let _machine = Machine::exclusive();
+    let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::OffsetClock);
     cluster.start_all();
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
-    load.quiet();
+    load.warm_up();
     let connecting = Client::connect(ClientOptions::new(cluster.addresses(), "test"));
     let client = load.runtime().block_on(connecting).unwrap();
     let lease = || load.runtime().block_on(client.leader()).unwrap().lease.unwrap();
@@ -48,10 +48,10 @@ fn wall_clocks_of_single_masters_that_jump_under_load_change_nothing() {
         }
     }
     let ended = load.end();
-    println!("{} answers", ended.answers.count());
+    println!("{} answers", ended.responses.count());
     ended.check();
     for name in cluster.names() {
-        let said = cluster.said(&name);
+        let said = cluster.read_log(&name);
         assert!(!said.contains("session timed out"), "{name} ended a session:\n{said}");
     }
 }
@@ -65,15 +65,15 @@ fn jump(
     (from_ms, to_ms): (i64, i64),
 ) -> Result<(), String> {
     cluster.move_clock(name, from_ms);
-    load.answers().require_load(Duration::from_secs(1));
+    load.responses().require_load(Duration::from_secs(1));
     let (before, jumps_at) = (lease(), Instant::now());
     cluster.move_clock(name, to_ms);
     if name == cluster.master_at(&before.address) {
         let what = format!("the lease of {name} shows a clock that is off by {to_ms} ms");
         wait::until_true(&what, DEADLINE, || shows(&lease(), to_ms) || lease().epoch != before.epoch);
     }
-    load.wait_answers(ANSWERS);
-    let (after, gap) = (lease(), load.answers().longest_gap_since(jumps_at));
+    load.wait_for_responses(ANSWERS);
+    let (after, gap) = (lease(), load.responses().longest_gap_since(jumps_at));
     if (after.epoch, &after.address) != (before.epoch, &before.address) {
         return Err(format!("{} was elected after {}", after.address, before.address));
     }

@@ -9,7 +9,7 @@ use std::process::Command;
 use cairn_proto::ids::BlobId;
 use cairn_tests::scale::Scale;
 use cairn_tests::tools::BULK_DEADLINE;
-use cairn_tests::{COMMAND_DEADLINE, Finished, Machine, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
 
 use super::site::{Site, assert_says, files_of, key, paths_in};
 
@@ -26,12 +26,12 @@ fn the_recorded_backup_verifies_restores_whole_and_is_continued() {
     fs::create_dir(&site.directory).unwrap();
     let mut unpack = Command::new("tar");
     unpack.arg("-xJf").arg(sample.with_extension("tar.xz")).arg("-C").arg(&site.directory);
-    Finished::of(&mut unpack, COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(&mut unpack, COMMAND_DEADLINE).expect_success();
     site.backup("verify", &[]).expect_success();
     assert_says(&site.backup("create", &["--keep", "1"]).expect_code(1), "may be of another cluster");
 
     site.backup("restore", &[]).expect_success();
-    let (restored, mut attributes) = (site.cluster.folder("restored"), Vec::new());
+    let (restored, mut attributes) = (site.cluster.scratch_dir("restored"), Vec::new());
     for (name, bytes) in site.contents() {
         let found = site.runtime.block_on(site.client.entry(&key(&name))).unwrap().unwrap().attributes;
         // The sample records the names that a mount shows.
@@ -43,7 +43,7 @@ fn the_recorded_backup_verifies_restores_whole_and_is_continued() {
     assert_eq!(attributes.concat(), fs::read_to_string(sample.with_extension("attributes")).unwrap());
     let mut check = Command::new("sha256sum");
     check.args(["--check", "--strict"]).arg(sample.with_extension("sha256")).current_dir(restored);
-    Finished::of(&mut check, COMMAND_DEADLINE).expect_success();
+    CommandOutput::run(&mut check, COMMAND_DEADLINE).expect_success();
 
     site.backup("create", &["--keep", "1", "--switch-to", &site.cluster_id()]).expect_success();
     assert_eq!((site.lists().len(), site.copies().len()), (3, 10));
@@ -78,9 +78,9 @@ fn peak_bytes_of_create(site: &Site) -> u64 {
         if let Some(line) = text.lines().find_map(|line| line.strip_prefix("VmHWM:")) {
             peak_kib = line.trim_end_matches("kB").trim().parse().unwrap();
         }
-        run.ended()
+        run.exit_status()
     });
-    assert!(end.success(), "{}", run.said());
+    assert!(end.success(), "{}", run.read_log());
     peak_kib * 1024
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cairn_tests::power_cut_disk::{AtWork, PowerCutDisk};
+use cairn_tests::power_cut_disk::{PowerCutDisk, ProcessState};
 use cairn_tests::small_disk::SmallDisk;
 use cairn_tests::{COMMAND_DEADLINE, Machine, wait};
 use nix::sys::signal::Signal;
@@ -21,13 +21,13 @@ fn a_power_cut_leaves_only_intact_copies_and_spares_a_finished_backup() {
     }
     let _machine = Machine::shared();
     let mut site = Site::small();
-    let disk = PowerCutDisk::new(&site.cluster.folder("disks").join("backup"));
+    let disk = PowerCutDisk::new(&site.cluster.scratch_dir("disks").join("backup"));
     site.directory = disk.path().join("files");
     let files = large_files(40);
     site.put_all(&files);
     let run = site.spawn("create", &["--bandwidth", "6MB"]);
     site.wait_for_copies(10);
-    disk.cut(&[run.process()], AtWork::Running);
+    disk.cut(&[run.process()], ProcessState::Running);
     assert!(!site.copies().is_empty(), "the cut left no copy to check");
     for copy in site.copies() {
         let bytes = fs::read(&copy).unwrap();
@@ -35,7 +35,7 @@ fn a_power_cut_leaves_only_intact_copies_and_spares_a_finished_backup() {
     }
 
     site.backup("create", &["--keep", "1"]).expect_success();
-    disk.cut(&[], AtWork::Stopped);
+    disk.cut(&[], ProcessState::Stopped);
     site.backup("verify", &[]).expect_success();
     assert!(site.saved_contents() == files);
 }
@@ -47,7 +47,7 @@ fn a_full_disk_fails_the_run_and_prune_frees_it() {
     }
     let _machine = Machine::shared();
     let mut site = Site::small();
-    let mount = site.cluster.folder("disks").join("backup");
+    let mount = site.cluster.scratch_dir("disks").join("backup");
     let _disk = SmallDisk::new(&mount, 800_000);
     site.directory = mount.join("files");
     for version in 0..2 {
@@ -89,7 +89,7 @@ fn a_second_writer_is_refused_and_nothing_is_deleted_under_a_restore() {
     assert_says(&site.backup("create", &["--keep", "1"]).expect_success(), "a restore or verify is reading");
     assert_says(&site.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
     restore.process().signal(Signal::SIGCONT);
-    assert!(restore.wait_end(COMMAND_DEADLINE).success(), "{}", restore.said());
+    assert!(restore.wait_for_exit(COMMAND_DEADLINE).success(), "{}", restore.read_log());
     site.assert_holds(&files);
 }
 

@@ -39,7 +39,7 @@ fn a_file_that_is_renamed_backwards_during_a_run_is_saved() {
     site.rename("a-temporary", "z-replaced");
     site.remove("z-deleted");
     run.process().signal(Signal::SIGCONT);
-    assert!(run.wait_end(COMMAND_DEADLINE).success(), "{}", run.said());
+    assert!(run.wait_for_exit(COMMAND_DEADLINE).success(), "{}", run.read_log());
     let saved = site.saved_contents();
     for bytes in ["z-renamed", "rewritten", "replacement"] {
         assert_saved_once(&saved, bytes);

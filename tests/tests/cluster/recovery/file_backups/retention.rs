@@ -30,7 +30,7 @@ fn an_unreadable_file_is_named_and_costs_neither_other_files_nor_its_earlier_ver
     assert_eq!(site.lists().len(), 2);
     assert_says(&site.backup("verify", &[]).expect_code(5), "a-scratch");
 
-    site.cluster.revive(&[node]);
+    site.cluster.restart_daemons(&[node]);
     site.remove_all();
     assert_says(&site.backup("restore", &[]).expect_code(5), "a-scratch");
     site.assert_holds(&good);
@@ -98,7 +98,7 @@ fn a_backup_of_a_prefix_or_key_expires_only_backups_of_the_same_keys() {
 fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
     let _machine = Machine::shared();
     let site = Site::small();
-    let (cluster, masters) = (&site.cluster, site.cluster.folder("backups").join("masters"));
+    let (cluster, masters) = (&site.cluster, site.cluster.scratch_dir("backups").join("masters"));
     cluster.run(&["master", "backup", masters.to_str().unwrap()]).expect_success();
     site.put("only-in-the-masters", b"small");
     site.backup("create", &["--keep", "1"]).expect_success();

@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_tests::sample::some_of;
-use cairn_tests::{Finished, Machine, wait, workload};
+use cairn_tests::sample::sample_cases;
+use cairn_tests::{CommandOutput, Machine, wait, workload};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -36,7 +36,7 @@ struct History<'a> {
 fn damaged_cut_and_interrupted_directories_restore_the_right_bytes_or_fail_with_the_cause() {
     let _machine = Machine::shared();
     let mut site = Site::small();
-    for seed in some_of(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
+    for seed in sample_cases(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
         site.directory.set_file_name(format!("seed-{seed}"));
         let mut history =
             History { site: &site, random: StdRng::seed_from_u64(seed), steps: vec![format!("seed {seed}")] };
@@ -72,7 +72,7 @@ impl History<'_> {
         let delay = Duration::from_millis(self.random.random_range(0..KILL_WITHIN_MS));
         self.steps.push(format!("{command} killed after {delay:?}"));
         let mut run = self.site.spawn(command, options);
-        wait::within(delay, || run.ended());
+        wait::within(delay, || run.exit_status());
     }
 
     /// Makes a backup, which must succeed after any earlier fault, and returns the files that it must hold.
@@ -138,7 +138,7 @@ impl History<'_> {
     }
 
     /// Checks that a command succeeded, or exited with 1 and named a list or copy.
-    fn assert_names_cause(&self, finished: &Finished) {
+    fn assert_names_cause(&self, finished: &CommandOutput) {
         let names_file = ["/keys-", "/blobs/"].iter().any(|name| finished.stderr.contains(name));
         assert!(finished.succeeded() || (finished.code() == Some(1) && names_file), "{:?}: {finished}", self.steps);
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cairn_fs::client::{Client, ClientOptions, Precondition};
 use cairn_proto::records::{Attributes, Key};
 use cairn_proto::security::{Credentials, Protection};
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, ForegroundDaemon, wait, workload};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, ForegroundDaemon, wait, workload};
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -64,7 +64,7 @@ pub(super) fn flip_bit(path: &Path, bit: usize) {
 }
 
 #[track_caller]
-pub(super) fn assert_says(finished: &Finished, text: &str) {
+pub(super) fn assert_says(finished: &CommandOutput, text: &str) {
     assert!(finished.stderr.contains(text), "no {text:?} in the messages: {finished}");
 }
 
@@ -79,7 +79,7 @@ impl Site {
         let protection = administrator.map(|file| Protection::new(&Credentials::read(&file).unwrap(), false).unwrap());
         let options = ClientOptions { protection, ..ClientOptions::new(cluster.addresses(), "test") };
         let client = runtime.block_on(Client::connect(options)).unwrap();
-        let directory = cluster.folder("backups").join("files");
+        let directory = cluster.scratch_dir("backups").join("files");
         Self { client, runtime, cluster, directory }
     }
 
@@ -95,19 +95,19 @@ impl Site {
 
     /// Runs `cairn backup COMMAND DIRECTORY OPTIONS`.
     #[track_caller]
-    pub(super) fn backup(&self, command: &str, options: &[&str]) -> Finished {
+    pub(super) fn backup(&self, command: &str, options: &[&str]) -> CommandOutput {
         self.backup_at(command, &self.directory, options)
     }
 
     #[track_caller]
-    pub(super) fn backup_at(&self, command: &str, path: &Path, options: &[&str]) -> Finished {
+    pub(super) fn backup_at(&self, command: &str, path: &Path, options: &[&str]) -> CommandOutput {
         self.cluster.run(&[&["backup", command, path.to_str().unwrap()], options].concat())
     }
 
     /// Starts `cairn backup COMMAND DIRECTORY OPTIONS` in the background.
     pub(super) fn spawn(&self, command: &str, options: &[&str]) -> ForegroundDaemon {
         let arguments = ["backup", command, self.directory.to_str().unwrap(), "--masters", self.cluster.masters()];
-        ForegroundDaemon::start(&[&arguments, options].concat(), &self.cluster.folder("test-logs").join(command))
+        ForegroundDaemon::start(&[&arguments, options].concat(), &self.cluster.scratch_dir("test-logs").join(command))
     }
 
     pub(super) fn put(&self, name: &str, bytes: &[u8]) {

@@ -10,7 +10,8 @@ use super::site::{Site, assert_says, key, large};
 fn a_team_backs_up_and_restores_its_prefix_with_its_own_access_key() {
     let _machine = Machine::shared();
     let site = Site::start(ClusterOptions::small().secure());
-    let (authority, access_key) = (site.cluster.credentials("authority"), site.cluster.folder("keys").join("team"));
+    let (authority, access_key) =
+        (site.cluster.credentials("authority"), site.cluster.scratch_dir("keys").join("team"));
     let [authority, access_key] = [&authority, &access_key].map(|path| path.to_str().unwrap());
     let rights = ["--read", "team/", "--list", "team/", "--write", "team/"];
     let create_key = ["key", "create", "team", "--authority", authority, "-o", access_key];

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use cairn_tests::Mount;
-use cairn_tests::bare_cluster::{BareCluster, Program};
-use cairn_tests::binary::cairn_program;
+use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
+use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::{FsckReport, ListedNode};
-use cairn_tests::{COMMAND_DEADLINE, Finished, fuse, wait};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, fuse, wait};
 
 /// For any one step, on a machine that has other work too.
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
@@ -27,7 +27,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(layout: &str, nodes: usize) -> Self {
-        let cluster = BareCluster::of_masters(1, layout, Program::Cairn);
+        let cluster = BareCluster::with_masters(1, layout, DaemonMode::Cairn);
         cluster.configure(MASTER, "timing", SHORT_GRACES.parse::<toml::Table>().unwrap());
         let mut site = Self { cluster, running: Vec::new(), added: 0 };
         site.start_master();
@@ -36,10 +36,10 @@ impl Site {
         site
     }
 
-    pub(super) fn run(&self, arguments: &[&str]) -> Finished {
-        let mut command = Command::new(cairn_program());
+    pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
+        let mut command = Command::new(cairn_binary());
         command.args(arguments).env("CAIRN_MASTERS", self.cluster.addresses().join(","));
-        Finished::of(&mut command, COMMAND_DEADLINE)
+        CommandOutput::run(&mut command, COMMAND_DEADLINE)
     }
 
     /// Returns `None` where tests may not mount.
@@ -62,7 +62,7 @@ impl Site {
         });
     }
 
-    pub(super) fn read(&self, key: &str) -> Result<Vec<u8>, Finished> {
+    pub(super) fn read(&self, key: &str) -> Result<Vec<u8>, CommandOutput> {
         let target = self.path("target");
         let got = self.run(&["get", key, target.to_str().unwrap()]);
         if !got.succeeded() {
@@ -84,7 +84,7 @@ impl Site {
     fn add_node(&mut self) {
         self.added += 1;
         let name = format!("node-{}", self.added);
-        self.cluster.add_node(&name, Program::Cairn);
+        self.cluster.add_node(&name, DaemonMode::Cairn);
         self.cluster.set_node_limit(&name, NODE_LIMIT);
         self.start_node(&name);
     }

@@ -111,7 +111,7 @@ fn deletions_and_overwrites_are_logged_on_request() {
     // Another change and a restart keep the setting.
     cluster.run(&["settings", "set", "--repair-grace", "1h"]).expect_success();
     cluster.kill("master-1");
-    cluster.revive(&["master-1"]);
+    cluster.restart_daemons(&["master-1"]);
     assert_eq!(cluster.run(&["settings", "--json"]).json::<serde_json::Value>()["log_deletions"], true);
     run(&[
         &["put", source, "a"],

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 use cairn_proto::security::write_secret;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, tools};
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools};
 
 use super::{assert_refused, create_key, run_with};
 
 /// Returns a cluster, and the directory of a second authority with its credentials.
 fn start_with_second_authority() -> (DevCluster, String) {
     let cluster = DevCluster::start(ClusterOptions::small().secure());
-    let second = cluster.folder("second").display().to_string();
+    let second = cluster.scratch_dir("second").display().to_string();
     cluster.run(&["security", "init", &second]).expect_success();
     (cluster, second)
 }
@@ -30,7 +30,7 @@ fn foreign_credentials_and_authorities_are_reported_as_such() {
     let (cluster, second) = start_with_second_authority();
     let foreign = Path::new(&second).join("administrator.pem");
     // These trust the master, so the master is the one that rejects.
-    let trusting = cluster.folder("keys").join("trusting");
+    let trusting = cluster.scratch_dir("keys").join("trusting");
     let text = fs::read_to_string(&foreign).unwrap() + &certificates(&cluster.credentials("authority"))[0];
     write_secret(&trusting, &text).unwrap();
     for key in [&foreign, &trusting] {
@@ -43,7 +43,7 @@ fn foreign_credentials_and_authorities_are_reported_as_such() {
     let log = cluster.log("master-1");
     assert!(log.lines().any(|line| line.contains("a connection was refused") && line.contains("127.0.0.1:")), "{log}");
 
-    let output = cluster.folder("keys").join("web");
+    let output = cluster.scratch_dir("keys").join("web");
     for (authority, said) in [("authority", "is not the authority of this cluster"), ("node", "belongs to a daemon")] {
         let authority = format!("{second}/{authority}.pem");
         let create = ["key", "create", "web", "--read", "", "--authority", &authority, "-o", output.to_str().unwrap()];
@@ -59,8 +59,9 @@ fn openssl_accepts_two_authorities_side_by_side() {
     let folder = tempfile::tempdir().unwrap();
     let mut both = String::new();
     for name in ["first", "second"] {
-        let mut init = Command::new(cairn_tests::binary::cairn_program());
-        Finished::of(init.args(["security", "init"]).arg(folder.path().join(name)), COMMAND_DEADLINE).expect_success();
+        let mut init = Command::new(cairn_tests::binary::cairn_binary());
+        CommandOutput::run(init.args(["security", "init"]).arg(folder.path().join(name)), COMMAND_DEADLINE)
+            .expect_success();
         both += &certificates(&folder.path().join(name).join("authority.pem"))[0];
     }
     fs::write(folder.path().join("both.crt"), both).unwrap();
@@ -84,7 +85,7 @@ fn authority_is_replaced_without_copying_its_private_key() {
         let files: Vec<&str> = files.iter().map(String::as_str).collect();
         cluster.run(&[&["security", verb, "--authority", authority], &files[..]].concat())
     };
-    let public = cluster.folder("public").join("new.crt");
+    let public = cluster.scratch_dir("public").join("new.crt");
     fs::write(&public, security("certificate", &new, &[]).expect_success().stdout).unwrap();
     assert_eq!([fs::read_to_string(&public).unwrap()], certificates(Path::new(&new))[..]);
 
@@ -106,10 +107,10 @@ fn authority_is_replaced_without_copying_its_private_key() {
         fs::rename(next, own).unwrap();
     }
     run_with(&cluster, &team, &["ls"]).expect_success();
-    let rotated = cluster.folder("keys").join("rotated");
+    let rotated = cluster.scratch_dir("keys").join("rotated");
     cluster.run(&["key", "rotate", "team", "--authority", &new, "-o", rotated.to_str().unwrap()]).expect_success();
     security("distrust", &old, &own).expect_success();
     assert_refused(run_with(&cluster, &team, &["ls"]), "another cluster or authority");
-    let file = cairn_tests::workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    let file = cairn_tests::workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     run_with(&cluster, &rotated, &["put", file.path.to_str().unwrap(), "a"]).expect_success();
 }

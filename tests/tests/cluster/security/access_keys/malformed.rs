@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use cairn_proto::security::write_secret;
-use cairn_tests::binary::cairn_program;
-use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Finished, Machine, tools};
+use cairn_tests::binary::cairn_binary;
+use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, tools};
 
 use super::run_with;
 
@@ -33,9 +33,9 @@ impl LeakDetector {
 
 /// Returns what the command printed, followed by the log or bundle that it wrote. Checks that it ended by itself.
 fn output(folder: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> String {
-    let mut command = Command::new(cairn_program());
+    let mut command = Command::new(cairn_binary());
     command.args(arguments).current_dir(folder).envs(variable).env("CAIRN_LOG", "debug").env("XDG_STATE_HOME", folder);
-    let finished = Finished::of(&mut command, COMMAND_DEADLINE);
+    let finished = CommandOutput::run(&mut command, COMMAND_DEADLINE);
     let is_expected_to_succeed = arguments.contains(&"bundle") || arguments.contains(&"--help");
     let expected: &[i32] = if is_expected_to_succeed { &[0, 2] } else { &[1, 2] };
     assert!(finished.code().is_some_and(|code| expected.contains(&code)), "{finished}");
@@ -100,7 +100,7 @@ fn as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(String
 fn no_output_or_log_contains_a_part_of_a_malformed_key() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
-    let folder = cluster.folder("ways");
+    let folder = cluster.scratch_dir("ways");
     for name in ["config", "point"] {
         fs::create_dir(folder.join(name)).unwrap();
     }
@@ -157,7 +157,7 @@ fn credentials_work_as_editors_and_shells_leave_them() {
     let read = |name: &str| fs::read_to_string(cluster.credentials(name)).unwrap();
     for (number, form) in forms.into_iter().enumerate() {
         let [key, authority, made] =
-            ["key", "authority", "made"].map(|name| cluster.folder(name).join(number.to_string()));
+            ["key", "authority", "made"].map(|name| cluster.scratch_dir(name).join(number.to_string()));
         write_secret(&key, &form(&read("administrator"))).unwrap();
         write_secret(&authority, &form(&read("authority"))).unwrap();
         let [authority, output] = [&authority, &made].map(|path| path.to_str().unwrap());
@@ -165,9 +165,9 @@ fn credentials_work_as_editors_and_shells_leave_them() {
             .expect_success();
         let mut command = cluster.cairn(&["ls"]);
         command.env_remove("CAIRN_ACCESS_KEY_FILE").env("CAIRN_ACCESS_KEY", form(&fs::read_to_string(made).unwrap()));
-        Finished::of(&mut command, COMMAND_DEADLINE).expect_success();
+        CommandOutput::run(&mut command, COMMAND_DEADLINE).expect_success();
     }
     fs::write(cluster.credentials("node"), forms[4](&read("node"))).unwrap();
     cluster.kill("node-1");
-    cluster.revive(&["node-1"]);
+    cluster.restart_daemons(&["node-1"]);
 }

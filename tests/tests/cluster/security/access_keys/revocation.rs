@@ -83,7 +83,7 @@ fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() 
 fn initial_administrator_can_be_revoked_but_not_the_last_one() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
-    let file = cairn_tests::workload::random_file(&cluster.folder("source"), "file", 300_000, 1);
+    let file = cairn_tests::workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "a"]).expect_success();
     let revoke = ["key", "disable", "administrator.cairn"];
     create_key(&cluster, "temporary", &["--administrator", "--expires", "1h"]);

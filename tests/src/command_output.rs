@@ -16,7 +16,7 @@ const MAX_OUTPUT_BYTES: usize = 4096;
 
 /// The exit status and captured output of a command.
 #[derive(Debug)]
-pub struct Finished {
+pub struct CommandOutput {
     line: String,
     status: ExitStatus,
     /// The captured standard output.
@@ -24,17 +24,17 @@ pub struct Finished {
     /// The captured standard error.
     pub stderr: String,
     /// The time from spawning the command to its exit.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
-impl Finished {
+impl CommandOutput {
     /// Runs `command` and waits for it to exit. Output goes to temporary files instead of pipes, so that a daemon
     /// started by the command cannot block the caller.
     ///
     /// # Panics
     /// Panics if the command cannot be spawned, or if it exceeds `deadline`, in which case it is killed.
     #[track_caller]
-    pub fn of(command: &mut Command, deadline: Duration) -> Self {
+    pub fn run(command: &mut Command, deadline: Duration) -> Self {
         let line = format!("{command:?}");
         let (mut stdout, mut stderr) = (unnamed_file(), unnamed_file());
         let start = Instant::now();
@@ -50,7 +50,7 @@ impl Finished {
         let Some(status) = status else {
             panic!("{line} was killed after {deadline:?}\nstdout: {}\nstderr: {stderr}", truncate_output(&stdout));
         };
-        Self { line, status, stdout, stderr, took }
+        Self { line, status, stdout, stderr, elapsed: took }
     }
 
     /// Returns the exit code, or `None` if a signal terminated the command.
@@ -127,7 +127,7 @@ impl Finished {
     }
 }
 
-impl fmt::Display for Finished {
+impl fmt::Display for CommandOutput {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let end = match (self.status.code(), self.status.signal()) {
             (Some(code), _) => format!("exit code {code}"),
@@ -137,7 +137,7 @@ impl fmt::Display for Finished {
             formatter,
             "{} exited after {:?} with {end}\nstdout: {}\nstderr: {}",
             self.line,
-            self.took,
+            self.elapsed,
             truncate_output(&self.stdout),
             self.stderr
         )
@@ -170,7 +170,7 @@ fn truncate_output(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Finished;
+    use super::CommandOutput;
     use std::process::Command;
     use std::time::Duration;
 
@@ -178,21 +178,21 @@ mod tests {
 
     #[test]
     fn captures_output_and_exit_code() {
-        let finished = Finished::of(Command::new("sh").args(["-c", "echo out; echo err >&2; exit 3"]), TIMEOUT);
+        let finished = CommandOutput::run(Command::new("sh").args(["-c", "echo out; echo err >&2; exit 3"]), TIMEOUT);
         assert_eq!((finished.code(), finished.text().as_str()), (Some(3), "out\n"));
         assert_eq!(finished.stderr, "err\n");
     }
 
     #[test]
     fn background_child_does_not_block_the_caller() {
-        let finished = Finished::of(Command::new("sh").args(["-c", "sleep 5 & echo started"]), TIMEOUT);
+        let finished = CommandOutput::run(Command::new("sh").args(["-c", "sleep 5 & echo started"]), TIMEOUT);
         assert_eq!(finished.text(), "started\n");
-        assert!(finished.took < Duration::from_secs(4), "took {:?}", finished.took);
+        assert!(finished.elapsed < Duration::from_secs(4), "took {:?}", finished.elapsed);
     }
 
     #[test]
     #[should_panic(expected = "was killed after")]
     fn command_is_killed_on_timeout() {
-        Finished::of(Command::new("sleep").arg("30"), Duration::from_millis(50));
+        CommandOutput::run(Command::new("sleep").arg("30"), Duration::from_millis(50));
     }
 }

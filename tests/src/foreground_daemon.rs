@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use crate::binary::cairn_program;
+use crate::binary::cairn_binary;
 use crate::process::Process;
 use crate::wait;
 
@@ -23,7 +23,7 @@ impl ForegroundDaemon {
     /// Panics if the process cannot be spawned.
     #[must_use]
     pub fn start(arguments: &[&str], log: &Path) -> Self {
-        Self::of(&cairn_program(), arguments, log)
+        Self::spawn(&cairn_binary(), arguments, log)
     }
 
     /// Starts `program` with `arguments` and appends its output to the file `log`.
@@ -31,7 +31,7 @@ impl ForegroundDaemon {
     /// # Panics
     /// Panics if the process cannot be spawned.
     #[must_use]
-    pub fn of(program: &Path, arguments: &[&str], log: &Path) -> Self {
+    pub fn spawn(program: &Path, arguments: &[&str], log: &Path) -> Self {
         let output = File::options().create(true).append(true).open(log);
         let output = output.unwrap_or_else(|error| panic!("cannot open {}: {error}", log.display()));
         let child = Command::new(program)
@@ -54,15 +54,15 @@ impl ForegroundDaemon {
     ///
     /// # Panics
     /// Panics if the status of the child process cannot be queried.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("failed to wait for the child process")
     }
 
     /// Waits for the daemon to exit and returns its exit status.
     #[track_caller]
-    pub fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
-        let Some(status) = wait::within(deadline, || self.ended()) else {
-            panic!("the daemon is still running after {deadline:?}; its log:\n{}", self.said());
+    pub fn wait_for_exit(&mut self, deadline: Duration) -> ExitStatus {
+        let Some(status) = wait::within(deadline, || self.exit_status()) else {
+            panic!("the daemon is still running after {deadline:?}; its log:\n{}", self.read_log());
         };
         status
     }
@@ -72,14 +72,14 @@ impl ForegroundDaemon {
     /// # Panics
     /// Panics if the log file cannot be read.
     #[must_use]
-    pub fn said(&self) -> String {
+    pub fn read_log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_else(|error| panic!("cannot read {}: {error}", self.log.display()))
     }
 }
 
 impl Drop for ForegroundDaemon {
     fn drop(&mut self) {
-        if self.ended().is_none() {
+        if self.exit_status().is_none() {
             self.child.kill().expect("failed to kill the child process");
             self.child.wait().expect("failed to wait for the child process");
         }

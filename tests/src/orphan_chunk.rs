@@ -14,7 +14,7 @@ const UNKNOWN_SESSION: u64 = 1 << 60;
 
 /// Seals a one-cell chunk on the node named `node` and returns its segment ID. Returns `None` if a request to the node
 /// or the masters fails.
-pub async fn plant_orphan(client: &Client, node: &str, payload: &[u8]) -> Option<SegmentId> {
+pub async fn create_orphan_chunk(client: &Client, node: &str, payload: &[u8]) -> Option<SegmentId> {
     let (cluster, leader) = (client.status().await.ok()?, client.leader().await.ok()?.lease?);
     let node = cluster.nodes.into_iter().find(|found| found.name == node)?;
     let order = wire::Order {

@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 /// The system clock with a wall clock offset, in milliseconds, that is read from a file on every call.
 #[derive(Debug, Clone)]
-pub struct MovedClock {
+pub struct OffsetClock {
     offset: PathBuf,
 }
 
-impl MovedClock {
+impl OffsetClock {
     /// Creates a clock that reads its offset from the file `offset`, which must exist.
     #[must_use]
-    pub fn by(offset: PathBuf) -> Self {
+    pub fn new(offset: PathBuf) -> Self {
         Self { offset }
     }
 
@@ -35,13 +35,13 @@ impl MovedClock {
     }
 }
 
-impl WallClock for MovedClock {
+impl WallClock for OffsetClock {
     fn unix_ms(&self) -> u64 {
         SystemClock.unix_ms().saturating_add_signed(self.offset_ms())
     }
 }
 
-impl Clock for MovedClock {
+impl Clock for OffsetClock {
     fn now(&self) -> Instant {
         SystemClock.now()
     }
@@ -51,7 +51,7 @@ impl Clock for MovedClock {
 mod tests {
     use cairn_master::clock::{SystemClock, WallClock};
 
-    use super::MovedClock;
+    use super::OffsetClock;
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -59,11 +59,11 @@ mod tests {
     fn clock_follows_the_offset_file() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("offset");
-        let clock = MovedClock::by(file.clone());
+        let clock = OffsetClock::new(file.clone());
         let before = SystemClock.unix_ms();
-        MovedClock::set(&file, 3_600_000);
+        OffsetClock::set(&file, 3_600_000);
         assert!(clock.unix_ms() >= before + HOUR_MS);
-        MovedClock::set(&file, -3_600_000);
+        OffsetClock::set(&file, -3_600_000);
         assert!(clock.unix_ms() <= SystemClock.unix_ms() - HOUR_MS);
     }
 }

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::binary::cairn_program;
-use crate::finished::Finished;
+use crate::binary::cairn_binary;
+use crate::command_output::CommandOutput;
 use crate::fuse::UNMOUNT_OTHER_TESTS;
-use crate::own_network::in_own_network;
+use crate::private_network::in_private_network;
 use crate::wait;
 
 /// A stand-in for systemd that starts and stops the package's units and waits for their readiness notification.
-const SYSTEMCTL: &str = include_str!("own_machines/systemctl.py");
+const SYSTEMCTL: &str = include_str!("simulated_machines/systemctl.py");
 /// The package's unit files, which the `systemctl` stand-in reads.
 const UNITS: [(&str, &str); 2] = [
     ("cairn-master@.service", include_str!("../../fs/package/cairn-master@.service")),
@@ -38,7 +38,7 @@ const BOOT_SCRIPT: &str = "hostname \"$NAME\"
 
 /// A set of simulated machines that can reach only each other. Dropping the set kills all their processes.
 #[derive(Debug)]
-pub struct OwnMachines {
+pub struct SimulatedMachines {
     root: PathBuf,
     machines: BTreeMap<String, Machine>,
 }
@@ -50,10 +50,10 @@ struct Machine {
     init_pid: u32,
 }
 
-impl OwnMachines {
+impl SimulatedMachines {
     /// Runs `test` with an empty set of machines on a private network. Without root, prints a notice and skips `test`.
     pub fn with(root: &Path, test: impl FnOnce(Self) + Send) {
-        in_own_network(|| {
+        in_private_network(|| {
             let bin = root.join("bin");
             for directory in [&bin, &root.join("srv/backup")] {
                 fs::create_dir_all(directory).expect("failed to write to the test directory");
@@ -92,7 +92,7 @@ impl OwnMachines {
         command
             .args(["bash", "-c", &format!("set -e; {UNMOUNT_OTHER_TESTS}; {BOOT_SCRIPT}")])
             .env("NAME", name)
-            .env("PROGRAM", cairn_program())
+            .env("PROGRAM", cairn_binary())
             .env("FOLDER", &directory)
             .env("SHARED", &self.root);
         let unshare = command.stdin(Stdio::null()).spawn().expect("failed to run unshare");
@@ -114,12 +114,12 @@ impl OwnMachines {
     /// # Panics
     /// Panics if no machine has that name.
     #[must_use]
-    pub fn run(&self, name: &str, script: &str, deadline: Duration) -> Finished {
+    pub fn run(&self, name: &str, script: &str, deadline: Duration) -> CommandOutput {
         let machine = self.machines.get(name).unwrap_or_else(|| panic!("no machine is named {name}"));
         let mut command = Command::new("nsenter");
         command.args(["--target", &machine.init_pid.to_string(), "--all", "bash", "-c", script]);
         command.env_remove("CAIRN_MASTERS").env("HOSTNAME", name).env("LC_ALL", "C");
-        Finished::of(&mut command, deadline)
+        CommandOutput::run(&mut command, deadline)
     }
 
     /// Returns the daemon logs of all machines.
@@ -145,5 +145,5 @@ impl Drop for Machine {
 
 /// Runs a script in the network namespace that contains the bridge.
 fn run_on_host(script: &str, directory: &Path) {
-    Finished::of(Command::new("bash").args(["-ec", script]).arg(directory), STEP_DEADLINE).expect_success();
+    CommandOutput::run(Command::new("bash").args(["-ec", script]).arg(directory), STEP_DEADLINE).expect_success();
 }

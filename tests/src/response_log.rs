@@ -39,7 +39,7 @@ impl ResponseLog {
     }
 
     /// Returns the time from `moment` to the first response to a request sent after `moment`, if there is one.
-    pub fn service_after(&self, moment: Instant) -> Option<Duration> {
+    pub fn recovery_time_after(&self, moment: Instant) -> Option<Duration> {
         let all = self.all.lock();
         let first = all.iter().find(|timing| timing.invoked_at >= moment)?;
         Some(first.responded_at - moment)
@@ -98,9 +98,9 @@ mod tests {
         let before = Instant::now();
         let fault = before + Duration::from_micros(1);
         log.record(before);
-        assert_eq!(log.service_after(fault), None);
+        assert_eq!(log.recovery_time_after(fault), None);
         log.record(fault);
-        assert!(log.service_after(fault).is_some());
+        assert!(log.recovery_time_after(fault).is_some());
         assert_eq!(log.count(), 2);
     }
 

@@ -17,12 +17,12 @@ const HOSTS: &str = "/etc/hosts";
 
 /// An `/etc/hosts` file that is visible only to one thread and to the threads and processes that it starts.
 #[derive(Debug)]
-pub struct OwnHosts {
+pub struct PrivateHosts {
     file: PathBuf,
     _directory: TempDir,
 }
 
-impl OwnHosts {
+impl PrivateHosts {
     /// Runs `test` in a new mount namespace with a private hosts file. Without root, prints a notice and skips `test`.
     ///
     /// # Panics
@@ -84,7 +84,7 @@ fn unmount_other_tests() {
 mod tests {
     use std::net::ToSocketAddrs;
 
-    use super::OwnHosts;
+    use super::PrivateHosts;
     use crate::Machine;
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
             found.sort_unstable();
             found.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        OwnHosts::with(|hosts| {
+        PrivateHosts::with(|hosts| {
             let name = |address: &str| ("one.cairn.test".to_owned(), address.to_owned());
             hosts.set(&[name("127.0.0.5"), name("127.0.0.6")]);
             assert_eq!(resolve(), ["127.0.0.5:7", "127.0.0.6:7"]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::unistd::Uid;
 
-use crate::finished::Finished;
+use crate::command_output::CommandOutput;
 use crate::fuse::notice;
 
 /// Timeout for bringing up the loopback device.
@@ -18,7 +18,7 @@ const LINK_DEADLINE: Duration = Duration::from_secs(10);
 ///
 /// # Panics
 /// Panics if `test` panics.
-pub fn in_own_network(test: impl FnOnce() + Send) {
+pub fn in_private_network(test: impl FnOnce() + Send) {
     if !Uid::effective().is_root() {
         notice("skipped: creating a network namespace requires root");
         return;
@@ -29,7 +29,7 @@ pub fn in_own_network(test: impl FnOnce() + Send) {
         // namespace.
         let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
         Errno::result(result).expect("failed to create a network namespace");
-        Finished::of(Command::new("ip").args(["link", "set", "lo", "up"]), LINK_DEADLINE).expect_success();
+        CommandOutput::run(Command::new("ip").args(["link", "set", "lo", "up"]), LINK_DEADLINE).expect_success();
         test();
     };
     if let Err(panic) = thread::scope(|scope| scope.spawn(in_this_thread).join()) {
@@ -41,13 +41,13 @@ pub fn in_own_network(test: impl FnOnce() + Send) {
 mod tests {
     use std::net::TcpListener;
 
-    use super::in_own_network;
+    use super::in_private_network;
 
     #[test]
     fn private_network_has_separate_ports() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         assert!(TcpListener::bind(address).is_err());
-        in_own_network(|| assert!(TcpListener::bind(address).is_ok()));
+        in_private_network(|| assert!(TcpListener::bind(address).is_ok()));
     }
 }
