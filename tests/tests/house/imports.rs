@@ -8,7 +8,12 @@ const RESTRICTED_CRATES: [(&str, &[&str]); 2] =
     [("fuser", &["fs/src/fuse", "tests/src/bench/memory_mount"]), ("openraft", &["master/src/store/raft"])];
 
 /// Directories, each with the modules of the same crate that it must not import.
-const FORBIDDEN_IMPORTS: [(&str, &[&str]); 4] = [
+const FORBIDDEN_IMPORTS: [(&str, &[&str]); 9] = [
+    ("master/src/store", &["state", "cluster", "metadata", "maintenance", "server"]),
+    ("master/src/state", &["cluster", "metadata", "maintenance", "server"]),
+    ("master/src/cluster", &["metadata", "maintenance", "server"]),
+    ("master/src/metadata", &["maintenance", "server"]),
+    ("master/src/maintenance", &["server"]),
     ("fs/src/cache", &["filesystem", "fuse", "cli"]),
     ("fs/src/client", &["filesystem", "fuse", "cli"]),
     ("fs/src/filesystem", &["fuse", "cli"]),
@@ -83,7 +88,8 @@ fn is_in(path: &str, directory: &str) -> bool {
 fn layering_violations(tree: &SourceTree) -> Vec<String> {
     let mut found = Vec::new();
     for (directory, unknown) in FORBIDDEN_IMPORTS {
-        for file in tree.rust_files().filter(|file| is_in(&file.path, directory)) {
+        // Unit tests may set up their subject with any layer.
+        for file in tree.rust_files().filter(|file| is_in(&file.path, directory) && !file.path.contains("/tests")) {
             for module in unknown {
                 let path = format!("crate::{module}::");
                 let lines = file.code_lines().filter(|(_, line)| line.contains(&path));
