@@ -1,4 +1,4 @@
-//! Data and daemons of earlier releases.
+//! Compatibility with the data and daemons of earlier releases.
 
 mod earlier_formats;
 mod mixed_versions;

@@ -1,4 +1,4 @@
-//! Goal: what an earlier version stored opens whole. `tests/formats/N` holds clusters as versions of format N left them.
+//! Goal: data stored by earlier releases is fully readable. `tests/formats/N` holds clusters written in format N.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,28 +12,28 @@ use cairn_tests::tools::BULK_DEADLINE;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, wait};
 
 #[test]
-fn a_cluster_of_format_1_that_was_stopped_in_order_opens_whole() {
-    opens_whole(1, "stopped");
+fn stopped_format_1_cluster_is_readable() {
+    check_sample(1, "stopped");
 }
 
 #[test]
-fn a_cluster_of_format_1_that_was_killed_at_work_opens_whole() {
-    opens_whole(1, "killed");
+fn killed_format_1_cluster_is_readable() {
+    check_sample(1, "killed");
 }
 
 #[test]
-fn a_cluster_of_format_2_that_was_stopped_in_order_opens_whole() {
-    opens_whole(2, "stopped");
+fn stopped_format_2_cluster_is_readable() {
+    check_sample(2, "stopped");
 }
 
 #[test]
-fn a_cluster_of_format_2_that_was_killed_at_work_opens_whole() {
-    opens_whole(2, "killed");
+fn killed_format_2_cluster_is_readable() {
+    check_sample(2, "killed");
 }
 
-/// The backup is older than the cluster `stopped`, whose nodes it is restored beside.
+/// The backup predates the sample cluster `stopped`, whose nodes this test uses.
 #[test]
-fn a_backup_of_the_masters_of_format_2_verifies_and_restores_whole() {
+fn format_2_master_backup_verifies_and_restores() {
     if !fuse::is_usable() {
         return;
     }
@@ -70,31 +70,31 @@ fn start(sample: &str, options: ClusterOptions) -> DevCluster {
     })
 }
 
-/// Beside the packed folder of a dev cluster stand the sums and the attributes that its files had in a mount, and
-/// from format 2 on their inode numbers.
-fn opens_whole(format: u32, name: &str) {
+/// Starts a sample cluster, checks its files, and checks that it accepts changes. Each sample is an archived dev
+/// cluster with the checksums and attributes of its files and, since format 2, their inode numbers.
+fn check_sample(format: u32, name: &str) {
     let sample = &format!("formats/{format}/{name}");
     let devices = if format >= 2 { 2 } else { 1 };
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
-    // Its masters know each other by their ports.
+    // The sample's masters have fixed ports.
     in_private_network(|| {
         let cluster = start(sample, ClusterOptions::default().devices(devices).mounted());
         let mount = cluster.mount_path();
-        assert_as_recorded(&mount, sample, format);
+        assert_matches_sample(&mount, sample, format);
 
         if format >= 2 {
-            // The clusters were made write-once by a command, against their configuration.
+            // The samples were made write-once with a command, which overrides their configuration.
             assert_eq!(fs::write(mount.join("tiny.txt"), "another").unwrap_err().kind(), ErrorKind::AlreadyExists);
             cluster.run(&["settings", "set", "--overwrite", "replace"]).expect_success();
-            wait::until_true("the mount overwrites", COMMAND_DEADLINE, || {
+            wait::until_true("the mount can overwrite a file", COMMAND_DEADLINE, || {
                 fs::write(mount.join("tiny.txt"), "").is_ok()
             });
         }
 
-        // It works on: what is there can be replaced and removed, and more be added.
+        // Existing files can be replaced and removed, and new files can be added.
         fs::write(mount.join("tiny.txt"), "another").unwrap();
         fs::copy(mount.join("rows-9m"), mount.join("new")).unwrap();
         fs::remove_file(mount.join("rows-9m")).unwrap();
@@ -104,7 +104,7 @@ fn opens_whole(format: u32, name: &str) {
     });
 }
 
-fn assert_as_recorded(mount: &Path, sample: &str, format: u32) {
+fn assert_matches_sample(mount: &Path, sample: &str, format: u32) {
     run(Command::new("sha256sum")
         .args(["--check", "--quiet", "--strict"])
         .arg(file(sample, "sha256"))

@@ -1,4 +1,4 @@
-//! Goal: a cluster under load goes from an earlier version to this one and back, one daemon at a time.
+//! Goal: a cluster under load survives a rolling upgrade from an earlier release, and a rolling downgrade.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,29 +10,33 @@ use cairn_tests::binary::{cairn_binary, profile_directory};
 use cairn_tests::workload::{self, SourceFile};
 use cairn_tests::{CommandOutput, Machine, StopOnDrop, fuse};
 
-/// The version that wrote `formats/1`.
-const EARLIER: &str = "b327958";
-/// Where a program of it may be, so that it need not be built.
-const EARLIER_PROGRAM: &str = "CAIRN_OTHER";
+/// The release that wrote `formats/1`.
+const EARLIER_RELEASE: &str = "b327958";
+/// Environment variable with the path of a prebuilt binary of that release.
+const EARLIER_BINARY_VARIABLE: &str = "CAIRN_OTHER";
 const BUILD_DEADLINE: Duration = Duration::from_hours(1);
 const DEADLINE: Duration = Duration::from_mins(3);
 const FILE_BYTES: u64 = 500_000;
-/// Exit code of a start that the masters did not count in time.
+/// Exit code of `cairn dev start` if the daemon is not ready in time.
 const NOT_READY: i32 = 5;
 
-/// Builds the earlier version from the history of this repository, once.
-fn earlier_program() -> PathBuf {
-    if let Some(named) = std::env::var_os(EARLIER_PROGRAM) {
+/// Returns the binary of the earlier release, and builds it from the Git history if necessary.
+fn earlier_binary() -> PathBuf {
+    if let Some(named) = std::env::var_os(EARLIER_BINARY_VARIABLE) {
         return named.into();
     }
-    let target = profile_directory().with_file_name(format!("earlier-{EARLIER}"));
+    let target = profile_directory().with_file_name(format!("earlier-{EARLIER_RELEASE}"));
     let program = target.join("release/cairn");
     if !program.exists() {
         let script = "set -e; mkdir -p \"$0/source\"; git archive \"$1\" | tar -x -C \"$0/source\"; cd \"$0/source\"
             exec cargo build --release --locked -p cairn-fs --bin cairn";
         let mut build = Command::new("bash");
-        // The archive has what is below the folder that it is asked for in.
-        build.args(["-c", script]).arg(&target).arg(EARLIER).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        // `git archive` includes only the current directory.
+        build
+            .args(["-c", script])
+            .arg(&target)
+            .arg(EARLIER_RELEASE)
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         build.env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_RELEASE_LTO", "off");
         build.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
         CommandOutput::run(&mut build, BUILD_DEADLINE).expect_success();
@@ -54,11 +58,11 @@ impl Cluster<'_> {
 
     #[track_caller]
     fn dev(&self, program: &Path, arguments: &[&str]) -> CommandOutput {
-        let dir = self.dir.to_str().expect("the test's folder has a plain name");
+        let dir = self.dir.to_str().expect("the test directory's path is UTF-8");
         self.run(program, &[&["dev"], arguments, &["--dir", dir]].concat())
     }
 
-    /// Stops a daemon in order, and starts it with another program.
+    /// Stops a daemon gracefully and starts it with `program`.
     #[track_caller]
     fn restart(&self, daemon: &str, program: &Path) -> CommandOutput {
         let pid = std::fs::read_to_string(self.dir.join("run").join(format!("{daemon}.pid"))).unwrap();
@@ -68,11 +72,12 @@ impl Cluster<'_> {
         self.dev(program, &["start", daemon])
     }
 
-    /// Restarts a daemon with another program, and waits for the cluster.
+    /// Restarts a daemon with `program` and waits until the cluster is ready.
     #[track_caller]
-    fn exchange(&self, daemon: &str, program: &Path) {
+    fn switch_binary(&self, daemon: &str, program: &Path) {
         let mut started = self.restart(daemon, program);
-        // The earlier masters keep a node suspect if it answers a heartbeat before it joins. The guide has the remedy.
+        // Format 1 masters keep a node suspect if it responds to a heartbeat before it joins. The guide's workaround is
+        // another restart.
         let has_earlier_masters = daemon.starts_with("node") && program == cairn_binary();
         if has_earlier_masters && started.code() == Some(NOT_READY) {
             started = self.restart(daemon, program);
@@ -91,8 +96,8 @@ impl Cluster<'_> {
 
 #[test]
 #[ignore = "full size"]
-fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
-    let earlier = earlier_program();
+fn rolling_upgrade_and_downgrade_succeed_under_load() {
+    let earlier = earlier_binary();
     let _machine = Machine::exclusive();
     let root = tempfile::Builder::new().prefix("upgrade-").tempdir_in(profile_directory()).unwrap();
     let (dir, source) = (root.path().join("dev"), root.path().join("source"));
@@ -104,7 +109,7 @@ fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
         (1..=6).map(|n| format!("node-{n}")).chain((1..=3).map(|n| format!("master-{n}"))).collect();
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
-        // A client of each version writes, and reads what the other wrote.
+        // A client of each release writes files, and a client of the other release reads them.
         let clients = [(&earlier, &now), (&now, &earlier)].map(|(writer, reader)| {
             let (cluster, source, stop, written) = (&cluster, &source, &stop, &written);
             scope.spawn(move || {
@@ -120,10 +125,10 @@ fn a_loaded_cluster_is_upgraded_one_daemon_at_a_time_and_goes_back() {
             })
         });
         let stopping = StopOnDrop(&stop);
-        let exchange_all = |program: &Path| names.iter().for_each(|name| cluster.exchange(name, program));
-        exchange_all(&now);
-        fuse::notice("every daemon is of this version");
-        exchange_all(&earlier);
+        let switch_all = |program: &Path| names.iter().for_each(|name| cluster.switch_binary(name, program));
+        switch_all(&now);
+        fuse::notice("all daemons are upgraded");
+        switch_all(&earlier);
         drop(stopping);
         for client in clients {
             for file in client.join().unwrap() {

@@ -1,5 +1,5 @@
-//! Goal: bits that flip on disks are found by one scrub, wherever they are, and put right from other nodes; nobody reads a
-//! wrong byte meanwhile.
+//! Goal: one scrub finds flipped bits anywhere on disk, and the damage is repaired from other nodes. No read returns
+//! wrong data in the meantime.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -12,20 +12,20 @@ use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
 use serde::Deserialize;
 
-/// Until all that was found is put right, on a machine that has other work too.
+/// Time limit for repairing all damage on a busy machine.
 const REPAIR_DEADLINE: Duration = Duration::from_mins(8);
-/// As many nodes as every blob may lose.
+/// The nodes to damage: as many as the layout tolerates.
 const DAMAGED: [&str; 2] = ["node-2", "node-5"];
-/// Files of a few cells; above what the masters keep.
+/// Number of files that span a few cells, and so are too large to be stored inline.
 const FILES: u64 = 16;
 const FILE_BYTES: u64 = 150_000;
-/// Files of less than a cell.
+/// Number of files smaller than a cell.
 const TINY_FILES: u64 = 24;
 const TINY_FILE_BYTES: u64 = 5_000;
-/// Large enough for tables of its own on every node.
+/// Large enough to get its own table files on every node.
 const BIG_FILE_BYTES: u64 = 40 << 20;
 
-/// Bits that flip in tables of any size alike, so that small ones are met too.
+/// Number of flips in tables chosen regardless of size, so that small tables are hit too.
 const FLIPS_BY_TABLE: usize = 6;
 
 #[derive(Debug, Deserialize)]
@@ -63,8 +63,8 @@ fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     (cluster, files)
 }
 
-/// Puts what nodes have in their logs into tables: a start does.
-fn settle(cluster: &DevCluster, names: &[&str]) {
+/// Restarts the nodes, which flushes their write-ahead logs to tables.
+fn flush_logs(cluster: &DevCluster, names: &[&str]) {
     for name in names {
         cluster.dev_kill(name).expect_success();
         cluster.restart_daemons(&[*name]);
@@ -85,8 +85,7 @@ fn flip(path: &Path, bit: u64) {
     file.write_all_at(&[byte[0] ^ 1 << (bit % 8)], bit / 8).unwrap();
 }
 
-/// Flips bits anywhere in the tables of the nodes: a few where every table is as likely as any other, and `count` where every
-/// bit is.
+/// Flips random bits in the nodes' tables: [`FLIPS_BY_TABLE`] chosen uniformly by table, and `count` uniformly by bit.
 fn flip_bits(cluster: &DevCluster, nodes: &[&str], count: u32) {
     let tables: Vec<(PathBuf, u64)> = nodes
         .iter()
@@ -119,13 +118,13 @@ fn scrub_status(cluster: &DevCluster) -> Vec<NodeScrub> {
     cluster.run(&["scrub", "status", "--json"]).expect_success().json::<ScrubStatus>().nodes
 }
 
-/// Does what a node says that is to be done where its own records are damaged, and starts one that ended itself. `true`:
-/// something was to be done.
+/// Follows a node's advice for damaged metadata records, or restarts the node if it has exited. Returns true if either
+/// was necessary.
 fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
     if node.damaged_records.is_empty() {
         let daemons = cluster.daemons();
         if daemons.iter().any(|daemon| daemon.name == node.name && daemon.pid.is_none()) {
-            println!("{} is started again", node.name);
+            println!("restarting {}", node.name);
             cluster.restart_daemons(&[node.name.as_str()]);
             cluster.run(&["scrub", "start", &node.name]).expect_success();
             return true;
@@ -133,7 +132,7 @@ fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
         return false;
     }
     println!("{}: {}", node.name, node.damaged_records);
-    assert!(node.damaged_records.contains("move the folder `db`"), "{}", node.damaged_records);
+    assert!(node.damaged_records.contains("move its `db` directory aside"), "{}", node.damaged_records);
     cluster.kill(&node.name);
     fs::remove_dir_all(cluster.data(&node.name).join("db")).unwrap();
     cluster.restart_daemons(&[node.name.as_str()]);
@@ -141,21 +140,21 @@ fn follow_advice(cluster: &DevCluster, node: &NodeScrub) -> bool {
     true
 }
 
-/// Has every node verify all, and waits until what was found is put right. Answers how much was found since the start, and
-/// whether a node had to be started again, which counts anew.
+/// Scrubs all nodes and waits for the repairs. Returns the number of damaged chunks found since the nodes started, and
+/// whether a node was restarted, which resets its count.
 fn scrub(cluster: &DevCluster, meanwhile: impl Fn()) -> (u64, bool) {
     let mut advised = false;
     let before: BTreeMap<String, u64> =
         scrub_status(cluster).into_iter().map(|node| (node.name, node.full_passes)).collect();
     cluster.run(&["scrub", "start"]).expect_success();
     meanwhile();
-    let found = wait::until("all is verified and put right", REPAIR_DEADLINE, || {
+    let found = wait::until("the scrub and its repairs are finished", REPAIR_DEADLINE, || {
         let nodes = scrub_status(cluster);
         for node in &nodes {
             advised |= follow_advice(cluster, node);
         }
         let heal: HealStatus = cluster.run(&["heal", "status", "--json"]).expect_success().json();
-        // A process that began since counts anew.
+        // A restarted node counts its passes from zero.
         let has_passed = |node: &NodeScrub| node.full_passes > 0 && node.full_passes != before[&node.name];
         let is_done = |node: &NodeScrub| node.state == "waiting" && has_passed(node) && node.unrepaired_chunks == 0;
         (heal.pending == 0 && nodes.iter().all(is_done)).then(|| nodes.iter().map(|node| node.found_chunks).sum())
@@ -163,33 +162,33 @@ fn scrub(cluster: &DevCluster, meanwhile: impl Fn()) -> (u64, bool) {
     (found, advised)
 }
 
-fn assert_all_got(cluster: &DevCluster, files: &[SourceFile]) {
+fn assert_all_readable(cluster: &DevCluster, files: &[SourceFile]) {
     for file in files {
         tools::assert_get_matches(cluster, file);
     }
 }
 
 #[test]
-fn bits_that_flip_on_as_many_nodes_as_a_blob_may_lose_are_found_and_put_right_by_one_scrub() {
+fn one_scrub_finds_and_repairs_bit_flips_on_two_nodes() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
-    settle(&cluster, &DAMAGED);
+    flush_logs(&cluster, &DAMAGED);
     flip_bits(&cluster, &DAMAGED, Scale::from_environment().bit_flips);
-    let (found, advised) = scrub(&cluster, || assert_all_got(&cluster, &files));
+    let (found, advised) = scrub(&cluster, || assert_all_readable(&cluster, &files));
     println!("{found} chunks were damaged");
     assert!(found > 0 || advised);
-    assert_all_got(&cluster, &files);
-    assert_eq!(scrub(&cluster, || ()), (found, false), "a second scrub finds nothing more");
-    settle(&cluster, &DAMAGED);
-    // What was put right carries the blobs now.
+    assert_all_readable(&cluster, &files);
+    assert_eq!(scrub(&cluster, || ()), (found, false), "a second scrub found more damage");
+    flush_logs(&cluster, &DAMAGED);
+    // With two other nodes down, reads depend on the repaired chunks.
     for name in ["node-1", "node-3"] {
         cluster.kill(name);
     }
-    assert_all_got(&cluster, &files);
+    assert_all_readable(&cluster, &files);
 }
 
 #[test]
-fn a_node_whose_manifest_or_current_is_damaged_refuses_to_start_and_the_cluster_repairs_round_it() {
+fn node_with_damaged_manifest_refuses_to_start_and_its_chunks_are_rebuilt() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
     let source = cluster.scratch_dir("source");
@@ -208,16 +207,16 @@ fn a_node_whose_manifest_or_current_is_damaged_refuses_to_start_and_the_cluster_
         flip(damaged, half(damaged));
         let log_before = cluster.log("node-4").len();
         let answer = cluster.dev_start("node-4").expect_failure();
-        let said = format!("{}{}", answer.stderr, &cluster.log("node-4")[log_before..]);
-        assert!(said.contains("aside to have the node join"), "the next step is not named: {said}");
+        let output = format!("{}{}", answer.stderr, &cluster.log("node-4")[log_before..]);
+        assert!(output.contains("aside and restart the node"), "the error lacks the next step: {output}");
         flip(damaged, half(damaged));
     }
     flip(&manifest, half(&manifest));
-    wait::until_true("what it kept is made on the others", REPAIR_DEADLINE, || {
+    wait::until_true("the node's chunks are rebuilt on other nodes", REPAIR_DEADLINE, || {
         let status: serde_json::Value = cluster.run(&["status", "--json"]).expect_success().json();
         let heal: HealStatus = cluster.run(&["heal", "status", "--json"]).expect_success().json();
         let whole = status["redundancy"]["2"].as_u64() == Some(files.len() as u64);
         heal.rebuilt_chunks > 0 && whole && status["pending_repairs"].as_u64() == Some(0) && heal.pending == 0
     });
-    assert_all_got(&cluster, &files);
+    assert_all_readable(&cluster, &files);
 }

@@ -1,5 +1,5 @@
-//! Goal: whatever step of writing, sealing, committing, replacing or deleting a daemon crashes at, the key has its old or
-//! its new bytes, whole; an answer that was given stays true; and nothing is left over in the end.
+//! Goal: if a daemon crashes at any step of a write, seal, commit, overwrite or deletion, the key has either its old or
+//! its new contents. Responses already sent stay true, and no chunks leak.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -16,41 +16,41 @@ use cairn_tests::{Machine, wait};
 use rand::RngExt;
 use tokio::runtime::{Builder, Runtime};
 
-/// From an armed crash to the end of the process, and from a start to the first answer.
-const PATIENCE: Duration = Duration::from_mins(1);
-/// In which an operation that lost its daemon has an answer: nodes and masters come back within it.
+/// Time limit for an armed daemon to crash, and for a restarted daemon to respond.
+const STEP_DEADLINE: Duration = Duration::from_mins(1);
+/// Timeout of a client operation. Crashed daemons restart within it.
 const OPERATION_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Steps of a write at a master: planned, in its log, synced, applied, about to be answered.
+/// Failpoints of a write on a master: planned, logged, synced, applied, and before the response.
 const MASTER_WRITES: [&str; 5] =
     ["command-planned", "log-written", "log-synced", "command-applied", "request-carried-out"];
-/// Steps of a write at a node.
+/// Failpoints of a write on a node.
 const NODE_WRITES: [&str; 4] = ["cells-stored", "staging-finished", "staging-ingested", "chunk-sealed"];
-/// Steps from a deletion to the end of the bytes: before and after the order, and at the node.
+/// Failpoints of garbage collection: on the master before and after its request, and on the node.
 const DELETIONS: [(&str, &str); 3] =
     [("master-1", "garbage-found"), ("master-1", "garbage-deleted"), ("node-1", "chunks-deleted")];
 
-/// Steps of the master that sweeps an orphan: found, and about to be deleted.
+/// Failpoints of the master's orphan sweep: after finding an orphan, and before deleting it.
 const SWEEPS: [&str; 2] = ["orphans-found", "orphans-condemned"];
 
-/// Small ones go through a node's log, large ones through files of their own.
+/// Small blobs go through a node's write-ahead log; large blobs get their own table files.
 const SMALL: usize = 100_000;
 const LARGE: usize = 20 << 20;
 
-/// One master and two nodes in layout 1+1: a chunk that is lost fails the write.
-struct Subjects {
+/// One master and two nodes with layout 1+1, so that losing one chunk fails a write.
+struct Fixture {
     cluster: BareCluster,
     runtime: Runtime,
 }
 
-impl Subjects {
+impl Fixture {
     fn start() -> Self {
         let mut cluster = BareCluster::with_masters(1, "1+1", DaemonMode::Cairn).with_short_timeouts();
         cluster.add_node("node-1", DaemonMode::Cairn);
         cluster.add_node("node-2", DaemonMode::Cairn);
         cluster.start_all();
         let runtime =
-            Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime can be made");
+            Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("failed to build the runtime");
         Self { cluster, runtime }
     }
 
@@ -59,7 +59,7 @@ impl Subjects {
         Client::connect(ClientOptions { kept_contents_bytes: 0, cache_bytes: 0, ..options }).await
     }
 
-    /// Does something with a client of its own, which is closed afterwards.
+    /// Runs `work` with a new client, and closes the client.
     fn with_client<T>(&self, work: &impl AsyncFn(&Client) -> Result<T, ClientError>) -> Result<T, ClientError> {
         self.runtime.block_on(async {
             let client = Self::client(self.cluster.addresses()).await?;
@@ -77,29 +77,29 @@ impl Subjects {
         self.with_client(&async |client: &Client| client.delete(key, Precondition::None).await)
     }
 
-    /// The bytes under a key, read from nodes alone.
+    /// Reads a key from the nodes, without a cache.
     fn read(&self, key: &Key) -> Option<Vec<u8>> {
         let read = self.with_client(&async |client: &Client| {
             let Some(found) = client.look_up(key).await? else { return Ok(None) };
-            let length = usize::try_from(found.entry().size_bytes).expect("it fits in memory");
+            let length = usize::try_from(found.entry().size_bytes).expect("the size fits in usize");
             let bytes = client.reader(std::sync::Arc::new(found)).read(0, length).await?;
             Ok(Some(bytes.to_vec()))
         });
         read.unwrap_or_else(|error| panic!("{key} cannot be read: {error}"))
     }
 
-    /// Puts, as soon as enough daemons serve.
+    /// Writes a key, retrying until enough daemons are ready.
     fn put_when_ready(&self, key: &Key, bytes: &[u8]) {
-        wait::until_true("a file can be written", PATIENCE, || self.put(key, bytes).is_ok());
+        wait::until_true("a file can be written", STEP_DEADLINE, || self.put(key, bytes).is_ok());
     }
 
-    /// Restarts a daemon to crash at `point`.
-    fn prepare(&mut self, daemon: &str, point: &str) {
+    /// Restarts a daemon with the failpoint `point`.
+    fn restart_with_failpoint(&mut self, daemon: &str, point: &str) {
         self.cluster.kill(daemon);
         self.cluster.start_with_failpoint(daemon, point);
     }
 
-    /// Puts from a thread of its own.
+    /// Writes a key on a separate thread.
     fn put_in_background(&self, key: &Key, bytes: Vec<u8>) -> Receiver<Result<(), ClientError>> {
         let (masters, key, handle) = (self.cluster.addresses(), key.clone(), self.runtime.handle().clone());
         let (sender, answer) = channel();
@@ -110,7 +110,7 @@ impl Subjects {
                 client.close().await;
                 outcome
             });
-            // The test may have failed meanwhile.
+            // The receiver is gone if the test has already failed.
             let _ = sender.send(outcome);
         });
         answer
@@ -118,83 +118,83 @@ impl Subjects {
 
     fn wait_crashed_and_restart(&mut self, daemon: &str, point: &str) {
         let cluster = &mut self.cluster;
-        wait::until_true(&format!("{daemon} crashes at {point}"), PATIENCE, || cluster.process(daemon).is_none());
+        wait::until_true(&format!("{daemon} crashes at {point}"), STEP_DEADLINE, || cluster.process(daemon).is_none());
         cluster.start(daemon);
     }
 
-    /// Crashes a daemon while a key is replaced.
-    fn crash_a_replacement(&mut self, daemon: &str, point: &str, size_bytes: usize) {
+    /// Crashes a daemon while a key is overwritten.
+    fn crash_during_overwrite(&mut self, daemon: &str, point: &str, size_bytes: usize) {
         let key = Key::try_from(format!("{point} {size_bytes}")).unwrap();
         let version = |number: u64| random_bytes(number, size_bytes);
-        self.prepare(daemon, point);
+        self.restart_with_failpoint(daemon, point);
         self.put_when_ready(&key, &version(1));
         self.cluster.arm(daemon);
         let answer = self.put_in_background(&key, version(2));
         self.wait_crashed_and_restart(daemon, point);
-        let outcome = answer.recv_timeout(2 * OPERATION_DEADLINE).expect("the put ends");
-        let found = self.read(&key).expect("the key is there");
+        let outcome = answer.recv_timeout(2 * OPERATION_DEADLINE).expect("the put did not finish");
+        let found = self.read(&key).expect("the key is missing");
         let is_new = found == version(2);
-        assert!(is_new || found == version(1), "{daemon} at {point}: neither the old nor the new bytes");
+        assert!(is_new || found == version(1), "{daemon} at {point}: the key has neither its old nor its new contents");
         match outcome {
-            Ok(()) => assert!(is_new, "{daemon} at {point}: the put succeeded and the old bytes are there"),
+            Ok(()) => assert!(is_new, "{daemon} at {point}: the put succeeded, but the key has its old contents"),
             Err(ClientError::OutcomeUnknown { .. }) => {}
-            Err(error) => assert!(!is_new, "{daemon} at {point}: the put failed ({error}) and the new bytes are there"),
+            Err(error) => assert!(!is_new, "{daemon} at {point}: the put failed ({error}), but took effect"),
         }
         self.put_when_ready(&key, &version(3));
-        assert!(self.read(&key) == Some(version(3)), "{daemon} at {point}: it cannot be replaced afterwards");
+        assert!(self.read(&key) == Some(version(3)), "{daemon} at {point}: a later overwrite did not take effect");
         self.delete(&key).unwrap();
     }
 
-    /// Crashes a daemon while the bytes of a deleted key are dropped.
-    fn crash_a_deletion(&mut self, daemon: &str, point: &str) {
+    /// Crashes a daemon while the chunks of a deleted key are collected.
+    fn crash_during_deletion(&mut self, daemon: &str, point: &str) {
         let key = Key::try_from(point).unwrap();
-        self.prepare(daemon, point);
+        self.restart_with_failpoint(daemon, point);
         self.put_when_ready(&key, &random_bytes(1, LARGE));
         self.cluster.arm(daemon);
-        // What was deleted before may crash it first.
+        // The collection of an earlier deletion may trigger the crash first.
         let was_deleted = self.delete(&key).is_ok();
         self.wait_crashed_and_restart(daemon, point);
-        wait::until_true("the key is deleted", PATIENCE, || {
+        wait::until_true("the key is deleted", STEP_DEADLINE, || {
             let entry = self.with_client(&async |client: &Client| client.entry(&key).await);
             entry.is_ok_and(|entry| entry.is_none() || (!was_deleted && self.delete(&key).is_ok()))
         });
     }
 
-    /// Crashes the master while it sweeps a chunk that nothing names.
-    fn crash_a_sweep(&mut self, point: &str) {
-        self.prepare("master-1", point);
+    /// Crashes the master while it sweeps an orphaned chunk.
+    fn crash_during_sweep(&mut self, point: &str) {
+        self.restart_with_failpoint("master-1", point);
         self.cluster.arm("master-1");
-        wait::until_true("the master crashes in a sweep", PATIENCE, || {
-            // What is planted may be swept before: whoever fails here has met the crash, or comes again.
+        wait::until_true("the master crashes in a sweep", STEP_DEADLINE, || {
+            // The orphan may be swept early. An error means that the master has crashed, or else the loop retries.
             let _ = self.with_client(&async |client: &Client| {
                 create_orphan_chunk(client, "node-1", &random_bytes(1, 4096)).await;
-                look_through_all_nodes(client).await
+                sweep_all_nodes(client).await
             });
             self.cluster.process("master-1").is_none()
         });
         self.cluster.start("master-1");
     }
 
-    /// Waits until no node has a chunk any more, sealed or not.
-    fn assert_nothing_is_left(&self) {
-        // A node that was looked through before a crash is not looked through again soon, unless somebody asks.
+    /// Waits until no node stores a chunk, sealed or unsealed.
+    fn assert_no_chunks_remain(&self) {
+        // A node that was swept before a crash is not swept again soon, so request a sweep.
         let held = || {
             self.with_client(&async |client: &Client| {
-                look_through_all_nodes(client).await?;
+                sweep_all_nodes(client).await?;
                 Ok(chunks_on_nodes(client).await)
             })
         };
-        wait::until_true("the chunks of all keys are gone", PATIENCE, || held().is_ok_and(|held| held == Some(0)));
+        wait::until_true("all chunks are deleted", STEP_DEADLINE, || held().is_ok_and(|held| held == Some(0)));
     }
 }
 
-async fn look_through_all_nodes(client: &Client) -> Result<(), ClientError> {
+async fn sweep_all_nodes(client: &Client) -> Result<(), ClientError> {
     let mut inspection = client.inspect().await?;
     while inspection.next().await?.is_some() {}
     Ok(())
 }
 
-/// Chunks that nodes have, sealed or not; `None` while one does not answer.
+/// Counts the sealed and unsealed chunks on all nodes. Returns `None` if a node does not respond.
 async fn chunks_on_nodes(client: &Client) -> Option<u64> {
     let stats = node_stats(client).await?;
     Some(stats.values().map(|stats| stats.sealed_chunks + stats.open_segments).sum())
@@ -207,23 +207,23 @@ async fn put(client: &Client, key: &Key, bytes: &[u8]) -> Result<(), ClientError
 }
 
 #[test]
-fn a_crash_at_any_step_leaves_the_old_bytes_or_the_new_ones_and_no_others() {
+fn crash_at_any_step_leaves_old_or_new_contents() {
     let _machine = Machine::exclusive_at_full_size();
-    let mut subjects = Subjects::start();
+    let mut fixture = Fixture::start();
     for point in sample_cases(1, &MASTER_WRITES) {
         let size_bytes = if rand::rng().random_bool(0.5) { SMALL } else { LARGE };
-        subjects.crash_a_replacement("master-1", point, size_bytes);
+        fixture.crash_during_overwrite("master-1", point, size_bytes);
     }
     for point in sample_cases(1, &NODE_WRITES) {
-        subjects.crash_a_replacement("node-1", point, LARGE);
+        fixture.crash_during_overwrite("node-1", point, LARGE);
     }
-    // The cells of a small file come with the seal.
-    subjects.crash_a_replacement("node-2", "chunk-sealed", SMALL);
+    // The cells of a small file are sent with the seal request.
+    fixture.crash_during_overwrite("node-2", "chunk-sealed", SMALL);
     for (daemon, point) in sample_cases(1, &DELETIONS) {
-        subjects.crash_a_deletion(daemon, point);
+        fixture.crash_during_deletion(daemon, point);
     }
     for point in sample_cases(1, &SWEEPS) {
-        subjects.crash_a_sweep(point);
+        fixture.crash_during_sweep(point);
     }
-    subjects.assert_nothing_is_left();
+    fixture.assert_no_chunks_remain();
 }

@@ -1,5 +1,5 @@
-//! Goal: a bit that flips on a disk is found, named and survived; a data folder that is not what it was is
-//! refused, not used.
+//! Goal: a flipped bit on disk is detected, reported and survived, and a daemon refuses to start on a damaged or
+//! foreign data directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -11,28 +11,28 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::blob_load::BlobLoad;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, tools, wait, workload};
 
-/// Cells of this many bytes go to sorted-table files of their own on each node of layout 2+1.
+/// Large enough to get its own table files on each node with layout 2+1.
 const FILE_BYTES: u64 = 64 << 20;
-/// Start of a row so far into the file that its cells are in such tables; the first ones are in the log.
+/// Offset of a row whose cells are in those tables. The first rows are in the write-ahead log.
 const ROW_START: usize = 40 << 20;
-/// Bytes that identify the first cell of that row.
+/// Number of bytes that identify the first cell of that row.
 const SIGNATURE_BYTES: usize = 64;
-/// Within the same cell as the signature.
+/// Offset of the flipped bit from the signature, within the same cell.
 const FLIPPED_OFFSET: u64 = 1000;
-/// Files that nodes keep, and have in their logs alone.
+/// Number of files whose chunks are only in the nodes' write-ahead logs.
 const LOGGED_FILES: u64 = 20;
 const LOGGED_FILE_BYTES: u64 = 200_000;
-/// From the start of a node that lost chunks until it has them again, on a machine with other work.
+/// Time limit for rebuilding a restarted node's lost chunks on a busy machine.
 const REPAIR_DEADLINE: Duration = Duration::from_mins(2);
 
 #[test]
-fn a_flipped_bit_in_a_stored_cell_is_read_around_and_named_in_the_log() {
+fn corrupt_cell_is_logged_and_read_succeeds() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let signature = fs::read(&file.path).unwrap()[ROW_START..ROW_START + SIGNATURE_BYTES].to_vec();
-    let (node, table, offset) = kill_holder(&cluster, &signature);
+    let (node, table, offset) = kill_node_with_cell(&cluster, &signature);
     assert_eq!(table.extension().and_then(|extension| extension.to_str()), Some("sst"), "{}", table.display());
 
     flip_bit(&table, offset + FLIPPED_OFFSET);
@@ -40,17 +40,20 @@ fn a_flipped_bit_in_a_stored_cell_is_read_around_and_named_in_the_log() {
     let log_before = cluster.log(&node).len();
     tools::assert_get_matches(&cluster, &file);
 
-    let said = wait::until("the node's log names the cell", COMMAND_DEADLINE, || {
-        let said = cluster.log(&node)[log_before..].to_owned();
-        said.lines().find(|line| line.contains("corrupt")).map(ToOwned::to_owned)
+    let output = wait::until("the node logs the corrupt cell", COMMAND_DEADLINE, || {
+        let output = cluster.log(&node)[log_before..].to_owned();
+        output.lines().find(|line| line.contains("corrupt")).map(ToOwned::to_owned)
     });
     let segment = segment_of(&cluster, "file");
-    assert!(said.contains(&segment), "the cell of segment {segment} is not named: {said}");
-    assert!(said.contains("stripe") && said.contains("row"), "stripe and row are not named: {said}");
+    assert!(output.contains(&segment), "the log line lacks segment {segment}: {output}");
+    assert!(
+        output.contains("the log line lacks the stripe or row: {output}") && output.contains("row"),
+        "stripe and row are not named: {output}"
+    );
 }
 
 #[test]
-fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_without_anybody() {
+fn chunks_lost_to_a_corrupt_write_ahead_log_are_rebuilt() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let source = cluster.scratch_dir("source");
@@ -65,18 +68,18 @@ fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_withou
     let in_log = in_log.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
     let length = |path: &PathBuf| fs::metadata(path).unwrap().len();
     let log = in_log.max_by_key(length).expect("RocksDB has a log");
-    assert!(length(&log) > LOGGED_FILES * LOGGED_FILE_BYTES / 8, "{} bytes of chunks are in the log", length(&log));
+    assert!(length(&log) > LOGGED_FILES * LOGGED_FILE_BYTES / 8, "the log has only {} bytes", length(&log));
     flip_bit(&log, length(&log) / 2);
     let log_before = cluster.log("node-2").len();
     cluster.restart_daemons(&["node-2"]);
-    let said = cluster.log("node-2")[log_before..].to_owned();
-    assert!(said.contains("the end of the log cannot be read"), "the node does not say what it lost: {said}");
+    let output = cluster.log("node-2")[log_before..].to_owned();
+    assert!(output.contains("the end of the log cannot be read"), "the node did not log the loss: {output}");
 
-    wait::until_true("what the node lost is made again", REPAIR_DEADLINE, || {
+    wait::until_true("the lost chunks are rebuilt", REPAIR_DEADLINE, || {
         let heal: serde_json::Value = cluster.run(&["heal", "status", "--json"]).expect_success().json();
         heal["rebuilt_chunks"].as_u64() > Some(0) && cluster.run(&["fsck"]).succeeded()
     });
-    // Its chunk of every file is needed now.
+    // With two other nodes down, every read needs the chunk on node-2.
     for name in ["node-1", "node-3"] {
         cluster.kill(name);
     }
@@ -88,12 +91,14 @@ fn a_bit_that_flips_in_the_log_of_a_node_costs_chunks_that_are_made_again_withou
 fn segment_of(cluster: &DevCluster, key: &str) -> String {
     let status: serde_json::Value = cluster.run(&["stat", key, "--json"]).expect_success().json();
     let segment = status["extents"][0]["segment"].as_str();
-    segment.unwrap_or_else(|| panic!("extents name their segment: {status}")).to_owned()
+    segment.unwrap_or_else(|| panic!("the extent has no segment: {status}")).to_owned()
 }
 
-/// Kills the node that stores a cell that begins like this; answers its name, and the file and place of the cell.
-/// A node that runs may move its cells while one looks for them, and has the right bytes in its cache.
-pub(crate) fn kill_holder(cluster: &DevCluster, signature: &[u8]) -> (String, PathBuf, u64) {
+/// Kills the node that stores a cell starting with `signature`. Returns the node's name, and the cell's file and
+/// offset.
+///
+/// A running node could move the cell during the search, or serve the intact bytes from its cache.
+pub(crate) fn kill_node_with_cell(cluster: &DevCluster, signature: &[u8]) -> (String, PathBuf, u64) {
     let found = cluster.node_names().into_iter().find_map(|node| {
         cluster.dev_kill(&node).expect_success();
         let place = files_below(&cluster.data(&node)).into_iter().find_map(|path| {
@@ -106,10 +111,10 @@ pub(crate) fn kill_holder(cluster: &DevCluster, signature: &[u8]) -> (String, Pa
         }
         place.map(|(path, offset)| (node, path, offset))
     });
-    found.expect("the cell is stored as it was written")
+    found.expect("no node stores the signature")
 }
 
-/// What a daemon that runs removes meanwhile is left out.
+/// Lists files recursively, skipping those that a running daemon removes concurrently.
 fn files_below(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
@@ -123,9 +128,9 @@ pub(crate) fn flip_bit(path: &Path, offset: u64) {
     file.sync_all().unwrap();
 }
 
-/// Its disk may be full, or gone.
+/// The log's disk may be full or missing.
 #[test]
-fn daemons_whose_logs_cannot_be_written_serve_all_the_same() {
+fn daemons_work_with_unwritable_log_files() {
     let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
     cluster.add_node("node-1", DaemonMode::Cairn);
@@ -139,26 +144,26 @@ fn daemons_whose_logs_cannot_be_written_serve_all_the_same() {
     assert_eq!(cluster.processes().len(), 2);
 }
 
-/// Starts a daemon that must refuse, and gives what it said.
+/// Starts a daemon that must fail to start, and returns its error output and log.
 #[track_caller]
-fn refused_start(cluster: &DevCluster, name: &str) -> String {
+fn start_expecting_failure(cluster: &DevCluster, name: &str) -> String {
     let log_before = cluster.log(name).len();
     let answer = cluster.dev_start(name).expect_failure();
-    wait::until_true("the daemon ends", Duration::from_secs(10), || {
+    wait::until_true("the daemon exits", Duration::from_secs(10), || {
         let daemons = cluster.daemons();
         daemons.iter().any(|daemon| daemon.name == name && daemon.pid.is_none())
     });
     format!("{}{}", answer.stderr, &cluster.log(name)[log_before..])
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     let script = format!("cp -a . '{}'", to.display());
     tools::shell(&script, from, COMMAND_DEADLINE).expect_success();
 }
 
 #[test]
-fn a_data_folder_of_another_cluster_is_refused_and_the_right_one_taken_back() {
+fn data_directory_of_another_cluster_is_refused() {
     let _machine = Machine::shared();
     let ours = DevCluster::start(ClusterOptions::small());
     let theirs = DevCluster::start(ClusterOptions::small());
@@ -168,10 +173,10 @@ fn a_data_folder_of_another_cluster_is_refused_and_the_right_one_taken_back() {
     theirs.kill("node-1");
     let (data, aside) = (ours.data("node-1"), ours.scratch_dir("aside").join("node-1"));
     fs::rename(&data, &aside).unwrap();
-    copy_folder(&theirs.data("node-1"), &data);
+    copy_directory(&theirs.data("node-1"), &data);
 
-    let said = refused_start(&ours, "node-1");
-    assert!(said.contains("cluster"), "the cause is not named: {said}");
+    let output = start_expecting_failure(&ours, "node-1");
+    assert!(output.contains("cluster"), "the error lacks the cause: {output}");
 
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&aside, &data).unwrap();
@@ -180,7 +185,7 @@ fn a_data_folder_of_another_cluster_is_refused_and_the_right_one_taken_back() {
 }
 
 #[test]
-fn a_truncated_data_folder_is_refused_by_a_node_and_by_a_master() {
+fn truncated_current_file_prevents_start() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
@@ -188,10 +193,10 @@ fn a_truncated_data_folder_is_refused_by_a_node_and_by_a_master() {
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();
     for name in ["node-1".to_owned(), master] {
         cluster.kill(&name);
-        for current in current_below(&cluster.data(&name)) {
+        for current in current_files(&cluster.data(&name)) {
             let whole = cut_in_half(&current);
-            let said = refused_start(&cluster, &name);
-            assert!(said.contains(&format!("data/{name}")), "the folder is not named: {said}");
+            let output = start_expecting_failure(&cluster, &name);
+            assert!(output.contains(&format!("data/{name}")), "the error lacks the directory: {output}");
             fs::write(&current, whole).unwrap();
         }
     }
@@ -200,28 +205,30 @@ fn a_truncated_data_folder_is_refused_by_a_node_and_by_a_master() {
 }
 
 #[test]
-fn a_manifest_cut_in_half_is_refused_by_a_node_and_by_a_master_and_taken_back_whole() {
+fn truncated_manifest_prevents_start_until_restored() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", FILE_BYTES, 1);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let master = cluster.master_names().into_iter().find(|name| *name != cluster.elected()).unwrap();
     for name in ["node-1".to_owned(), master.clone()] {
-        for current in current_below(&cluster.data(&name)) {
-            wait::until_true("the manifest is marked", COMMAND_DEADLINE, || is_marked(&current));
+        for current in current_files(&cluster.data(&name)) {
+            wait::until_true("the manifest's length is recorded", COMMAND_DEADLINE, || {
+                is_manifest_length_recorded(&current)
+            });
         }
         cluster.kill(&name);
-        for current in current_below(&cluster.data(&name)) {
+        for current in current_files(&cluster.data(&name)) {
             let manifest = current.with_file_name(fs::read_to_string(&current).unwrap().trim_end());
             let database = current.parent().unwrap();
             let (tables, all_tables) = (tables_below(database), tables_below(&cluster.data(&name)));
             let whole = cut_in_half(&manifest);
-            let said = refused_start(&cluster, &name);
+            let output = start_expecting_failure(&cluster, &name);
             let shown = manifest.strip_prefix(cluster.dir()).unwrap().display().to_string();
-            let told = [shown, format!("{} bytes", whole.len() / 2)];
-            assert!(told.iter().all(|told| said.contains(told)), "{told:?} is not in: {said}");
+            let expected = [shown, format!("{} bytes", whole.len() / 2)];
+            assert!(expected.iter().all(|part| output.contains(part)), "{expected:?} is not in: {output}");
             assert_eq!(tables_below(database), tables, "{name}");
-            // A master's other database may have been opened, and have written its log out as one more.
+            // A master's other database may have been opened, which flushes its log to a new table.
             let left = tables_below(&cluster.data(&name));
             assert!(all_tables.is_subset(&left), "{name} lost tables: {all_tables:?}, and now {left:?}");
             fs::write(&manifest, whole).unwrap();
@@ -231,23 +238,23 @@ fn a_manifest_cut_in_half_is_refused_by_a_node_and_by_a_master_and_taken_back_wh
     tools::assert_get_matches(&cluster, &file);
 }
 
-/// Whether the mark beside a database says how long its manifest is now. It follows within a second.
-fn is_marked(current: &Path) -> bool {
+/// Returns true if `manifest.synced` records the manifest's current length. It is updated within a second.
+fn is_manifest_length_recorded(current: &Path) -> bool {
     let name = fs::read_to_string(current).unwrap();
     let length = fs::metadata(current.with_file_name(name.trim_end())).map(|manifest| manifest.len());
     let marked = fs::read_to_string(current.with_file_name("manifest.synced"));
     length.is_ok_and(|length| marked.is_ok_and(|marked| marked == format!("{} {length}\n", name.trim_end())))
 }
 
-/// Cuts half of a file off; answers what it was.
+/// Truncates a file to half its length, and returns its previous contents.
 fn cut_in_half(path: &Path) -> Vec<u8> {
     let whole = fs::read(path).unwrap();
     fs::write(path, &whole[..whole.len() / 2]).unwrap();
     whole
 }
 
-/// The files by which `RocksDB` folders name their manifests: one of a node, two of a master.
-fn current_below(folder: &Path) -> Vec<PathBuf> {
+/// Returns the `CURRENT` files of the `RocksDB` databases in a directory: one for a node, two for a master.
+fn current_files(folder: &Path) -> Vec<PathBuf> {
     let files = files_below(folder).into_iter();
     let found: Vec<_> = files.filter(|path| path.file_name().is_some_and(|name| name == "CURRENT")).collect();
     assert!(!found.is_empty(), "{} has no database", folder.display());

@@ -1,5 +1,5 @@
-//! Goal: `cairn fsck` says of a cluster what is true, whatever is written meanwhile: nothing where all is well, and where
-//! something is missing or left over, what and where. What is left over goes by itself.
+//! Goal: `cairn fsck` is accurate during concurrent writes. It reports nothing for a healthy cluster, and otherwise
+//! names what is missing or orphaned. Orphans are deleted automatically.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,16 +9,16 @@ use cairn_tests::churn::Churn;
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools, wait, workload};
 
-use super::damaged_data::{flip_bit, kill_holder};
+use super::damaged_data::{flip_bit, kill_node_with_cell};
 
-/// Writers of the load, and their blobs: through the log of a node, and small enough to be many.
+/// Number of concurrent writers. Their blobs are small, so they are numerous and go through the write-ahead log.
 const WRITERS: u64 = 4;
 const LOAD_BYTES: usize = 200_000;
-/// Blobs of the load between two looks.
-const BETWEEN_LOOKS: u64 = 20;
-/// In which orphans are swept and garbage is deleted: more than the grace of a dev cluster.
+/// Number of blobs written between two checks.
+const BLOBS_BETWEEN_CHECKS: u64 = 20;
+/// Time limit for sweeping orphans and collecting garbage. It exceeds the grace period of a dev cluster.
 const CLEAN_DEADLINE: Duration = Duration::from_mins(2);
-/// So much goes to sorted tables of their own on each node, from the row at this place on.
+/// A file of this size gets its own table files on each node, which include the row at [`TABLE_ROW_START`].
 const TABLE_FILE_BYTES: u64 = 64 << 20;
 const TABLE_ROW_START: usize = 40 << 20;
 const COPY_DEADLINE: Duration = Duration::from_mins(1);
@@ -33,27 +33,27 @@ fn put_files(cluster: &DevCluster, prefix: &str, count: u64) -> Vec<SourceFile> 
     files
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     let mut command = Command::new("cp");
     CommandOutput::run(command.arg("-a").arg(from).arg(to), COPY_DEADLINE).expect_success();
 }
 
 #[test]
-fn a_cluster_that_is_written_to_agrees_with_itself_and_one_without_a_node_says_which() {
+fn fsck_under_load_reports_only_the_unreachable_node() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let files = put_files(&cluster, "file", 6);
     let load = Churn::start(cluster.addresses(), WRITERS, LOAD_BYTES);
     for _ in 0..3 {
-        load.wait_written(BETWEEN_LOOKS);
+        load.wait_written(BLOBS_BETWEEN_CHECKS);
         let report = cluster.fsck(&[]);
-        assert!(report.ok, "all is well, and it says {report:#?}");
+        assert!(report.ok, "a healthy cluster has problems: {report:#?}");
         assert!(report.chunks > 0);
     }
     cluster.kill("node-2");
     cluster.wait_nodes(CLEAN_DEADLINE, "dead", &["node-2"]);
-    // Not of this test: holes that the writers leave while the node is not known to be dead, and their repair.
-    load.wait_written(BETWEEN_LOOKS);
+    // Writes skip the node until it is declared dead. Those missing chunks and their repair are not under test.
+    load.wait_written(BLOBS_BETWEEN_CHECKS);
     let report = cluster.fsck(&[]);
     assert_eq!(report.kinds().get("unreachable"), Some(&1), "{report:#?}");
     let false_kinds = ["missing", "different", "orphan", "lost", "uses", "blob-without-key", "key-without-blob"];
@@ -69,15 +69,15 @@ fn a_cluster_that_is_written_to_agrees_with_itself_and_one_without_a_node_says_w
 }
 
 #[test]
-fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_what_was_deleted() {
+fn rolled_back_node_is_repaired_and_swept() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master());
     let kept = put_files(&cluster, "kept", 4);
     let deleted = put_files(&cluster, "deleted", 4);
-    // Both files of the same data: nothing runs there meanwhile.
+    // Stop the node so that the copy is consistent.
     cluster.dev_kill("node-3").expect_success();
     let copy = cluster.scratch_dir("copy").join("node-3");
-    copy_folder(&cluster.data("node-3"), &copy);
+    copy_directory(&cluster.data("node-3"), &copy);
     cluster.restart_daemons(&["node-3"]);
     let later = put_files(&cluster, "later", 4);
     for file in &deleted {
@@ -86,16 +86,16 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
     cluster.wait_clean(CLEAN_DEADLINE);
     cluster.dev_kill("node-3").expect_success();
     std::fs::remove_dir_all(cluster.data("node-3")).unwrap();
-    copy_folder(&copy, &cluster.data("node-3"));
+    copy_directory(&copy, &cluster.data("node-3"));
     cluster.restart_daemons(&["node-3"]);
-    wait::until_true("what came since is made again, and what was deleted is swept", CLEAN_DEADLINE, || {
+    wait::until_true("newer chunks are rebuilt and deleted chunks are swept", CLEAN_DEADLINE, || {
         let report = cluster.fsck(&[]);
         assert!(report.problems.iter().all(|problem| problem.node.as_deref() == Some("node-3")), "{report:#?}");
         report.ok && report.garbage_chunks == 0
     });
     let heal: serde_json::Value = cluster.run(&["heal", "status", "--json"]).expect_success().json();
     assert!(heal["rebuilt_chunks"].as_u64() >= Some(later.len() as u64), "{heal}");
-    // What was made is what is read when as many others are away as may be.
+    // With two other nodes down, reads depend on the rebuilt chunks.
     for name in ["node-1", "node-5"] {
         cluster.kill(name);
     }
@@ -105,7 +105,7 @@ fn a_node_brought_back_from_an_older_copy_is_given_what_came_since_and_loses_wha
 }
 
 #[test]
-fn a_flipped_bit_that_no_reader_notices_is_named_by_a_deep_look() {
+fn deep_fsck_reports_a_flipped_bit() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", TABLE_FILE_BYTES, 1);
@@ -114,13 +114,13 @@ fn a_flipped_bit_that_no_reader_notices_is_named_by_a_deep_look() {
     cluster.run(&["put", small.path.to_str().unwrap(), "small"]).expect_success();
     assert!(cluster.fsck(&["--deep"]).ok);
     let signature = std::fs::read(&file.path).unwrap()[TABLE_ROW_START..TABLE_ROW_START + 64].to_vec();
-    let (node, table, offset) = kill_holder(&cluster, &signature);
+    let (node, table, offset) = kill_node_with_cell(&cluster, &signature);
     flip_bit(&table, offset + 1000);
     cluster.restart_daemons(&[&node]);
-    assert!(cluster.fsck(&[]).ok, "the node's records say nothing of its cells");
+    assert!(cluster.fsck(&[]).ok, "a shallow check must not read cells");
     let report = cluster.fsck(&["--deep"]);
-    let damaged = report.problems.iter().find(|problem| problem.kind == "damaged").expect("the chunk is named");
+    let damaged = report.problems.iter().find(|problem| problem.kind == "damaged").expect("no damage was reported");
     assert_eq!((damaged.key.as_deref(), damaged.node.as_deref()), (Some("file"), Some(node.as_str())), "{report:#?}");
-    assert_eq!(report.read_blobs, 2, "both can be read: {report:#?}");
+    assert_eq!(report.read_blobs, 2, "both blobs must be readable: {report:#?}");
     tools::assert_get_matches(&cluster, &file);
 }

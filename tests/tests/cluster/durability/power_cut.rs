@@ -1,5 +1,5 @@
-//! Goal: what was acknowledged is on the disk. The power is cut below the stores while they work; the same with syncs
-//! turned off must lose something, or the test shows nothing.
+//! Goal: acknowledged writes survive a power cut under load. As a control, the same cuts must lose data when syncs are
+//! disabled.
 
 use std::time::{Duration, Instant};
 
@@ -14,81 +14,81 @@ use cairn_tests::{Machine, Process, wait};
 use rand::RngExt;
 
 const CLIENTS: u64 = 8;
-/// From the start of daemons that were cut off to the first answer. A damaged one does not come back.
-const RETURN_DEADLINE: Duration = Duration::from_secs(30);
-/// Cuts after which a run without syncs must have lost something.
+/// Time limit for daemons to respond after a power cut. A damaged daemon never does.
+const RESTART_DEADLINE: Duration = Duration::from_secs(30);
+/// Number of cuts after which a run without syncs must have lost data.
 const CONTROL_CUTS: u32 = 5;
-/// What is said by a daemon that lacks what it had: by its journal, by what checks its folder, by `RocksDB`, or by the
-/// Raft library once it leads with a log that is shorter than what the others know of it.
+/// Log messages that indicate data loss. They come from the journal, the directory checks, `RocksDB`, or the Raft
+/// library when a leader's log is shorter than its followers expect.
 const SIGNS_OF_LOSS: [&str; 5] = [
-    "Put the whole directory back",
-    "restore it whole",
+    "Restore the complete",
+    "restore the complete directory",
     "Corruption",
     "no data to send",
     "replicated store has failed",
 ];
 
-/// What is wrong after a cut.
+/// A failure after a power cut.
 #[derive(Debug, thiserror::Error)]
-enum Harm {
-    /// What was there before is gone.
+enum CutFailure {
+    /// Acknowledged data was lost.
     #[error("{0}")]
     Loss(String),
-    /// Anything else, which says nothing of the disk.
+    /// Any other failure, which does not indicate data loss.
     #[error("{0}")]
     Other(String),
 }
 
-impl Harm {
-    /// Daemons do not come back: because of what they find, or for another reason.
-    fn of_daemons(why: &str, cluster: &BareCluster) -> Self {
+impl CutFailure {
+    /// Classifies the daemons' failure to restart by searching their logs for signs of data loss.
+    fn from_logs(why: &str, cluster: &BareCluster) -> Self {
         let what = format!("{why}: {}", cluster.log_tails());
         let is_lost = |name: &String| SIGNS_OF_LOSS.iter().any(|sign| cluster.read_log(name).contains(sign));
         if cluster.names().iter().any(is_lost) { Self::Loss(what) } else { Self::Other(what) }
     }
 }
 
-/// Checks that a run without syncs lost something: only then the others show that theirs are right.
+/// Asserts that a run without syncs lost data. Otherwise the tests with syncs prove nothing.
 #[track_caller]
-fn assert_caught(outcome: Result<(), Harm>) {
+fn assert_data_lost(outcome: Result<(), CutFailure>) {
     match outcome {
-        Err(Harm::Loss(what)) => println!("caught: {what}"),
-        other => panic!("void: the cuts do not take what is not synced: {other:?}"),
+        Err(CutFailure::Loss(what)) => println!("detected data loss: {what}"),
+        other => panic!("inconclusive: the cuts did not discard unsynced data: {other:?}"),
     }
 }
 
 #[test]
-fn every_acknowledged_value_outlives_cuts_of_all_masters_at_once() {
+fn acknowledged_values_survive_power_cuts_of_all_masters() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_masters(3, DaemonMode::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_masters(3, DaemonMode::Cairn, cuts).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
-/// It writes its log by two threads in turn.
+/// A single master writes its log from two alternating threads.
 #[test]
-fn every_acknowledged_value_outlives_cuts_of_a_master_that_is_alone() {
+fn acknowledged_values_survive_power_cuts_of_a_single_master() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_masters(1, DaemonMode::Cairn, cuts).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_masters(1, DaemonMode::Cairn, cuts).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
 #[test]
 #[ignore = "full size"]
-fn masters_that_sync_nothing_are_caught_by_the_same_cuts() {
+fn masters_without_sync_lose_data() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         for masters in [3, 1] {
-            assert_caught(cut_masters(masters, DaemonMode::Unsynced, CONTROL_CUTS));
+            assert_data_lost(cut_masters(masters, DaemonMode::Unsynced, CONTROL_CUTS));
         }
     }
 }
 
-/// Masters on one disk under clients that change and read values.
-fn cut_masters(masters: u64, program: DaemonMode, cuts: u32) -> Result<(), Harm> {
+/// Cuts the power to masters that share one disk, while clients read and write values.
+fn cut_masters(masters: u64, program: DaemonMode, cuts: u32) -> Result<(), CutFailure> {
     let mut cluster = BareCluster::with_masters(masters, "1+0", program).with_short_logs();
     let disk = PowerCutDisk::new(&cluster.disk());
     cluster.start_all();
@@ -98,62 +98,66 @@ fn cut_masters(masters: u64, program: DaemonMode, cuts: u32) -> Result<(), Harm>
         load.wait_for_responses(rand::rng().random_range(50..300));
         load.responses().require_load(Duration::from_secs(1));
         let processes = cluster.processes();
-        assert!(cut > 0 || processes.len() as u64 == masters, "void: a master ended before the first cut");
-        if let Err(harm) = cut_and_return(&mut cluster, &disk, &load, &processes) {
+        assert!(cut > 0 || processes.len() as u64 == masters, "inconclusive: a master exited before the first cut");
+        if let Err(failure) = cut_and_restart(&mut cluster, &disk, &load, &processes) {
             load.abandon();
-            return Err(harm);
+            return Err(failure);
         }
     }
     let ended = load.end();
     let verdict = check(&ended.history.operations(), STEPS_LIMIT);
-    println!("{} requests answered; {} failed; {verdict:?}", ended.responses.count(), ended.failures.len());
+    println!("{} responses; {} failures; {verdict:?}", ended.responses.count(), ended.failures.len());
     verdict.map_err(|error| match error {
-        NotLinearizable::Violation { .. } => Harm::Loss(error.to_string()),
-        NotLinearizable::OutOfSteps { .. } => Harm::Other(error.to_string()),
+        NotLinearizable::Violation { .. } => CutFailure::Loss(error.to_string()),
+        NotLinearizable::OutOfSteps { .. } => CutFailure::Other(error.to_string()),
     })?;
-    if ended.failures.is_empty() { Ok(()) } else { Err(Harm::Other(format!("requests failed: {:?}", ended.failures))) }
+    if ended.failures.is_empty() {
+        Ok(())
+    } else {
+        Err(CutFailure::Other(format!("requests failed: {:?}", ended.failures)))
+    }
 }
 
 /// Cuts the power, and waits until the masters serve again.
-fn cut_and_return(
+fn cut_and_restart(
     cluster: &mut BareCluster,
     disk: &PowerCutDisk,
     load: &ValueLoad,
     processes: &[Process],
-) -> Result<(), Harm> {
+) -> Result<(), CutFailure> {
     disk.cut(processes, ProcessState::Stopped);
     let returned_at = Instant::now();
     cluster.start_all();
     let count = cluster.names().len();
-    let outcome = wait::within(RETURN_DEADLINE, || {
+    let outcome = wait::within(RESTART_DEADLINE, || {
         let ended = cluster.processes().len() < count;
         ended
-            .then_some(Err("a master ended by itself"))
+            .then_some(Err("a master exited unexpectedly"))
             .or_else(|| load.responses().recovery_time_after(returned_at).map(Ok))
     });
-    let serves = outcome.unwrap_or(Err("no master serves after the cut"));
-    serves.map(drop).map_err(|why| Harm::of_daemons(why, cluster))
+    let serves = outcome.unwrap_or(Err("no master responds after the cut"));
+    serves.map(drop).map_err(|why| CutFailure::from_logs(why, cluster))
 }
 
 #[test]
-fn a_vote_that_was_granted_outlives_a_cut() {
+fn granted_vote_survives_a_power_cut() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        cut_voter(DaemonMode::Cairn).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_voter(DaemonMode::Cairn).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
 #[test]
-fn a_voter_that_syncs_nothing_takes_its_vote_back() {
+fn voter_without_sync_loses_its_vote() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        assert_caught(cut_voter(DaemonMode::Unsynced));
+        assert_data_lost(cut_voter(DaemonMode::Unsynced));
     }
 }
 
-/// One master votes for the third, is cut off, and is asked for the second in the same term. Votes of one term are ordered
-/// by the candidate, so that one is lower.
-fn cut_voter(program: DaemonMode) -> Result<(), Harm> {
+/// Has master 1 vote for master 3, cuts the power, and requests its vote for master 2 in the same term. Votes within a
+/// term are ordered by candidate, so the second request must be refused.
+fn cut_voter(program: DaemonMode) -> Result<(), CutFailure> {
     const TERM: u64 = 1_000_000;
     let mut cluster = BareCluster::with_masters(3, "1+0", program);
     let disk = PowerCutDisk::new(&cluster.disk());
@@ -161,55 +165,57 @@ fn cut_voter(program: DaemonMode) -> Result<(), Harm> {
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
     load.warm_up();
     load.abandon();
-    // Nobody leads any more, and nobody else asks for votes.
+    // Leave no leader and no other candidate.
     cluster.kill("master-2");
     cluster.kill("master-3");
     let requester = VoteRequester::new(&cluster, 1);
-    wait::until_true("the vote is granted", RETURN_DEADLINE, || {
+    wait::until_true("the vote is granted", RESTART_DEADLINE, || {
         requester.request_vote(3, TERM).is_ok_and(|vote| vote.granted)
     });
     disk.cut(&cluster.processes(), ProcessState::Stopped);
     cluster.start("master-1");
-    let answer = wait::within(RETURN_DEADLINE, || requester.request_vote(2, TERM).ok());
-    let Some(answer) = answer else { return Err(Harm::of_daemons("the voter does not come back", &cluster)) };
+    let answer = wait::within(RESTART_DEADLINE, || requester.request_vote(2, TERM).ok());
+    let Some(answer) = answer else { return Err(CutFailure::from_logs("the voter did not restart", &cluster)) };
     let vote = answer.vote.unwrap_or_default();
     if answer.granted || (vote.term, vote.master) != (TERM, 3) {
-        return Err(Harm::Loss(format!("in term {TERM} it voted for 3 and, after the cut, says {answer:?}")));
+        return Err(CutFailure::Loss(format!(
+            "the voter voted for 3 in term {TERM}, but after the cut responds {answer:?}"
+        )));
     }
     Ok(())
 }
 
 #[test]
-fn every_sealed_blob_outlives_cuts_of_its_node() {
+fn sealed_blobs_survive_power_cuts() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_node(DaemonMode::Cairn, cuts, ProcessState::Stopped).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_node(DaemonMode::Cairn, cuts, ProcessState::Stopped).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
-/// What was never synced lies on the disk in pieces then, and must not pass for damage.
+/// Unsynced data is then partially written, and must not be mistaken for damage.
 #[test]
-fn every_sealed_blob_outlives_cuts_below_daemons_that_go_on_working() {
+fn sealed_blobs_survive_power_cuts_under_running_daemons() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
         let cuts = Scale::from_environment().power_cuts;
-        cut_node(DaemonMode::Cairn, cuts, ProcessState::Running).unwrap_or_else(|harm| panic!("{harm}"));
+        cut_node(DaemonMode::Cairn, cuts, ProcessState::Running).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
 
 #[test]
 #[ignore = "full size"]
-fn a_node_that_syncs_nothing_is_caught_by_the_same_cuts() {
+fn node_without_sync_loses_data() {
     if PowerCutDisk::is_usable() {
         let _machine = Machine::shared();
-        assert_caught(cut_node(DaemonMode::Unsynced, CONTROL_CUTS, ProcessState::Stopped));
+        assert_data_lost(cut_node(DaemonMode::Unsynced, CONTROL_CUTS, ProcessState::Stopped));
     }
 }
 
-/// Three masters that sync and a node on one disk, without any redundancy, under clients that write blobs small and
-/// large.
-fn cut_node(node: DaemonMode, cuts: u32, at_work: ProcessState) -> Result<(), Harm> {
+/// Cuts the power to three masters and one node that share a disk, while clients write small and large blobs without
+/// redundancy. The masters always sync.
+fn cut_node(node: DaemonMode, cuts: u32, process_state: ProcessState) -> Result<(), CutFailure> {
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     cluster.add_node("node-1", node);
     let disk = PowerCutDisk::new(&cluster.disk());
@@ -217,17 +223,17 @@ fn cut_node(node: DaemonMode, cuts: u32, at_work: ProcessState) -> Result<(), Ha
         cluster.start_all();
         let load = BlobLoad::start(cluster.addresses());
         load.run_until(rand::rng().random_range(40..160));
-        println!("{:.0} blobs a second", load.rate());
+        println!("{:.0} blobs per second", load.rate());
         let before = load.committed();
-        disk.cut(&cluster.processes(), at_work);
+        disk.cut(&cluster.processes(), process_state);
         let after = load.abandon();
-        let committed = if at_work == ProcessState::Running { before } else { after };
+        let committed = if process_state == ProcessState::Running { before } else { after };
         cluster.start_all();
-        let read = committed.read_all(&cluster.addresses(), RETURN_DEADLINE);
+        let read = committed.read_all(&cluster.addresses(), RESTART_DEADLINE);
         println!("{} blobs committed, {} bytes: {read:?}", committed.count(), committed.bytes());
         read.map_err(|missing| {
             let why = missing.to_string();
-            if missing.is_lost() { Harm::Loss(why) } else { Harm::of_daemons(&why, &cluster) }
+            if missing.is_lost() { CutFailure::Loss(why) } else { CutFailure::from_logs(&why, &cluster) }
         })?;
         for process in cluster.processes() {
             process.kill();

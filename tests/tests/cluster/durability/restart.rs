@@ -1,4 +1,4 @@
-//! Goal: what was acknowledged is there after every daemon was killed, and `cairn dev` keeps its data.
+//! Goal: acknowledged writes survive killing every daemon, and `cairn dev` keeps its data across restarts.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use cairn_tests::status::ListedNode;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, Process, fuse, tools, wait, workload};
 
 #[test]
-fn after_killing_everything_at_once_all_files_read_right() {
+fn files_survive_killing_all_daemons() {
     if !fuse::is_usable() {
         return;
     }
@@ -21,13 +21,13 @@ fn after_killing_everything_at_once_all_files_read_right() {
     tools::assert_read_back(cluster.mount("second").path(), tree.iter().take(20));
 }
 
-/// Times that everything is killed in the middle of a copy.
+/// Number of times that all daemons are killed during a copy.
 const KILLS: u64 = 2;
-/// So large that nodes write tables for it.
+/// Large enough that nodes write table files for it.
 const COPIED_BYTES: u64 = 64 << 20;
 
 #[test]
-fn daemons_killed_in_mid_copy_again_and_again_start_every_time() {
+fn daemons_restart_after_repeated_kills_during_a_copy() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let kept = workload::random_file(&cluster.scratch_dir("source"), "kept", COPIED_BYTES, 1);
@@ -50,7 +50,7 @@ fn daemons_killed_in_mid_copy_again_and_again_start_every_time() {
 }
 
 #[test]
-fn a_cluster_stopped_and_started_on_the_same_folder_has_its_keys() {
+fn restarted_cluster_keeps_its_keys() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
@@ -59,13 +59,13 @@ fn a_cluster_stopped_and_started_on_the_same_folder_has_its_keys() {
 
     cluster.dev_stop().expect_success();
     let daemons = cluster.daemons();
-    assert!(daemons.iter().all(|daemon| daemon.pid.is_none()), "all are stopped: {daemons:?}");
+    assert!(daemons.iter().all(|daemon| daemon.pid.is_none()), "some daemons are still running: {daemons:?}");
     cluster.restart();
 
     assert_eq!(cluster.status().cluster, identity);
     tools::assert_get_matches(&cluster, &file);
     let again = cluster.start_command(cairn_tests::COMMAND_DEADLINE).expect_success();
-    assert!(again.stderr.len() + again.stdout.len() > 0, "a cluster that runs already says so: {again}");
+    assert!(again.stderr.len() + again.stdout.len() > 0, "starting a running cluster printed nothing: {again}");
     tools::assert_get_matches(&cluster, &file);
 }
 
@@ -80,21 +80,21 @@ fn drain(cluster: &DevCluster, name: &str) {
 }
 
 #[test]
-fn a_cluster_starts_whose_removed_node_ends_before_another_is_ready() {
+fn cluster_starts_if_a_removed_node_exits_early() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().nodes(4).layout("2+1"));
-    let first_life = cluster.process("node-3");
+    let first_process = cluster.process("node-3");
     drain(&cluster, "node-3");
     cluster.run(&["node", "remove", "node-3", "--yes"]).expect_success();
-    first_life.kill_if_alive();
+    first_process.kill_if_alive();
     cluster.freeze("node-4");
-    wait::until_true("node-4 is missed", COMMAND_DEADLINE, || node_state(&cluster, "node-4") != "active");
+    wait::until_true("node-4 is no longer active", COMMAND_DEADLINE, || node_state(&cluster, "node-4") != "active");
 
     let pid_file = cluster.dir().join("run/node-3.pid");
     let started = std::thread::scope(|scope| {
         let starting = scope.spawn(|| cluster.start_command(COMMAND_DEADLINE));
-        let second_life = || Process::from_pid_file(&pid_file).filter(|process| *process != first_life);
-        wait::until("node-3 is started again", COMMAND_DEADLINE, second_life).wait_for_exit(COMMAND_DEADLINE);
+        let second_process = || Process::from_pid_file(&pid_file).filter(|process| *process != first_process);
+        wait::until("node-3 is started again", COMMAND_DEADLINE, second_process).wait_for_exit(COMMAND_DEADLINE);
         cluster.thaw("node-4");
         starting.join().unwrap().expect_success()
     });
@@ -103,7 +103,7 @@ fn a_cluster_starts_whose_removed_node_ends_before_another_is_ready() {
 }
 
 #[test]
-fn a_cluster_starts_again_whose_nodes_and_masters_are_not_all_to_serve() {
+fn cluster_restarts_with_drained_and_removed_daemons() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(6).layout("2+1"));
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3_000_000, 1);
@@ -122,8 +122,8 @@ fn a_cluster_starts_again_whose_nodes_and_masters_are_not_all_to_serve() {
         [("node-2", "draining"), ("node-3", "removed"), ("node-4", "maintenance"), (removed.as_str(), "removed")];
     let daemons = cluster.daemons();
     for (name, state) in expected {
-        let said = started.stderr.lines().any(|line| line.contains(name) && line.contains(state));
-        assert!(said, "that {name} is {state} is not said: {started}");
+        let output = started.stderr.lines().any(|line| line.contains(name) && line.contains(state));
+        assert!(output, "the output does not report {name} as {state}: {started}");
         assert_eq!(daemons.iter().find(|daemon| daemon.name == name).unwrap().state, state, "{name}");
     }
     assert_eq!(daemons.iter().filter(|daemon| daemon.state == "ready").count(), daemons.len() - expected.len());

@@ -1,4 +1,4 @@
-//! Goal: a minute of the soak test finds nothing, and the soak test finds the faults that are planted for it.
+//! Goal: a one-minute soak test has no findings, and the soak test detects planted faults.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,7 @@ fn soak(arguments: &[&str]) -> CommandOutput {
 }
 
 #[test]
-fn a_minute_of_operations_and_faults_has_no_finding() {
+fn one_minute_soak_has_no_findings() {
     if !fuse::is_usable() {
         return;
     }

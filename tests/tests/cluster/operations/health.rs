@@ -15,71 +15,77 @@ const STATE_DEADLINE: Duration = Duration::from_secs(40);
 const LEVELS: [&str; 3] = ["healthy", "degraded", "critical"];
 
 /// A cluster of three masters and four nodes with layout 2+2, which writes with three nodes and reads with two.
-struct Scene {
+struct Fixture {
     limited_nodes: Vec<ForegroundDaemon>,
     cluster: DevCluster,
     follower: String,
 }
 
-/// A state, reached from the one before it, and what every view must report.
+/// A cluster state, reached from the previous one, and the verdict that every view must report.
 struct State {
-    enter: fn(&mut Scene),
+    enter: fn(&mut Fixture),
     level: &'static str,
-    /// One of its problems.
+    /// The kind of one expected problem.
     problem: Option<&'static str>,
     writes: bool,
     redundant: bool,
 }
 
 const STATES: [State; 9] = [
-    State { enter: Scene::store_file, level: "healthy", problem: None, writes: true, redundant: true },
+    State { enter: Fixture::store_file, level: "healthy", problem: None, writes: true, redundant: true },
     State {
-        enter: Scene::kill_follower,
+        enter: Fixture::kill_follower,
         level: "degraded",
         problem: Some("masters_down"),
         writes: true,
         redundant: false,
     },
     State {
-        enter: Scene::kill_one_node,
+        enter: Fixture::kill_one_node,
         level: "degraded",
         problem: Some("nodes_down"),
         writes: true,
         redundant: false,
     },
     State {
-        enter: Scene::kill_two_more_nodes,
+        enter: Fixture::kill_two_more_nodes,
         level: "critical",
         problem: Some("files_lost"),
         writes: false,
         redundant: false,
     },
-    State { enter: Scene::revive_nodes, level: "healthy", problem: None, writes: true, redundant: true },
+    State { enter: Fixture::revive_nodes, level: "healthy", problem: None, writes: true, redundant: true },
     State {
-        enter: Scene::restore_one_master,
+        enter: Fixture::restore_one_master,
         level: "critical",
         problem: Some("older_state"),
         writes: false,
         redundant: false,
     },
     State {
-        enter: Scene::accept_without_a_node,
+        enter: Fixture::accept_without_a_node,
         level: "degraded",
         problem: Some("recovery_unfinished"),
         writes: true,
         redundant: false,
     },
     State {
-        enter: Scene::review_the_node,
+        enter: Fixture::review_the_node,
         level: "degraded",
         problem: Some("single_master"),
         writes: true,
         redundant: true,
     },
-    State { enter: Scene::fill_nodes, level: "critical", problem: Some("nodes_full"), writes: false, redundant: false },
+    State {
+        enter: Fixture::fill_nodes,
+        level: "critical",
+        problem: Some("nodes_full"),
+        writes: false,
+        redundant: false,
+    },
 ];
 
-impl Scene {
+impl Fixture {
     fn put(&self, key: &str) -> CommandOutput {
         let file = workload::random_file(&self.cluster.scratch_dir("source"), key, 3 << 20, 1);
         self.cluster.run(&["put", file.path.to_str().unwrap()])
@@ -99,7 +105,7 @@ impl Scene {
         self.cluster.kill("node-1");
         self.cluster.dev_start(&self.follower).expect_success();
         self.cluster.wait_nodes(STATE_DEADLINE, "dead", &["node-1"]);
-        // A restart script would move on after the first of these.
+        // A rolling restart script would continue after the first command.
         self.cluster.run(&["ready", "--wait"]).expect_success();
         let waited = self.cluster.run(&["ready", "--wait", "--redundant", "--timeout", "300ms"]);
         assert_eq!(waited.code(), Some(5), "{waited}");
@@ -158,7 +164,7 @@ impl Scene {
             let arguments = ["node", "--config", file.to_str().unwrap()];
             self.limited_nodes.push(ForegroundDaemon::start(&arguments, &file.with_extension("log")));
         }
-        wait::until_true("the nodes are back", STATE_DEADLINE, || {
+        wait::until_true("the nodes are active with the new limit", STATE_DEADLINE, || {
             self.cluster.status().nodes.iter().all(|node| node.state == "active" && node.limit_bytes == 1 << 20)
         });
         let refused = self.put("more").expect_code(1);
@@ -194,7 +200,7 @@ fn compare_views(cluster: &DevCluster, state: &State) -> Result<String, String> 
         expect(probe.status == if is_met { 200 } else { 503 } && has_messages(&probe.body), &probe)?;
     }
     let probe = get("/readyz");
-    assert_eq!(probe.status, 200, "a load balancer keeps a working master: {probe:?}");
+    assert_eq!(probe.status, 200, "a working master must pass the load balancer's probe: {probe:?}");
     expect(has_messages(&probe.body) && (probe.body == "elected\n") == problems.is_empty(), &probe)?;
 
     let metrics = get("/metrics").body;
@@ -234,19 +240,19 @@ fn test_rules(files: &[PathBuf]) {
 fn all_five_views_agree_in_each_state() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(4).layout("2+2"));
-    let mut scene = Scene { limited_nodes: Vec::new(), cluster, follower: String::new() };
+    let mut fixture = Fixture { limited_nodes: Vec::new(), cluster, follower: String::new() };
     let mut alert_tests = Vec::new();
     for state in &STATES {
-        (state.enter)(&mut scene);
+        (state.enter)(&mut fixture);
         let mut difference = String::new();
         let agreed = wait::within(STATE_DEADLINE, || {
-            compare_views(&scene.cluster, state).map_err(|view| difference = view).ok()
+            compare_views(&fixture.cluster, state).map_err(|view| difference = view).ok()
         });
         let metrics =
             agreed.unwrap_or_else(|| panic!("expected {} with {:?}, found {difference}", state.level, state.problem));
         alert_tests.push(alert_test(&metrics, state));
     }
-    let file = scene.cluster.scratch_dir("alerts").join("test.yml");
+    let file = fixture.cluster.scratch_dir("alerts").join("test.yml");
     let tests = json!({"rule_files": [package_file("alerts.yml")], "evaluation_interval": "30m", "tests": alert_tests});
     fs::write(&file, tests.to_string()).unwrap();
     test_rules(&[file]);
@@ -259,7 +265,7 @@ fn alert_rules_pass_their_tests() {
 }
 
 #[test]
-fn full_redundancy_waits_for_the_chunks_of_a_node_that_returned_without_them() {
+fn ready_redundant_waits_for_a_wiped_node_to_be_repaired() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 3 << 20, 1);

@@ -1,4 +1,4 @@
-//! Goal: what is installed runs from any folder, and as a service.
+//! Goal: the installed binary runs from any directory, and as a service.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -14,10 +14,10 @@ use cairn_tests::{COMMAND_DEADLINE, CommandOutput, ForegroundDaemon, Machine, wa
 
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
-/// The tree that is tested: Cargo says which when it runs a test.
+/// Returns the root of the source tree under test, preferring the path that Cargo sets at run time.
 fn checkout() -> PathBuf {
-    let told = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
-    told.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR"))).parent().unwrap().to_owned()
+    let received = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    received.unwrap_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR"))).parent().unwrap().to_owned()
 }
 
 fn example(name: &str) -> String {
@@ -25,7 +25,7 @@ fn example(name: &str) -> String {
 }
 
 #[test]
-fn an_installed_program_has_its_manual_completions_units_and_examples_with_it() {
+fn install_includes_manual_completions_units_and_examples() {
     let root = tempfile::tempdir().unwrap();
     let mut install = Command::new(checkout().join(".package/install"));
     install.arg(cairn_binary()).env("DESTDIR", root.path()).env("PREFIX", "/opt/cairn").current_dir(root.path());
@@ -52,7 +52,7 @@ fn an_installed_program_has_its_manual_completions_units_and_examples_with_it() 
     }
 }
 
-/// Starts a daemon as systemd does, and waits for what it tells it.
+/// Starts a daemon as systemd does, and returns it with its first notification.
 #[track_caller]
 fn start_service(manager: &UnixDatagram, folder: &Path, kind: &str, config: &str) -> (ForegroundDaemon, String) {
     let file = folder.join(format!("{kind}.toml"));
@@ -61,14 +61,14 @@ fn start_service(manager: &UnixDatagram, folder: &Path, kind: &str, config: &str
     let program = cairn_binary();
     let arguments = [&socket, program.to_str().unwrap(), kind, "--config", file.to_str().unwrap()];
     let daemon = ForegroundDaemon::spawn(Path::new("/usr/bin/env"), &arguments, &folder.join(format!("{kind}.log")));
-    let mut told = [0; 100];
+    let mut received = [0; 100];
     let length =
-        manager.recv(&mut told).unwrap_or_else(|error| panic!("{kind}: {error}; it said:\n{}", daemon.read_log()));
-    (daemon, String::from_utf8_lossy(&told[..length]).into_owned())
+        manager.recv(&mut received).unwrap_or_else(|error| panic!("{kind}: {error}; log:\n{}", daemon.read_log()));
+    (daemon, String::from_utf8_lossy(&received[..length]).into_owned())
 }
 
 #[test]
-fn daemons_of_the_example_configurations_tell_their_service_manager_that_they_serve() {
+fn example_daemons_notify_systemd_when_ready() {
     let _machine = Machine::shared();
     let folder = tempfile::tempdir().unwrap();
     let manager = UnixDatagram::bind(folder.path().join("notify")).unwrap();
@@ -79,14 +79,14 @@ fn daemons_of_the_example_configurations_tell_their_service_manager_that_they_se
             .replace("/var/lib/cairn", folder.path().to_str().unwrap())
             .replace("127.0.0.1:7001", &master.address().to_string())
             .replace("127.0.0.1:7011", &node.address().to_string());
-        let (daemon, told) = start_service(&manager, folder.path(), kind, &config);
-        assert_eq!(told, "READY=1\n");
+        let (daemon, received) = start_service(&manager, folder.path(), kind, &config);
+        assert_eq!(received, "READY=1\n");
         TcpStream::connect(address).unwrap_or_else(|error| panic!("{kind} cannot be reached: {error}"));
         daemon
     };
     let _daemons = [start("master", master.address()), start("node", node.address())];
 
-    wait::until_true("the node is in service", START_DEADLINE, || {
+    wait::until_true("the node is active", START_DEADLINE, || {
         let mut status = Command::new(cairn_binary());
         status.args(["status", "--json", "--masters", &master.address().to_string()]);
         let status = CommandOutput::run(&mut status, COMMAND_DEADLINE);

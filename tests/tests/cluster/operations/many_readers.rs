@@ -1,4 +1,4 @@
-//! Goal: many readers at once get their bytes over the connections that are there.
+//! Goal: many concurrent readers reuse the existing connections, even if a node is slow.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
 
-/// Each has a file of its own, so that nobody gets a cell that another one has asked for.
+/// Each reader has its own file, so that readers do not share cell requests.
 const READERS: u64 = 100;
 const FILE_BYTES: u64 = 256 << 10;
-/// Longer than readers wait for a node before they take other chunks.
+/// Longer than readers wait for a node before they fall back to other chunks.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSES: usize = 2;
 
 #[test]
-fn readers_that_do_without_a_late_node_leave_its_connections_whole() {
+fn readers_keep_connections_to_a_slow_node() {
     if !fuse::is_usable() {
         return;
     }
@@ -27,32 +27,36 @@ fn readers_that_do_without_a_late_node_leave_its_connections_whole() {
     let files: Vec<_> = (0..READERS).map(file).collect();
     let mount = cluster.mount_with("readers", &["-o", "cache_size=1M"]);
     tools::copy_all(&files, mount.path());
-    read_at_once(&files, mount.path());
+    read_concurrently(&files, mount.path());
 
     let connections = || mount.process().connections_to(&cluster.address("node-1"));
     let before = connections();
-    assert!(!before.is_empty(), "void: nothing was read from the node");
+    assert!(!before.is_empty(), "inconclusive: nothing was read from the node");
     for _ in 0..PAUSES {
         cluster.freeze("node-1");
-        let goes_on = Instant::now() + PAUSE;
+        let resume_at = Instant::now() + PAUSE;
         std::thread::scope(|scope| {
-            scope.spawn(|| read_at_once(&files, mount.path()));
-            wait::until_true("the node was late", 2 * PAUSE, || Instant::now() >= goes_on);
+            scope.spawn(|| read_concurrently(&files, mount.path()));
+            wait::until_true("the pause is over", 2 * PAUSE, || Instant::now() >= resume_at);
             cluster.thaw("node-1");
         });
     }
-    assert_eq!(connections(), before, "connections to a healthy node were broken off");
+    assert_eq!(connections(), before, "connections to a healthy node were closed");
 }
 
-/// Reads past the kernel's pages.
-fn read_at_once(files: &[SourceFile], folder: &Path) {
+/// Reads all files concurrently, bypassing the page cache.
+fn read_concurrently(files: &[SourceFile], folder: &Path) {
     std::thread::scope(|scope| {
         for file in files {
             scope.spawn(|| {
                 let copy = File::options().read(true).custom_flags(libc::O_DIRECT).open(folder.join(&file.name));
-                let mut bytes = vec![0; usize::try_from(FILE_BYTES).expect("it fits into memory")];
-                copy.and_then(|copy| copy.read_exact_at(&mut bytes, 0)).expect("a late node fails no reader");
-                assert!(bytes == fs::read(&file.path).expect("the source is there"), "{} differs", file.name);
+                let mut bytes = vec![0; usize::try_from(FILE_BYTES).expect("the size fits in usize")];
+                copy.and_then(|copy| copy.read_exact_at(&mut bytes, 0)).expect("a slow node must not fail a read");
+                assert!(
+                    bytes == fs::read(&file.path).expect("failed to read the source file"),
+                    "{} differs",
+                    file.name
+                );
             });
         }
     });

@@ -27,11 +27,11 @@ fn assert_bounded(cluster: &DevCluster) {
         report.push(format!("{name}: {} MiB", peak >> 20));
     }
     fuse::notice(&format!("peak resident memory: {}", report.join(", ")));
-    assert!(within, "the mount may have 512 MiB and a node 256 MiB: {report:?}");
+    assert!(within, "the limits are 512 MiB for the mount and 256 MiB per node: {report:?}");
 }
 
 #[test]
-fn four_large_files_written_at_once_stay_within_the_memory_limits() {
+fn concurrent_large_writes_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
@@ -55,12 +55,12 @@ fn four_large_files_written_at_once_stay_within_the_memory_limits() {
 }
 
 #[test]
-fn many_files_open_at_once_stay_within_the_memory_limits() {
+fn many_open_files_stay_within_memory_limits() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::exclusive_at_full_size();
-    raise_open_files();
+    raise_open_file_limit();
     let cluster = DevCluster::start(ClusterOptions::default().mounted());
     let source = cluster.scratch_dir("source");
     let originals: Vec<_> = (0..Scale::from_environment().open_files)
@@ -80,7 +80,7 @@ fn many_files_open_at_once_stay_within_the_memory_limits() {
     tools::assert_read_back(cluster.mount("second").path(), &originals);
 }
 
-fn raise_open_files() {
+fn raise_open_file_limit() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
 }

@@ -1,5 +1,5 @@
-//! Goal: each daemon tells by HTTP how it is, any master shows the cluster, and what the packaged dashboard and alerts ask
-//! for is there.
+//! Goal: each daemon reports its health over HTTP, any master serves the status page, and every metric used by the
+//! packaged dashboard and alerts exists.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -11,26 +11,26 @@ use cairn_tests::status::DaemonStatus;
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, http, wait, workload};
 use serde_json::Value;
 
-/// From the death of a node until the page says so: 5 s, and a few heartbeats.
-const SHOWN_DEADLINE: Duration = Duration::from_secs(20);
+/// Time limit for the page to show a dead node, which takes 5 s and a few heartbeats.
+const PAGE_DEADLINE: Duration = Duration::from_secs(20);
 
-/// A browser starts slowly where others compile.
+/// A browser starts slowly on a busy machine.
 const BROWSER_DEADLINE: Duration = Duration::from_mins(3);
 
-/// What a daemon answers, which has to be good.
+/// Returns the body of a daemon's response to `GET path`, and asserts status 200.
 #[track_caller]
-fn told(daemon: &DaemonStatus, path: &str) -> String {
+fn get_body(daemon: &DaemonStatus, path: &str) -> String {
     let answer = http::get(&daemon.http, path).unwrap_or_else(|| panic!("{} does not serve HTTP", daemon.name));
     assert_eq!(answer.status, 200, "{} at {path}: {}", daemon.name, answer.body);
     answer.body
 }
 
-fn news(master: &DaemonStatus) -> Value {
-    serde_json::from_str(&told(master, "/status")).unwrap()
+fn get_status(master: &DaemonStatus) -> Value {
+    serde_json::from_str(&get_body(master, "/status")).unwrap()
 }
 
-fn state_of(news: &Value, node: &str) -> Option<String> {
-    let nodes = news["cluster"]["nodes"].as_array()?;
+fn state_of(status: &Value, node: &str) -> Option<String> {
+    let nodes = status["cluster"]["nodes"].as_array()?;
     let node = nodes.iter().find(|line| line["name"] == node)?;
     Some(node["state"].as_str()?.to_owned())
 }
@@ -42,51 +42,55 @@ fn every_master_shows_a_killed_node_within_seconds() {
     for name in cluster.node_names() {
         cluster.kill(&name);
         let mut start = cluster.cairn(&["dev", "start", "--dir", cluster.dir().to_str().unwrap(), &name]);
-        CommandOutput::run(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), SHOWN_DEADLINE).expect_success();
+        CommandOutput::run(start.env("CAIRN_NODE_LOCALITY", format!("rack={name}")), PAGE_DEADLINE).expect_success();
     }
     cluster.run(&["ready", "--wait", "--redundant"]).expect_success();
     let daemons = cluster.daemons();
     for daemon in &daemons {
-        told(daemon, "/livez");
-        told(daemon, "/readyz");
+        get_body(daemon, "/livez");
+        get_body(daemon, "/readyz");
     }
     let masters: Vec<_> = daemons.iter().filter(|daemon| daemon.name.starts_with("master-")).collect();
     cluster.kill("node-2");
     for master in &masters {
-        assert!(told(master, "/").starts_with("<!doctype html>"));
-        wait::until_true("the page shows the dead node", SHOWN_DEADLINE, || {
-            state_of(&news(master), "node-2").as_deref() == Some("dead")
+        assert!(get_body(master, "/").starts_with("<!doctype html>"));
+        wait::until_true("the page shows the dead node", PAGE_DEADLINE, || {
+            state_of(&get_status(master), "node-2").as_deref() == Some("dead")
         });
     }
-    let shown = news(masters[0]);
+    let shown = get_status(masters[0]);
     assert_eq!((&shown["trouble"], shown["masters"].as_array().unwrap().len()), (&Value::Null, 3));
-    wait::until_true("the page tells what happened", SHOWN_DEADLINE, || {
-        news(masters[0])["events"][0]["what"] == "dead" && news(masters[0])["events"][0]["node"] == "node-2"
+    wait::until_true("the page shows the event", PAGE_DEADLINE, || {
+        get_status(masters[0])["events"][0]["what"] == "dead" && get_status(masters[0])["events"][0]["node"] == "node-2"
     });
 
-    if let Some(page) = in_browser(masters[0]) {
+    if let Some(page) = render_status_page(masters[0]) {
         assert!(
             page.contains(">Too few nodes accept writes</h1>") && page.contains("node-2") && page.contains(">dead<"),
             "{page}"
         );
-        assert_eq!(page.matches(r#"<ul class="nodes">"#).count(), 1, "racks of one node share a grid: {page}");
+        assert_eq!(
+            page.matches(r#"single-node racks must share one grid: {page}"nodes">"#).count(),
+            1,
+            "racks of one node share a grid: {page}"
+        );
     }
 
     for master in &masters[1..] {
         cluster.kill(&master.name);
     }
-    wait::until_true("a master alone is not ready, and says why", SHOWN_DEADLINE, || {
-        let answer = http::get(&masters[0].http, "/readyz").expect("it lives");
+    wait::until_true("the remaining master reports that it lacks a majority", PAGE_DEADLINE, || {
+        let answer = http::get(&masters[0].http, "/readyz").expect("the master serves HTTP");
         answer.status == 503 && answer.body.contains("majority")
     });
-    assert_eq!(news(masters[0])["cluster"], Value::Null);
-    assert!(news(masters[0])["trouble"].is_string());
-    let health = &news(masters[0])["health"];
+    assert_eq!(get_status(masters[0])["cluster"], Value::Null);
+    assert!(get_status(masters[0])["trouble"].is_string());
+    let health = &get_status(masters[0])["health"];
     assert!(health["level"] == "critical" && health["problems"][0]["kind"] == "no_master", "{health}");
 }
 
-/// The status page as a browser has it once its script has run; nothing where there is no browser.
-fn in_browser(master: &DaemonStatus) -> Option<String> {
+/// Returns the status page as rendered by a browser, or `None` if no browser is installed.
+fn render_status_page(master: &DaemonStatus) -> Option<String> {
     let profile = tempfile::tempdir().unwrap();
     let mut browser = Command::new("chromium");
     browser.args([
@@ -102,7 +106,7 @@ fn in_browser(master: &DaemonStatus) -> Option<String> {
     }
     browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{}", master.http));
     if Command::new("chromium").arg("--version").output().is_err() {
-        fuse::notice("chromium is missing: the status page was not looked at in a browser");
+        fuse::notice("chromium is missing: the status page was not tested in a browser");
         return None;
     }
     Some(CommandOutput::run(&mut browser, BROWSER_DEADLINE).expect_success().text())
@@ -114,7 +118,7 @@ fn metrics_in(expression: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.starts_with("cairn_") || word.starts_with("process_"))
 }
 
-/// The expressions of a dashboard.
+/// Returns the query expressions of a dashboard.
 fn expressions(dashboard: &Value) -> Vec<&str> {
     match dashboard {
         Value::Object(fields) => {
@@ -127,7 +131,7 @@ fn expressions(dashboard: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn dashboard_and_alerts_name_metrics_that_a_cluster_has() {
+fn dashboard_and_alerts_use_only_exported_metrics() {
     let _machine = Machine::shared();
     let options = ClusterOptions::small();
     let is_mounted = fuse::is_usable();
@@ -138,32 +142,32 @@ fn dashboard_and_alerts_name_metrics_that_a_cluster_has() {
     } else {
         cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     }
-    let texts: Vec<String> = cluster.daemons().iter().map(|daemon| told(daemon, "/metrics")).collect();
-    let mut there = BTreeSet::new();
+    let texts: Vec<String> = cluster.daemons().iter().map(|daemon| get_body(daemon, "/metrics")).collect();
+    let mut exported = BTreeSet::new();
     for line in texts.iter().flat_map(|text| text.lines()).filter(|line| !line.starts_with('#')) {
-        there.extend(line.split(['{', ' ']).next());
+        exported.extend(line.split(['{', ' ']).next());
     }
 
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fs/package");
     let alerts = fs::read_to_string(package.join("alerts.yml")).unwrap();
     let dashboard: Value = serde_json::from_str(&fs::read_to_string(package.join("dashboard.json")).unwrap()).unwrap();
-    let asked: BTreeSet<&str> =
+    let used: BTreeSet<&str> =
         metrics_in(&alerts).chain(expressions(&dashboard).into_iter().flat_map(metrics_in)).collect();
-    assert!(asked.len() > 30, "{asked:?}");
+    assert!(used.len() > 30, "{used:?}");
     let of_mounts = |name: &&&str| !is_mounted && name.starts_with("cairn_mount_");
-    let missing: Vec<_> = asked.difference(&there).filter(|name| !of_mounts(name)).collect();
-    assert!(missing.is_empty(), "{missing:?} are in no answer of {there:?}");
+    let missing: Vec<_> = used.difference(&exported).filter(|name| !of_mounts(name)).collect();
+    assert!(missing.is_empty(), "{missing:?} are not among the exported metrics {exported:?}");
     for text in &texts {
-        assert_good_metrics(text);
+        assert_valid_metrics(text);
     }
 }
 
-/// Has Prometheus' own tool look at them, where there is one.
-fn assert_good_metrics(text: &str) {
+/// Checks the metrics with `promtool`, if it is installed.
+fn assert_valid_metrics(text: &str) {
     let mut check = Command::new("promtool");
     check.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let Ok(mut checking) = check.spawn() else {
-        fuse::notice("promtool is missing: names and types of metrics were not checked by it");
+        fuse::notice("promtool is missing: metric names and types were not checked");
         return;
     };
     checking.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! Goal: whoever follows the guide for several hosts gets where it says.
+//! Goal: the commands of the operating guide work as written on several hosts.
 
 use std::fs;
 use std::path::Path;
@@ -7,19 +7,19 @@ use std::time::Duration;
 use cairn_tests::simulated_machines::SimulatedMachines;
 use cairn_tests::{Machine, fuse};
 
-/// For one command of the guide, on a machine that has other work too.
+/// Time limit for one command of the guide on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
-/// How blocks of commands begin.
+/// Opening line of a block of commands.
 const FENCE: &str = "```console";
 
-/// A command and the machines that it is for.
+/// A command and the machines on which it runs.
 #[derive(Debug, PartialEq)]
 struct Step {
     machines: Vec<String>,
     script: String,
 }
 
-/// The commands of a text: lines of the form `host host# command`, each with the lines behind it up to the next.
+/// Parses the commands of a guide. Each starts with a line `host host# command` and extends to the next such line.
 fn steps(text: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let mut is_block = false;
@@ -42,7 +42,7 @@ fn steps(text: &str) -> Vec<Step> {
     steps
 }
 
-/// As the guide's first table has it.
+/// Returns a machine's address as listed in the guide's first table.
 fn address(machine: &str) -> String {
     let (kind, number) = machine.split_at(1);
     let tens = match kind {
@@ -54,7 +54,7 @@ fn address(machine: &str) -> String {
 }
 
 #[test]
-fn commands_of_the_guide_lead_where_it_says() {
+fn guide_commands_succeed() {
     let _machine = Machine::shared();
     if !fuse::is_usable() {
         return;
@@ -82,7 +82,7 @@ fn commands_of_the_guide_lead_where_it_says() {
 }
 
 #[test]
-fn steps_are_read_with_their_hosts_and_further_lines() {
+fn steps_are_parsed_with_hosts_and_continuation_lines() {
     let text = "a\n```console\nm1 m2# cat <<END\nid = 1\nEND\nc1# ls\n```\n```\nm1# no\n```\n";
     let step = |machines: &[&str], script: &str| Step {
         machines: machines.iter().map(|name| (*name).to_owned()).collect(),

@@ -1,4 +1,4 @@
-//! Goal: what cannot work is refused at the start, with its cause and the next step.
+//! Goal: an invalid setup is refused at startup, with the cause and the next step.
 
 use std::fs;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, workload};
 
-/// A refusal needs no waiting for anything.
+/// Short, because a refusal does not wait for anything.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(20);
 
 #[track_caller]
@@ -17,7 +17,7 @@ fn cairn(arguments: &[&str]) -> CommandOutput {
 }
 
 #[test]
-fn daemons_do_not_listen_outside_loopback_without_being_told_that_it_is_insecure() {
+fn listening_beyond_loopback_requires_insecure_flag() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let node = format!(
@@ -32,13 +32,16 @@ fn daemons_do_not_listen_outside_loopback_without_being_told_that_it_is_insecure
         fs::write(&file, config).unwrap();
         let refused = cairn(&[daemon, "--config", file.to_str().unwrap()]).expect_failure();
         let said = format!("{}{}", refused.text(), refused.stderr);
-        assert!(said.contains("--insecure") && said.contains("0.0.0.0:0"), "cause and next step are named: {refused}");
-        assert!(!data.exists(), "{daemon} was refused before it wrote anything");
+        assert!(
+            said.contains("--insecure") && said.contains("0.0.0.0:0"),
+            "the cause or next step is missing: {refused}"
+        );
+        assert!(!data.exists(), "{daemon} wrote data before it refused to start");
     }
 }
 
 #[test]
-fn a_configuration_that_makes_no_sense_is_a_usage_error() {
+fn invalid_configuration_is_a_usage_error() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node.toml");
     for (config, named) in
@@ -46,14 +49,14 @@ fn a_configuration_that_makes_no_sense_is_a_usage_error() {
     {
         fs::write(&file, config).unwrap();
         let refused = cairn(&["node", "--config", file.to_str().unwrap()]).expect_code(2);
-        assert!(refused.stderr.contains(named), "{named} is named: {refused}");
+        assert!(refused.stderr.contains(named), "the error does not mention {named}: {refused}");
     }
     let missing = cairn(&["master", "--config", "/no/such/file.toml"]).expect_code(2);
     assert!(missing.stderr.contains("/no/such/file.toml"), "{missing}");
 }
 
 #[test]
-fn a_dev_cluster_whose_layout_does_not_fit_its_nodes_is_refused() {
+fn dev_refuses_a_layout_wider_than_the_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("dev");
     let dev = |layout: &str| {
@@ -69,7 +72,7 @@ fn a_dev_cluster_whose_layout_does_not_fit_its_nodes_is_refused() {
             "--dir",
             dir.to_str().unwrap(),
         ]);
-        assert!(!dir.join("data").exists(), "nothing was started: {refused}");
+        assert!(!dir.join("data").exists(), "a daemon was started: {refused}");
         refused
     };
     let refused = dev("4+2").expect_failure();
@@ -80,7 +83,7 @@ fn a_dev_cluster_whose_layout_does_not_fit_its_nodes_is_refused() {
 }
 
 #[test]
-fn a_mount_whose_layout_does_not_fit_the_cluster_refuses_writes_at_open() {
+fn mount_with_too_wide_a_layout_refuses_writes_at_open() {
     if !fuse::is_usable() {
         return;
     }
@@ -91,17 +94,17 @@ fn a_mount_whose_layout_does_not_fit_the_cluster_refuses_writes_at_open() {
     let wide = cluster.mount_with("wide", &["-o", "layout=4+2"]);
     tools::assert_read_back(wide.path(), [&file]);
     let refused = tools::copy(&file.path, &wide.path().join("new")).expect_failure();
-    assert!(refused.elapsed < Duration::from_secs(1), "refused at open: {refused}");
+    assert!(refused.elapsed < Duration::from_secs(1), "the write was not refused at open: {refused}");
     assert!(
         wide.read_log().contains('6') && wide.read_log().contains('3'),
-        "needed and serving nodes are named: {}",
+        "the log lacks the required and available node counts: {}",
         wide.read_log()
     );
     assert_eq!(cluster.run(&["stat", "new"]).code(), Some(3));
 }
 
 #[test]
-fn a_mount_without_a_cluster_ends_with_6_and_leaves_nothing_mounted() {
+fn mount_without_a_cluster_exits_with_6() {
     if !fuse::is_usable() {
         return;
     }
@@ -115,7 +118,7 @@ fn a_mount_without_a_cluster_ends_with_6_and_leaves_nothing_mounted() {
 }
 
 #[test]
-fn a_dev_cluster_mounts_nothing_before_its_nodes_serve() {
+fn dev_does_not_mount_until_nodes_are_ready() {
     if !fuse::is_usable() {
         return;
     }
@@ -123,7 +126,7 @@ fn a_dev_cluster_mounts_nothing_before_its_nodes_serve() {
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
     cluster.dev_stop().expect_success();
     fs::remove_dir_all(cluster.data("node-3")).unwrap();
-    fs::write(cluster.data("node-3"), "no folder").unwrap();
+    fs::write(cluster.data("node-3"), "not a directory").unwrap();
     let log = cluster.dir().join("log/mount.log");
     fs::remove_file(&log).unwrap();
     let refused = cluster.start_command(COMMAND_DEADLINE).expect_failure();

@@ -1,4 +1,5 @@
-//! Goal: the packaged units start after root has run a recovery command, after many restarts, and after a late disk.
+//! Goal: the packaged systemd units start after root has run a recovery command, after many restarts, and when a disk
+//! is mounted late.
 
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ impl Host {
 }
 
 #[test]
-fn a_master_starts_as_its_user_after_root_has_recovered_and_restored_it() {
+fn master_unit_starts_after_recover_and_restore_as_root() {
     Host::with(|host| {
         let config = "--config /etc/cairn/master-1.toml";
         host.run("systemctl start cairn-master@1; cairn kv put key value; cairn master backup /srv/backup/masters");
@@ -81,7 +82,7 @@ fn a_master_starts_as_its_user_after_root_has_recovered_and_restored_it() {
 }
 
 #[test]
-fn a_node_starts_as_its_user_after_root_has_given_up_a_device() {
+fn node_unit_starts_after_device_removal_as_root() {
     Host::with(|host| {
         host.run("chown cairn /srv/a /srv/b; systemctl start cairn-master@1 cairn-node@1");
         host.wait_until(NODE_IS_ACTIVE);
@@ -96,7 +97,7 @@ fn a_node_starts_as_its_user_after_root_has_given_up_a_device() {
 }
 
 #[test]
-fn units_come_up_after_many_restarts_and_after_a_late_disk() {
+fn units_start_after_many_restarts_and_a_late_disk() {
     Host::with(|host| {
         host.run(&format!("for _ in $(seq {MANY_STARTS}); do systemctl restart cairn-master@1; done"));
         // The mount points belong to root until their disks are mounted.
@@ -108,7 +109,7 @@ fn units_come_up_after_many_restarts_and_after_a_late_disk() {
 }
 
 #[test]
-fn the_stand_in_for_systemd_enforces_user_umask_and_start_limit() {
+fn simulated_systemd_enforces_user_umask_and_start_limit() {
     Host::with(|host| {
         host.run("sed -i 's/^StartLimitIntervalSec=.*/StartLimitIntervalSec=30min/' /etc/systemd/system/*");
         host.run("for _ in $(seq 5); do systemctl restart cairn-master@1; done");

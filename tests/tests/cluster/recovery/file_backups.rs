@@ -1,13 +1,13 @@
-//! Goal: what was backed up comes back, and so does what was written since, as long as the nodes have it.
+//! Goal: a restore recovers the files in the backup, and also newer files if the nodes still have their chunks.
 
 mod damage;
 mod earlier_format;
+mod fixture;
 mod interruptions;
 mod renames;
 mod restores;
 mod retention;
 mod seeded;
-mod site;
 mod teams;
 
 use std::fs;
@@ -18,7 +18,7 @@ use cairn_tests::workload::{self, SourceFile};
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, tools};
 use serde_json::Value;
 
-/// Above what the masters keep.
+/// Too large to be stored inline.
 const FILE_BYTES: u64 = 300_000;
 const DEADLINE: Duration = Duration::from_mins(2);
 
@@ -37,14 +37,14 @@ fn keys(text: &str) -> Vec<Value> {
 }
 
 #[test]
-fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
+fn restored_masters_recover_old_and_newer_files() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     let before = put_files(&cluster, "before", 3);
     let backup = cluster.scratch_dir("backup").join("masters");
     cluster.run(&["master", "backup", backup.to_str().unwrap()]).expect_success();
     let since = put_files(&cluster, "since", 3);
-    // Written again, it is another file: the one from before the backup is not to win.
+    // The overwritten file must take precedence over the version in the backup.
     let again = workload::random_file(&cluster.scratch_dir("again"), "before-0", FILE_BYTES, 99);
     cluster.run(&["put", again.path.to_str().unwrap()]).expect_success();
     let masters = cluster.master_names();
@@ -55,10 +55,10 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
 
     let config = cluster.dir().join("config/master-1.toml");
     let restore = ["master", "restore", "--config", config.to_str().unwrap(), backup.to_str().unwrap()];
-    let said = cluster.run(&restore).expect_success().text();
-    assert!(said.contains("cairn orphans adopt --all"), "{said}");
+    let output = cluster.run(&restore).expect_success().text();
+    assert!(output.contains("cairn orphans adopt --all"), "{output}");
     let occupied = cluster.run(&restore).expect_code(1);
-    assert!(occupied.stderr.contains("empty folder"), "{occupied}");
+    assert!(occupied.stderr.contains("empty directory"), "{occupied}");
     cluster.dev_start("master-1").expect_success();
 
     for file in &before[1..] {
@@ -67,7 +67,7 @@ fn masters_begun_anew_from_a_backup_have_every_file_and_those_written_since() {
     let status: Value = cluster.run(&["status", "--json"]).expect_success().json();
     assert!(status["older_state"]["cause"].as_str().is_some_and(|cause| cause.contains("backup")), "{status}");
     let ready = cluster.run(&["ready"]).expect_code(5);
-    assert!(ready.stderr.contains("older copy"), "{ready}");
+    assert!(ready.stderr.contains("metadata is outdated"), "{ready}");
     let orphans = cluster.run(&["orphans", "list", "--json"]).expect_success().text();
     assert_eq!(keys(&orphans), ["since-0", "since-1", "since-2", "before-0"], "{orphans}");
     for _ in 0..2 {
@@ -91,7 +91,7 @@ fn long_listing(cluster: &DevCluster) -> String {
 }
 
 #[test]
-fn another_cluster_that_gets_the_files_of_a_backup_lists_and_reads_the_same() {
+fn backup_restores_to_another_cluster() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let mut files = put_files(&cluster, "large", 2);
@@ -133,7 +133,7 @@ fn another_cluster_that_gets_the_files_of_a_backup_lists_and_reads_the_same() {
 }
 
 #[test]
-fn a_bundle_for_a_report_has_state_configuration_and_logs() {
+fn debug_bundle_contains_status_configuration_and_logs() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let bundle = cluster.scratch_dir("bundle").join("bundle.tar");

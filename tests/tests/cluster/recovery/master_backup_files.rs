@@ -1,5 +1,5 @@
-//! Goal: whatever damages a backup file of the masters or interrupts a command on it, the command restores the right state
-//! or fails with the cause, and another try succeeds.
+//! Goal: if a master backup is damaged or a command is interrupted, the command either restores the right state or
+//! fails with the cause, and a retry succeeds.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ const MASTER: &str = "master-1";
 const HEADER_BYTES: usize = 300;
 
 /// A cluster with one master, and a good backup of it.
-struct BackedUp {
+struct BackupFixture {
     cluster: DevCluster,
     files: Vec<SourceFile>,
     listing: String,
@@ -27,7 +27,7 @@ struct BackedUp {
     config: PathBuf,
 }
 
-impl BackedUp {
+impl BackupFixture {
     fn new() -> Self {
         let cluster = DevCluster::start(ClusterOptions::small());
         let source = cluster.scratch_dir("source");
@@ -57,7 +57,7 @@ impl BackedUp {
         self.cluster.run(&self.restore_command(backup))
     }
 
-    /// Starts the restored master, compares its state, and loses it again.
+    /// Starts the restored master, checks its state, and deletes its data again.
     fn assert_restored(&self) {
         self.cluster.dev_start(MASTER).expect_success();
         assert_eq!(self.cluster.run(&["kv", "get", "key"]).expect_success().text().trim_end(), "value");
@@ -121,54 +121,55 @@ fn damage(good: &[u8], random: &mut StdRng) -> Vec<u8> {
 }
 
 #[test]
-fn a_damaged_backup_restores_the_right_state_or_fails_with_the_cause() {
+fn damaged_backup_restores_correctly_or_reports_the_cause() {
     let _machine = Machine::shared();
-    let scene = BackedUp::new();
-    scene.lose_master();
-    let good = fs::read(&scene.backup).unwrap();
-    let damaged = scene.backup.with_extension("damaged");
+    let fixture = BackupFixture::new();
+    fixture.lose_master();
+    let good = fs::read(&fixture.backup).unwrap();
+    let damaged = fixture.backup.with_extension("damaged");
     for mut random in seeds(20, 1000) {
         fs::write(&damaged, damage(&good, &mut random)).unwrap();
-        let verified = scene.cluster.run(&["master", "verify", text(&damaged)]);
-        let restored = scene.restore(&damaged);
+        let verified = fixture.cluster.run(&["master", "verify", text(&damaged)]);
+        let restored = fixture.restore(&damaged);
         assert_eq!(verified.code(), restored.code(), "{verified}\n{restored}");
         if restored.succeeded() {
-            scene.assert_restored();
+            fixture.assert_restored();
             continue;
         }
         for failed in [verified, restored].map(|finished| finished.expect_code(1)) {
-            let causes = ["is damaged: ", "is no backup", "it needs"];
+            let causes = ["is damaged: ", "is not a master backup", "it needs"];
             assert!(causes.iter().any(|cause| failed.stderr.contains(cause)), "{failed}");
         }
     }
     // The failed attempts have all used this directory.
-    scene.cluster.run(&["master", "verify", text(&scene.backup)]).expect_success();
-    scene.restore(&scene.backup).expect_success();
-    scene.assert_restored();
+    fixture.cluster.run(&["master", "verify", text(&fixture.backup)]).expect_success();
+    fixture.restore(&fixture.backup).expect_success();
+    fixture.assert_restored();
 }
 
 #[test]
-fn an_interrupted_backup_keeps_a_good_file_and_an_interrupted_restore_can_be_repeated() {
+fn backup_and_restore_are_safe_to_interrupt() {
     let _machine = Machine::shared();
-    let scene = BackedUp::new();
-    let back_up = ["master", "backup", text(&scene.backup)];
-    let took = scene.cluster.run(&back_up).expect_success().elapsed;
+    let fixture = BackupFixture::new();
+    let back_up = ["master", "backup", text(&fixture.backup)];
+    let took = fixture.cluster.run(&back_up).expect_success().elapsed;
     for mut random in seeds(5, 100) {
-        scene.interrupt(&back_up, || wait::pause(took.mul_f64(random.random())));
-        scene.cluster.run(&["master", "verify", text(&scene.backup)]).expect_success();
+        fixture.interrupt(&back_up, || wait::pause(took.mul_f64(random.random())));
+        fixture.cluster.run(&["master", "verify", text(&fixture.backup)]).expect_success();
     }
-    scene.lose_master();
+    fixture.lose_master();
 
     // From here on the directory looks like a master's, but its state does not yet record the restore.
-    let (restore, identity) = (scene.restore_command(&scene.backup), scene.cluster.data(MASTER).join("identity.toml"));
-    scene.interrupt(&restore, || wait::until_true("the identity is written", DEADLINE, || identity.exists()));
-    scene.assert_restore_resumes();
+    let (restore, identity) =
+        (fixture.restore_command(&fixture.backup), fixture.cluster.data(MASTER).join("identity.toml"));
+    fixture.interrupt(&restore, || wait::until_true("the identity is written", DEADLINE, || identity.exists()));
+    fixture.assert_restore_resumes();
 
-    let took = scene.restore(&scene.backup).expect_success().elapsed;
-    fs::remove_dir_all(scene.cluster.data(MASTER)).unwrap();
+    let took = fixture.restore(&fixture.backup).expect_success().elapsed;
+    fs::remove_dir_all(fixture.cluster.data(MASTER)).unwrap();
     for mut random in seeds(1, 50) {
-        scene.interrupt(&restore, || wait::pause(took.mul_f64(random.random())));
-        scene.assert_restore_resumes();
+        fixture.interrupt(&restore, || wait::pause(took.mul_f64(random.random())));
+        fixture.assert_restore_resumes();
     }
 }
 
@@ -192,13 +193,15 @@ fn an_interrupted_recovery_prevents_a_start_and_can_be_repeated() {
     assert!(refused.stderr.contains("recover did not finish"), "{refused}");
     cluster.run(&recover).expect_success();
     cluster.dev_start(MASTER).expect_success();
-    wait::until_true("it reports an older state", DEADLINE, || cluster.run(&["ready"]).stderr.contains("older copy"));
+    wait::until_true("the master reports outdated metadata", DEADLINE, || {
+        cluster.run(&["ready"]).stderr.contains("metadata is outdated")
+    });
 }
 
 #[test]
 fn a_new_cluster_does_not_replace_the_backup_of_the_lost_one() {
     let _machine = Machine::shared();
-    let backed_up = BackedUp::new();
+    let backed_up = BackupFixture::new();
     let good = fs::read(&backed_up.backup).unwrap();
     backed_up.lose_master();
     backed_up.cluster.dev_start(MASTER).expect_success();

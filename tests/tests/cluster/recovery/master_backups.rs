@@ -1,4 +1,4 @@
-//! Goal: a backup of the masters that succeeds can be restored, masters keep rotating backups, and a restore names the
+//! Goal: a successful master backup can be restored, masters rotate their periodic backups, and a restore lists the
 //! access keys that it enables.
 
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ fn with_extension(dir: &Path, extension: &str) -> BTreeSet<PathBuf> {
 fn a_damaged_state_does_not_replace_a_good_backup() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    // No background job reads values, so only the backup meets the damage.
+    // No background job reads values, so only the backup detects the damage.
     for number in 0..5 {
         let value: String =
             workload::random_bytes(number, 60_000).iter().map(|byte| char::from(b'0' + byte % 64)).collect();
@@ -40,7 +40,7 @@ fn a_damaged_state_does_not_replace_a_good_backup() {
     let backup = dir.join("masters");
     cluster.run(&["master", "backup", text(&backup)]).expect_success();
     let good = fs::read(&backup).unwrap();
-    assert_eq!(backup.metadata().unwrap().permissions().mode() & 0o777, 0o600, "it holds the keys of tokens");
+    assert_eq!(backup.metadata().unwrap().permissions().mode() & 0o777, 0o600, "the backup contains the token keys");
 
     let state = entries(&cluster.data("master-1").join("state")).pop_last().unwrap();
     let table = with_extension(&state, "sst").into_iter().max_by_key(|table| table.metadata().unwrap().len());
@@ -57,7 +57,7 @@ fn a_damaged_state_does_not_replace_a_good_backup() {
 #[test]
 fn a_backup_waits_for_a_slow_disk_and_needs_no_temporary_directory() {
     if !nix::unistd::geteuid().is_root() {
-        fuse::notice("skipped: delaying the system calls of a master takes root");
+        fuse::notice("skipped: delaying a master's system calls requires root");
         return;
     }
     tools::assert_installed("strace");
@@ -101,10 +101,10 @@ fn a_restore_lists_the_access_keys_that_it_enables() {
             .run(&[&["master", "restore", "--config", text(&config), text(&backup)], arguments].concat())
             .expect_success()
     };
-    let said = restore(&[]).text();
+    let output = restore(&[]).text();
     assert!(
-        said.contains("enabled again") && said.contains("revoked-since") && !said.contains("revoked-before"),
-        "{said}"
+        output.contains("enabled again") && output.contains("revoked-since") && !output.contains("revoked-before"),
+        "{output}"
     );
     let restored = restore(&["--json"]);
     assert!(restored.stderr.contains("enabled again"), "{restored}");
@@ -116,7 +116,7 @@ fn a_restore_lists_the_access_keys_that_it_enables() {
 }
 
 #[test]
-fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
+fn master_rotates_its_own_backups_and_exports_metrics() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let http = cluster.daemons().into_iter().find(|daemon| daemon.name == "master-1").unwrap().http;
@@ -127,7 +127,7 @@ fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
     assert_eq!((metric("interval_seconds"), metric("timestamp_seconds")), (Some(0), Some(0)));
     cluster.kill("master-1");
 
-    // A file stands where the directory belongs, so the first attempts fail.
+    // A file occupies the directory's path, so the first attempts fail.
     let dir = cluster.scratch_dir("backup").join("rotating");
     fs::write(&dir, "").unwrap();
     let config = cluster.dir().join("config/master-1.toml");
@@ -140,7 +140,7 @@ fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
     wait::until_true("a backup is reported", DEADLINE, || metric("timestamp_seconds") > Some(0));
     assert_eq!(metric("interval_seconds"), Some(1));
 
-    let first = wait::until("a backup is there", DEADLINE, || with_extension(&dir, "backup").pop_last());
+    let first = wait::until("a backup exists", DEADLINE, || with_extension(&dir, "backup").pop_last());
     let foreign = dir.join("masters-00000000-0000-7000-8000-000000000000-20200101T000000Z.backup");
     fs::write(&foreign, "of another cluster").unwrap();
     wait::until_true("two later backups replace the first", DEADLINE, || {
@@ -152,11 +152,11 @@ fn a_master_rotates_only_its_own_backups_and_reports_their_time_and_failures() {
     let latest = kept.last().unwrap();
     assert_eq!(latest.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 
-    // A restored master leaves the backups alone until its state is accepted.
+    // A restored master does not touch the backups until its metadata is accepted.
     fs::remove_dir_all(cluster.data("master-1")).unwrap();
     cluster.run(&["master", "restore", "--config", text(&config), text(latest)]).expect_success();
     let _master = ForegroundDaemon::start(&["master", "--config", text(&config)], &log);
-    wait::until_true("it has listed the backups", DEADLINE, || metric("timestamp_seconds") > Some(0));
+    wait::until_true("the master has listed the backups", DEADLINE, || metric("timestamp_seconds") > Some(0));
     let changed = wait::within(Duration::from_secs(2), || (with_extension(&dir, "backup") != kept).then_some(()));
     assert!(changed.is_none());
     wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());

@@ -1,4 +1,4 @@
-//! Goal: in a secured cluster everybody gets what their access key allows, and nothing else.
+//! Goal: in a secured cluster, a client can do exactly what its access key allows.
 
 mod audit;
 mod authorities;
@@ -23,7 +23,7 @@ fn start() -> (DevCluster, SourceFile) {
     (cluster, file)
 }
 
-/// Makes an access key that may do this.
+/// Creates an access key with the given rights, and returns the path of its file.
 fn create_key(cluster: &DevCluster, name: &str, rights: &[&str]) -> PathBuf {
     let (authority, key) = (cluster.credentials("authority"), cluster.scratch_dir("keys").join(name));
     let [authority, output] = [&authority, &key].map(|path| path.to_str().unwrap());
@@ -36,13 +36,13 @@ fn run_with(cluster: &DevCluster, key: &Path, arguments: &[&str]) -> CommandOutp
 }
 
 #[track_caller]
-fn assert_refused(answer: CommandOutput, said: &str) {
+fn assert_refused(answer: CommandOutput, message: &str) {
     let answer = answer.expect_failure();
-    assert!(answer.stderr.contains(said), "{answer:?}");
+    assert!(answer.stderr.contains(message), "{answer:?}");
 }
 
 #[test]
-fn an_access_key_reaches_as_far_as_its_rights_and_nobody_else_gets_anything() {
+fn access_key_grants_only_its_rights() {
     let _machine = Machine::shared();
     let (cluster, file) = start();
     let source = file.path.to_str().unwrap();
@@ -51,24 +51,24 @@ fn an_access_key_reaches_as_far_as_its_rights_and_nobody_else_gets_anything() {
     }
     let mut keyless = cluster.cairn(&["ls"]);
     let answer = CommandOutput::run(keyless.env_remove("CAIRN_ACCESS_KEY_FILE"), COMMAND_DEADLINE);
-    assert_refused(answer, "this cluster asks for an access key");
+    assert_refused(answer, "this cluster requires an access key");
 
     let reader = create_key(&cluster, "reader", &["--read", "photos/", "--list", "photos/"]);
     let copy = cluster.scratch_dir("copies").join("a");
     run_with(&cluster, &reader, &["get", "photos/a", copy.to_str().unwrap()]).expect_success();
     assert!(fs::read(&copy).unwrap() == fs::read(&file.path).unwrap(), "the copy differs");
     assert_eq!(run_with(&cluster, &reader, &["ls", "photos/*"]).expect_success().stdout, b"photos/a\n");
-    for (arguments, said) in [
+    for (arguments, message) in [
         (&["ls"][..], "may not list \"\""),
         (&["cat", "letters/b"], "may not read \"letters/b\""),
         (&["put", source, "photos/c"], "may not write \"photos/c\""),
         (&["rm", "photos/a"], "may not delete \"photos/a\""),
         (&["mv", "photos/a", "photos/b"], "may not delete \"photos/a\""),
-        (&["node", "list"], "is no administrator's"),
-        (&["key", "list"], "is no administrator's"),
-        (&["settings", "set", "--repair-grace", "1h"], "is no administrator's"),
+        (&["node", "list"], "does not have administrator rights"),
+        (&["key", "list"], "does not have administrator rights"),
+        (&["settings", "set", "--repair-grace", "1h"], "does not have administrator rights"),
     ] {
-        assert_refused(run_with(&cluster, &reader, arguments), said);
+        assert_refused(run_with(&cluster, &reader, arguments), message);
     }
 
     let adder = create_key(&cluster, "adder", &["--write", "in/"]);
@@ -80,13 +80,13 @@ fn an_access_key_reaches_as_far_as_its_rights_and_nobody_else_gets_anything() {
     assert_refused(run_with(&cluster, &reader, &["cat", "photos/a"]), "is disabled");
     cluster.run(&["key", "enable", "reader"]).expect_success();
     run_with(&cluster, &reader, &["cat", "photos/a"]).expect_success();
-    // The key of another cluster is as good as none.
+    // An access key of another cluster grants nothing.
     let other = DevCluster::start(ClusterOptions::small().secure());
     assert!(!run_with(&cluster, &other.credentials("administrator"), &["ls"]).succeeded());
 }
 
 #[test]
-fn a_disabled_key_reads_no_further_in_a_file_that_it_has_open() {
+fn disabled_access_key_cannot_read_an_open_file() {
     let _machine = Machine::shared();
     let (cluster, file) = start();
     cluster.run(&["put", file.path.to_str().unwrap(), "a"]).expect_success();
@@ -102,21 +102,21 @@ fn a_disabled_key_reads_no_further_in_a_file_that_it_has_open() {
             (client, Arc::new(found))
         })
     };
-    // A new reader has nothing in memory.
+    // A new reader has nothing cached.
     let read = |(client, found): &(Client, Arc<FoundBlob>)| {
         runtime.block_on(client.reader(Arc::clone(found)).read(0, 1000)).map(|bytes| bytes.len())
     };
     let (reader, other) = (open(&key), open(&cluster.credentials("administrator")));
     assert_eq!([read(&reader), read(&other)], [Ok(1000), Ok(1000)]);
     cluster.run(&["key", "disable", "reader"]).expect_success();
-    // Nodes hear of it with their next heartbeat.
+    // Nodes receive the change with the next heartbeat.
     let is_denied = || matches!(read(&reader), Err(ClientError::NotAuthenticated { .. }));
     wait::until_true("the reader is refused", COMMAND_DEADLINE, is_denied);
-    assert_eq!(read(&other), Ok(1000), "others look the file up again");
+    assert_eq!(read(&other), Ok(1000), "other clients must recover by repeating the lookup");
 }
 
 #[test]
-fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
+fn prefix_mount_sees_only_keys_below_its_prefix() {
     if !fuse::is_usable() {
         return;
     }
@@ -127,7 +127,7 @@ fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
         cluster.run(&["put", source, key]).expect_success();
     }
     let key = create_key(&cluster, "photographer", &["--all", "photos/"]);
-    // As fstab has them.
+    // Pass the options as fstab does.
     let options = format!("prefix=photos/,access_key={}", key.display());
     let mount = Mount::start(
         &cluster.scratch_dir("photos"),
@@ -141,7 +141,7 @@ fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
     assert_eq!(tools::shell(script, mount.path(), COMMAND_DEADLINE).expect_success().text(), "more\n");
     assert_eq!(names(), "c\n");
     assert_eq!(cluster.run(&["ls"]).expect_success().stdout, b"letters/a\nphotos/c\n");
-    // What others do below the prefix is seen here.
+    // The mount sees other clients' changes below the prefix.
     cluster.run(&["mv", "letters/a", "photos/z"]).expect_success();
     wait::until_true("the moved file is listed", COMMAND_DEADLINE, || names() == "c\nz\n");
     cluster.run(&["rm", "photos/z"]).expect_success();
@@ -149,7 +149,7 @@ fn a_mount_shows_the_keys_below_a_prefix_and_reaches_no_others() {
 }
 
 #[test]
-fn s05_a_missing_right_fails_the_open_or_the_write_and_never_only_the_close() {
+fn s05_missing_right_fails_open_or_write_before_close() {
     if !fuse::is_usable() {
         return;
     }

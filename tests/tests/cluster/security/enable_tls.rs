@@ -1,5 +1,5 @@
-//! Goal: a cluster that is written to gets credentials, one daemon restarted after the other, another authority without a
-//! restart, and loses them again, and no request fails.
+//! Goal: no request fails while a cluster under load enables TLS with a rolling restart, changes its authority without
+//! a restart, and disables TLS again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,13 +19,13 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 const MASTERS: u64 = 3;
-/// One more than a segment needs: a write goes on while one restarts.
+/// One more than the layout needs, so that writes continue while a node restarts.
 const NODES: u64 = 5;
 const WRITERS: usize = 3;
 const BLOB_BYTES: usize = 30_000;
 const READY_DEADLINE: Duration = Duration::from_secs(40);
 /// Blobs written in each state of the cluster.
-const BETWEEN_CHANGES: usize = 30;
+const BLOBS_BETWEEN_CHANGES: usize = 30;
 
 /// Clients that write and read.
 struct Load {
@@ -45,9 +45,9 @@ async fn write_and_read(client: &Client, key: &Key) -> Result<(), String> {
     let mut writer = client.writer(key.clone(), Precondition::Absent, None);
     writer.write(&bytes).await.map_err(|error| format!("write: {error}"))?;
     writer.commit(Attributes::default()).await.map_err(|error| format!("commit: {error}"))?;
-    let found = client.look_up(key).await.map_err(|error| format!("look up: {error}"))?.ok_or("it is gone")?;
+    let found = client.look_up(key).await.map_err(|error| format!("lookup: {error}"))?.ok_or("the key is missing")?;
     let read = client.reader(Arc::new(found)).read(0, BLOB_BYTES).await.map_err(|error| format!("read: {error}"))?;
-    if read == bytes { Ok(()) } else { Err("other bytes".to_owned()) }
+    if read == bytes { Ok(()) } else { Err("wrong contents".to_owned()) }
 }
 
 impl Load {
@@ -75,23 +75,23 @@ impl Load {
     }
 
     #[track_caller]
-    fn go_on(&self) {
-        let enough = self.written.load(Ordering::Relaxed) + BETWEEN_CHANGES;
-        wait::until_true("more is written", READY_DEADLINE, || self.written.load(Ordering::Relaxed) >= enough);
+    fn wait_for_progress(&self) {
+        let enough = self.written.load(Ordering::Relaxed) + BLOBS_BETWEEN_CHANGES;
+        wait::until_true("more blobs are written", READY_DEADLINE, || self.written.load(Ordering::Relaxed) >= enough);
     }
 
     #[track_caller]
     fn end(self) {
-        self.go_on();
+        self.wait_for_progress();
         self.stop.cancel();
         self.runtime.shutdown_timeout(READY_DEADLINE);
         assert_eq!(*self.failures.lock(), Vec::<String>::new());
     }
 }
 
-/// Has each daemon begin anew with another configuration, once all others serve. It is away until the masters have noticed:
-/// before that they would count it among those that serve.
-fn change(cluster: &mut BareCluster, load: &Load, key: Option<&Path>, configure: impl Fn(&BareCluster, &str)) {
+/// Reconfigures and restarts each daemon in turn. A daemon stays down until the masters notice; otherwise they would
+/// still report it as active while it restarts.
+fn rolling_restart(cluster: &mut BareCluster, load: &Load, key: Option<&Path>, configure: impl Fn(&BareCluster, &str)) {
     for name in cluster.names() {
         configure(cluster, &name);
         if let Some(process) = cluster.process(&name) {
@@ -102,13 +102,13 @@ fn change(cluster: &mut BareCluster, load: &Load, key: Option<&Path>, configure:
         cluster.start(&name);
         wait_serving(cluster, key, MASTERS + NODES);
     }
-    load.go_on();
+    load.wait_for_progress();
 }
 
-/// Waits until the masters count on so many daemons.
+/// Waits until the masters report `expected` active daemons.
 fn wait_serving(cluster: &BareCluster, key: Option<&Path>, expected: u64) {
     let (runtime, options) = (Runtime::new().unwrap(), options(&cluster.addresses(), key));
-    wait::until_true(&format!("{expected} daemons serve"), READY_DEADLINE, || {
+    wait::until_true(&format!("{expected} daemons are active"), READY_DEADLINE, || {
         let status = runtime.block_on(async { Client::connect(options.clone()).await?.status().await });
         status.is_ok_and(|status| {
             let nodes = status.nodes.iter().filter(|node| node.state() == NodeState::Active).count();
@@ -118,10 +118,10 @@ fn wait_serving(cluster: &BareCluster, key: Option<&Path>, expected: u64) {
     });
 }
 
-/// Credentials for each kind of daemon, and for a client, of one authority that trusts others as well.
-struct Files(PathBuf);
+/// Credential files for masters, nodes and a client, issued by one authority. They may also trust other authorities.
+struct CredentialFiles(PathBuf);
 
-impl Files {
+impl CredentialFiles {
     fn new(cluster: &BareCluster, name: &str, authority: &Authority, trusted: &[&Authority]) -> Self {
         let folder = cluster.root().join(name);
         fs::create_dir(&folder).unwrap();
@@ -140,8 +140,8 @@ impl Files {
         self.0.join(daemon.split('-').next().unwrap())
     }
 
-    /// Replaces those of the daemons, which run, by others.
-    fn take_over(&self, others: &Self) {
+    /// Replaces the credential files of the running daemons with those of `others`.
+    fn replace_with(&self, others: &Self) {
         for kind in ["master", "node"] {
             let next = self.0.join("next");
             fs::copy(others.0.join(kind), &next).unwrap();
@@ -159,7 +159,7 @@ impl Files {
 
 #[test]
 #[ignore = "full size"]
-fn a_cluster_changes_to_credentials_to_another_authority_and_back_without_a_failed_request() {
+fn no_request_fails_while_tls_is_enabled_rotated_and_disabled() {
     let _machine = Machine::exclusive();
     let mut cluster = BareCluster::with_masters(MASTERS, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
@@ -169,30 +169,30 @@ fn a_cluster_changes_to_credentials_to_another_authority_and_back_without_a_fail
     wait_serving(&cluster, None, MASTERS + NODES);
     let masters = cluster.addresses();
     let [first, second] = [Authority::create().unwrap(), Authority::create().unwrap()];
-    let own = Files::new(&cluster, "own", &first, &[]);
-    let trusting = Files::new(&cluster, "trusting", &first, &[&second]);
-    let changed = Files::new(&cluster, "changed", &second, &[&first]);
-    let other = Files::new(&cluster, "other", &second, &[]);
+    let own = CredentialFiles::new(&cluster, "own", &first, &[]);
+    let trusting = CredentialFiles::new(&cluster, "trusting", &first, &[&second]);
+    let changed = CredentialFiles::new(&cluster, "changed", &second, &[&first]);
+    let other = CredentialFiles::new(&cluster, "other", &second, &[]);
 
     let load = Load::start(&masters, None);
-    change(&mut cluster, &load, None, own.configure(true));
+    rolling_restart(&mut cluster, &load, None, own.configure(true));
     let with_key = Load::start(&masters, Some(&trusting.of("client")));
     load.end();
     let client = trusting.of("client");
-    change(&mut cluster, &with_key, Some(&client), own.configure(false));
-    own.take_over(&trusting);
-    with_key.go_on();
-    own.take_over(&changed);
-    // These know nothing of the first authority, and the daemons nothing of the first one's clients in the end.
+    rolling_restart(&mut cluster, &with_key, Some(&client), own.configure(false));
+    own.replace_with(&trusting);
+    with_key.wait_for_progress();
+    own.replace_with(&changed);
+    // These clients do not trust the first authority, and afterwards the daemons no longer accept its clients.
     let with_other = Load::start(&masters, Some(&other.of("client")));
-    with_other.go_on();
+    with_other.wait_for_progress();
     with_key.end();
-    own.take_over(&other);
+    own.replace_with(&other);
     let client = other.of("client");
-    change(&mut cluster, &with_other, Some(&client), own.configure(true));
+    rolling_restart(&mut cluster, &with_other, Some(&client), own.configure(true));
     let load = Load::start(&masters, None);
     with_other.end();
-    change(&mut cluster, &load, None, |cluster, name| {
+    rolling_restart(&mut cluster, &load, None, |cluster, name| {
         cluster.unset(name, "credentials");
         cluster.unset(name, "plaintext");
     });

@@ -1,4 +1,5 @@
-//! Goal: key names cannot control a terminal, and with credentials only administrators see them or change a log over HTTP.
+//! Goal: key names cannot inject terminal escapes. In a secured cluster, only administrators can see key names or
+//! change log levels over HTTP.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -52,15 +53,15 @@ fn put_log(cluster: &DevCluster, daemon: &str, levels: &str, options: &[&str], u
     curl(cluster, daemon, "/log", &[&["--request", "PUT", "--data", levels], options].concat(), user)
 }
 
-/// Returns the `curl` options and user of each caller that is no administrator.
-fn strangers() -> Vec<(&'static [&'static str], Option<u32>)> {
-    let mut strangers = vec![(&["--header", "X-Forwarded-For: 192.0.2.2"][..], None)];
+/// Returns the `curl` options and user of each caller that is not an administrator.
+fn unprivileged_callers() -> Vec<(&'static [&'static str], Option<u32>)> {
+    let mut unprivileged_callers = vec![(&["--header", "X-Forwarded-For: 192.0.2.2"][..], None)];
     if nix::unistd::geteuid().is_root() {
-        strangers.push((&[], Some(NOBODY)));
+        unprivileged_callers.push((&[], Some(NOBODY)));
     } else {
         fuse::notice("not root: HTTP requests of another user were not tested");
     }
-    strangers
+    unprivileged_callers
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn names_are_quoted_on_terminals_and_unchanged_elsewhere() {
     assert_eq!(listed["key"], KEY);
 
     // Without credentials, HTTP is open to everyone.
-    for (options, user) in strangers() {
+    for (options, user) in unprivileged_callers() {
         assert!(curl(&cluster, "master-1", "/status", options, user).contains("private"));
         assert_eq!(put_log(&cluster, "master-1", "info", options, user), "info\n200");
     }
@@ -91,7 +92,7 @@ fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
     let _machine = Machine::shared();
     let cluster = cluster_with_lost_key(ClusterOptions::small().secure(), |_| {});
     assert!(curl(&cluster, "master-1", "/status", &[], None).contains("private"));
-    for (options, user) in strangers() {
+    for (options, user) in unprivileged_callers() {
         for path in ["/status", "/readyz", "/metrics"] {
             let shown = curl(&cluster, "master-1", path, options, user);
             assert!(shown.ends_with("200") && !shown.contains("private"), "{path}: {shown}");
@@ -99,9 +100,12 @@ fn with_credentials_only_administrators_change_logs_and_see_names_over_http() {
     }
     for daemon in ["master-1", "node-3"] {
         assert_eq!(put_log(&cluster, daemon, "info", &[], None), "info\n200");
-        for (options, user) in strangers() {
+        for (options, user) in unprivileged_callers() {
             let refused = put_log(&cluster, daemon, "off", options, user);
-            assert!(refused.contains("needs an administrator") && refused.ends_with("403"), "{refused}");
+            assert!(
+                refused.contains("only an administrator can change the log levels") && refused.ends_with("403"),
+                "{refused}"
+            );
         }
         assert_eq!(curl(&cluster, daemon, "/log", &[], None), "info\n200");
         let log = cluster.log(daemon);

@@ -1,4 +1,4 @@
-//! Goal: in a secured cluster each call is for those whom it is meant for, and everybody else is refused.
+//! Goal: in a secured cluster, each RPC accepts its intended callers and refuses all others.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,31 +18,31 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-/// A call that streams is let in if it has not been refused after so long.
+/// A streaming call counts as accepted if it is not refused within this time.
 const REFUSAL_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Whom a call is for.
+/// The callers that may use an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum For {
-    /// Whoever has credentials of the cluster.
+enum Audience {
+    /// Any caller with credentials of the cluster.
     Members,
-    /// Whoever reads and writes files.
+    /// Callers that read and write files.
     Clients,
-    /// Of these, whoever has a right on its key.
-    Entitled,
+    /// Clients with a right on the requested key.
+    AuthorizedClients,
     Administrators,
     Nodes,
     Masters,
-    /// Whoever has credentials: storage nodes know no access keys.
-    NodesClients,
-    /// The masters, at a storage node.
-    NodesMasters,
+    /// Any caller with credentials, on a node. Nodes do not check access keys.
+    ClientsOfNodes,
+    /// Masters, on a node.
+    MastersOfNodes,
 }
 
-const CALLS: [(For, &[&str]); 8] = [
-    (For::Members, &["Metadata/GetLeader", "Admin/ListMasters", "Settings/GetSettings"]),
+const CALLS: [(Audience, &[&str]); 8] = [
+    (Audience::Members, &["Metadata/GetLeader", "Admin/ListMasters", "Settings/GetSettings"]),
     (
-        For::Clients,
+        Audience::Clients,
         &[
             "Metadata/OpenSession",
             "Metadata/Heartbeat",
@@ -56,7 +56,7 @@ const CALLS: [(For, &[&str]); 8] = [
         ],
     ),
     (
-        For::Entitled,
+        Audience::AuthorizedClients,
         &[
             "Metadata/CommitBlob",
             "Metadata/List",
@@ -71,7 +71,7 @@ const CALLS: [(For, &[&str]); 8] = [
         ],
     ),
     (
-        For::Administrators,
+        Audience::Administrators,
         &[
             "Metadata/GetHealStatus",
             "Metadata/StartHealing",
@@ -99,9 +99,9 @@ const CALLS: [(For, &[&str]); 8] = [
             "Settings/ChangeSettings",
         ],
     ),
-    (For::Nodes, &["Registry/Join", "Registry/Leave", "Registry/Locate"]),
+    (Audience::Nodes, &["Registry/Join", "Registry/Leave", "Registry/Locate"]),
     (
-        For::Masters,
+        Audience::Masters,
         &[
             "Raft/AppendEntries",
             "Raft/StreamAppend",
@@ -112,9 +112,9 @@ const CALLS: [(For, &[&str]); 8] = [
             "Raft/Introduce",
         ],
     ),
-    (For::NodesClients, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk"]),
+    (Audience::ClientsOfNodes, &["Chunks/PutChunk", "Chunks/SealBlob", "Chunks/GetChunk"]),
     (
-        For::NodesMasters,
+        Audience::MastersOfNodes,
         &[
             "NodeControl/GetStats",
             "NodeControl/CreateBlob",
@@ -127,17 +127,17 @@ const CALLS: [(For, &[&str]); 8] = [
     ),
 ];
 
-impl For {
-    fn is_at_a_node(self) -> bool {
-        matches!(self, Self::NodesClients | Self::NodesMasters)
+impl Audience {
+    fn is_served_by_nodes(self) -> bool {
+        matches!(self, Self::ClientsOfNodes | Self::MastersOfNodes)
     }
 }
 
-/// Somebody who calls, and what is for them.
+/// A caller and the groups of RPCs that it may use.
 struct Caller {
     name: &'static str,
     pem: Option<String>,
-    may: &'static [For],
+    allowed: &'static [Audience],
 }
 
 fn callers(cluster: &DevCluster) -> Vec<Caller> {
@@ -154,40 +154,46 @@ fn callers(cluster: &DevCluster) -> Vec<Caller> {
     let (entitled_elsewhere, disabled) = (key("elsewhere"), key("disabled"));
     cluster.run(&["key", "disable", "disabled"]).expect_success();
     let foreign = Authority::create().unwrap().issue(Peer::Administrator).unwrap();
-    let administrator = &[For::Members, For::Clients, For::Entitled, For::Administrators, For::NodesClients];
+    let administrator = &[
+        Audience::Members,
+        Audience::Clients,
+        Audience::AuthorizedClients,
+        Audience::Administrators,
+        Audience::ClientsOfNodes,
+    ];
     vec![
-        Caller { name: "nobody", pem: None, may: &[] },
-        Caller { name: "an administrator of another cluster", pem: Some(foreign), may: &[] },
-        Caller { name: "a disabled key", pem: disabled, may: &[For::NodesClients] },
+        Caller { name: "an anonymous caller", pem: None, allowed: &[] },
+        Caller { name: "an administrator of another cluster", pem: Some(foreign), allowed: &[] },
+        Caller { name: "a disabled access key", pem: disabled, allowed: &[Audience::ClientsOfNodes] },
         Caller {
-            name: "a key without a right",
+            name: "an access key for another prefix",
             pem: entitled_elsewhere,
-            may: &[For::Members, For::Clients, For::NodesClients],
+            allowed: &[Audience::Members, Audience::Clients, Audience::ClientsOfNodes],
         },
         Caller {
             name: "a node",
             pem: Some(authority.issue(Peer::Node).unwrap()),
-            may: &[For::Members, For::Nodes, For::NodesClients],
+            allowed: &[Audience::Members, Audience::Nodes, Audience::ClientsOfNodes],
         },
-        Caller { name: "an administrator", pem: file(&cluster.credentials("administrator")), may: administrator },
+        Caller { name: "an administrator", pem: file(&cluster.credentials("administrator")), allowed: administrator },
         Caller {
             name: "a master",
             pem: Some(authority.issue(Peer::Master).unwrap()),
-            may: &[
-                For::Members,
-                For::Clients,
-                For::Entitled,
-                For::Administrators,
-                For::Masters,
-                For::NodesClients,
-                For::NodesMasters,
+            allowed: &[
+                Audience::Members,
+                Audience::Clients,
+                Audience::AuthorizedClients,
+                Audience::Administrators,
+                Audience::Masters,
+                Audience::ClientsOfNodes,
+                Audience::MastersOfNodes,
             ],
         },
     ]
 }
 
 impl Caller {
-    fn reach(&self, address: &str, to: Peer) -> Channel {
+    fn connect(&self, address: &str, to: Peer) -> Channel {
         let credentials = self.pem.as_ref().map(|pem| Credentials::of_variable("the test", pem).unwrap());
         let protection = credentials.map(|credentials| Protection::new(&credentials, false).unwrap());
         let connector: Arc<dyn Connector> = Protection::over(protection.as_ref(), Arc::new(TcpConnector), to);
@@ -195,7 +201,7 @@ impl Caller {
     }
 }
 
-/// Whether an empty request is refused because of who sends it.
+/// Returns true if an empty request is refused because of the caller's identity.
 async fn is_refused(channel: Channel, path: &'static str) -> bool {
     let mut grpc = Grpc::new(channel);
     let call = async {
@@ -206,7 +212,7 @@ async fn is_refused(channel: Channel, path: &'static str) -> bool {
     match timeout(REFUSAL_DEADLINE, call).await {
         Ok(Err(status)) => match Refusal::from_status(&status) {
             Some(refusal) => matches!(refusal, Refusal::AccessDenied { .. } | Refusal::NotAuthenticated { .. }),
-            // Not even a connection.
+            // The connection itself was refused.
             None => status.code() == tonic::Code::Unavailable,
         },
         Ok(Ok(_)) | Err(_) => false,
@@ -214,11 +220,11 @@ async fn is_refused(channel: Channel, path: &'static str) -> bool {
 }
 
 #[test]
-fn every_call_is_for_those_whom_it_is_meant_for() {
+fn every_rpc_accepts_only_its_intended_callers() {
     let listed: BTreeSet<String> =
         CALLS.iter().flat_map(|(_, calls)| calls.iter()).map(|call| format!("/cairn.v1.{call}")).collect();
     let served: BTreeSet<String> = PATHS.iter().map(|path| (*path).to_owned()).collect();
-    assert_eq!(listed, served, "a new call needs an entry");
+    assert_eq!(listed, served, "every RPC must be listed in CALLS");
 
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
@@ -226,12 +232,17 @@ fn every_call_is_for_those_whom_it_is_meant_for() {
     let runtime = Runtime::new().unwrap();
     for caller in callers(&cluster) {
         let (to_master, to_node) =
-            runtime.block_on(async { (caller.reach(&master, Peer::Master), caller.reach(&node, Peer::Node)) });
-        for (whom, calls) in CALLS {
+            runtime.block_on(async { (caller.connect(&master, Peer::Master), caller.connect(&node, Peer::Node)) });
+        for (audience, calls) in CALLS {
             for path in PATHS.iter().filter(|path| calls.iter().any(|call| path.ends_with(&format!(".{call}")))) {
-                let channel = if whom.is_at_a_node() { &to_node } else { &to_master };
+                let channel = if audience.is_served_by_nodes() { &to_node } else { &to_master };
                 let refused = runtime.block_on(is_refused(channel.clone(), path));
-                assert_eq!(refused, !caller.may.contains(&whom), "{} calls {path}, which is for {whom:?}", caller.name);
+                assert_eq!(
+                    refused,
+                    !caller.allowed.contains(&audience),
+                    "{} calls {path}, which is for {audience:?}",
+                    caller.name
+                );
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Goal: a power cut, a full disk or a concurrent command costs no finished backup, and the next run succeeds.
+//! Goal: a power cut, a full disk or a concurrent command never damages a finished backup, and the next run succeeds.
 
 use std::fs;
 
@@ -8,36 +8,36 @@ use cairn_tests::{COMMAND_DEADLINE, Machine, wait};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::site::{Contents, Site, assert_says, large};
+use super::fixture::{Contents, Fixture, assert_stderr_contains, large};
 
 fn large_files(count: u64) -> Contents {
     (0..count).map(|number| (format!("file-{number:02}"), large(number))).collect()
 }
 
 #[test]
-fn a_power_cut_leaves_only_intact_copies_and_spares_a_finished_backup() {
+fn copies_and_finished_backups_survive_a_power_cut() {
     if !PowerCutDisk::is_usable() {
         return;
     }
     let _machine = Machine::shared();
-    let mut site = Site::small();
-    let disk = PowerCutDisk::new(&site.cluster.scratch_dir("disks").join("backup"));
-    site.directory = disk.path().join("files");
+    let mut fixture = Fixture::small();
+    let disk = PowerCutDisk::new(&fixture.cluster.scratch_dir("disks").join("backup"));
+    fixture.directory = disk.path().join("files");
     let files = large_files(40);
-    site.put_all(&files);
-    let run = site.spawn("create", &["--bandwidth", "6MB"]);
-    site.wait_for_copies(10);
+    fixture.put_all(&files);
+    let run = fixture.spawn("create", &["--bandwidth", "6MB"]);
+    fixture.wait_for_copies(10);
     disk.cut(&[run.process()], ProcessState::Running);
-    assert!(!site.copies().is_empty(), "the cut left no copy to check");
-    for copy in site.copies() {
+    assert!(!fixture.copies().is_empty(), "the cut left no copy to check");
+    for copy in fixture.copies() {
         let bytes = fs::read(&copy).unwrap();
         assert!(files.values().any(|file| *file == bytes), "{} is damaged", copy.display());
     }
 
-    site.backup("create", &["--keep", "1"]).expect_success();
+    fixture.backup("create", &["--keep", "1"]).expect_success();
     disk.cut(&[], ProcessState::Stopped);
-    site.backup("verify", &[]).expect_success();
-    assert!(site.saved_contents() == files);
+    fixture.backup("verify", &[]).expect_success();
+    assert!(fixture.saved_contents() == files);
 }
 
 #[test]
@@ -46,64 +46,67 @@ fn a_full_disk_fails_the_run_and_prune_frees_it() {
         return;
     }
     let _machine = Machine::shared();
-    let mut site = Site::small();
-    let mount = site.cluster.scratch_dir("disks").join("backup");
+    let mut fixture = Fixture::small();
+    let mount = fixture.cluster.scratch_dir("disks").join("backup");
     let _disk = SmallDisk::new(&mount, 800_000);
-    site.directory = mount.join("files");
+    fixture.directory = mount.join("files");
     for version in 0..2 {
-        site.put("file", &large(version));
-        site.backup("create", &[]).expect_success();
+        fixture.put("file", &large(version));
+        fixture.backup("create", &[]).expect_success();
     }
-    site.put("file", &large(2));
-    assert_says(&site.backup("create", &["--keep", "1"]).expect_code(1), "cairn backup prune");
-    site.backup("verify", &[]).expect_success();
+    fixture.put("file", &large(2));
+    assert_stderr_contains(&fixture.backup("create", &["--keep", "1"]).expect_code(1), "cairn backup prune");
+    fixture.backup("verify", &[]).expect_success();
 
-    let preview = site.backup("prune", &["--keep", "1"]).expect_success().text();
-    assert!(preview.contains(site.lists()[0].to_str().unwrap()), "{preview}");
-    assert_eq!((site.lists().len(), site.copies().len()), (2, 2));
-    site.backup("prune", &["--keep", "1", "--yes"]).expect_success();
-    assert!(site.saved_contents()["file"] == large(1));
-    site.backup("create", &["--keep", "1"]).expect_success();
-    assert!(site.saved_contents()["file"] == large(2));
+    let preview = fixture.backup("prune", &["--keep", "1"]).expect_success().text();
+    assert!(preview.contains(fixture.lists()[0].to_str().unwrap()), "{preview}");
+    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 2));
+    fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success();
+    assert!(fixture.saved_contents()["file"] == large(1));
+    fixture.backup("create", &["--keep", "1"]).expect_success();
+    assert!(fixture.saved_contents()["file"] == large(2));
 }
 
 #[test]
-fn a_second_writer_is_refused_and_nothing_is_deleted_under_a_restore() {
+fn locks_block_a_second_writer_and_pruning_during_a_restore() {
     let _machine = Machine::shared();
-    let site = Site::small();
+    let fixture = Fixture::small();
     let files = large_files(24);
-    site.put_all(&files);
-    let killed = site.spawn("create", &["--bandwidth", "4MB"]);
-    site.wait_for_copies(1);
+    fixture.put_all(&files);
+    let killed = fixture.spawn("create", &["--bandwidth", "4MB"]);
+    fixture.wait_for_copies(1);
     killed.process().signal(Signal::SIGSTOP);
-    assert_says(&site.backup("create", &[]).expect_code(1), "another backup");
+    assert_stderr_contains(&fixture.backup("create", &[]).expect_code(1), "another backup");
     drop(killed);
-    let left_by_killed_run = site.copies().len();
-    let resumed: Value = site.backup("create", &["--json"]).expect_success().json();
+    let left_by_killed_run = fixture.copies().len();
+    let resumed: Value = fixture.backup("create", &["--json"]).expect_success().json();
     assert_eq!(resumed["copied_files"], files.len() - left_by_killed_run);
 
-    site.remove_all();
-    let mut restore = site.spawn("restore", &["--bandwidth", "4MB"]);
-    wait::until_true("a file is restored", COMMAND_DEADLINE, || !site.keys().is_empty());
+    fixture.remove_all();
+    let mut restore = fixture.spawn("restore", &["--bandwidth", "4MB"]);
+    wait::until_true("a file is restored", COMMAND_DEADLINE, || !fixture.keys().is_empty());
     restore.process().signal(Signal::SIGSTOP);
-    assert_says(&site.backup("create", &["--keep", "1"]).expect_success(), "a restore or verify is reading");
-    assert_says(&site.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
+    assert_stderr_contains(
+        &fixture.backup("create", &["--keep", "1"]).expect_success(),
+        "a restore or verify is reading",
+    );
+    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
     restore.process().signal(Signal::SIGCONT);
     assert!(restore.wait_for_exit(COMMAND_DEADLINE).success(), "{}", restore.read_log());
-    site.assert_holds(&files);
+    fixture.assert_holds(&files);
 }
 
 #[test]
 fn a_killed_restore_can_be_repeated_immediately() {
     let _machine = Machine::shared();
-    let site = Site::small();
+    let fixture = Fixture::small();
     let files = large_files(24);
-    site.put_all(&files);
-    site.backup("create", &[]).expect_success();
-    site.remove_all();
-    let killed = site.spawn("restore", &["--bandwidth", "4MB"]);
-    wait::until_true("a file is restored", COMMAND_DEADLINE, || !site.keys().is_empty());
+    fixture.put_all(&files);
+    fixture.backup("create", &[]).expect_success();
+    fixture.remove_all();
+    let killed = fixture.spawn("restore", &["--bandwidth", "4MB"]);
+    wait::until_true("a file is restored", COMMAND_DEADLINE, || !fixture.keys().is_empty());
     drop(killed);
-    site.backup("restore", &[]).expect_success();
-    site.assert_holds(&files);
+    fixture.backup("restore", &[]).expect_success();
+    fixture.assert_holds(&files);
 }

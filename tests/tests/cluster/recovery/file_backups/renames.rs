@@ -5,7 +5,7 @@ use std::thread;
 use cairn_tests::{COMMAND_DEADLINE, Machine};
 use nix::sys::signal::Signal;
 
-use super::site::{Contents, Site, large};
+use super::fixture::{Contents, Fixture, large};
 
 /// More keys than one page of a listing has.
 const FILLER_FILES: u64 = 1010;
@@ -21,26 +21,26 @@ fn assert_saved_once(saved: &Contents, bytes: &str) {
 }
 
 #[test]
-fn a_file_that_is_renamed_backwards_during_a_run_is_saved() {
+fn file_renamed_to_an_earlier_key_during_a_backup_is_saved() {
     let _machine = Machine::shared();
-    let site = Site::small();
-    site.put_all(&(0..SLOW_FILES).map(|number| (format!("b-{number}"), large(number))).collect());
-    site.put_all(&(0..FILLER_FILES).map(|number| (format!("m-{number}"), Vec::new())).collect());
+    let fixture = Fixture::small();
+    fixture.put_all(&(0..SLOW_FILES).map(|number| (format!("b-{number}"), large(number))).collect());
+    fixture.put_all(&(0..FILLER_FILES).map(|number| (format!("m-{number}"), Vec::new())).collect());
     for name in ["z-renamed", "z-rewritten", "z-replaced", "z-deleted"] {
-        site.put(name, name.as_bytes());
+        fixture.put(name, name.as_bytes());
     }
-    let mut run = site.spawn("create", &["--keep", "1", "--bandwidth", "4MB"]);
-    site.wait_for_copies(1);
+    let mut run = fixture.spawn("create", &["--keep", "1", "--bandwidth", "4MB"]);
+    fixture.wait_for_copies(1);
     run.process().signal(Signal::SIGSTOP);
-    site.rename("z-renamed", "a-renamed");
-    site.rename("z-rewritten", "a-rewritten");
-    site.put("a-rewritten", b"rewritten");
-    site.put("a-temporary", b"replacement");
-    site.rename("a-temporary", "z-replaced");
-    site.remove("z-deleted");
+    fixture.rename("z-renamed", "a-renamed");
+    fixture.rename("z-rewritten", "a-rewritten");
+    fixture.put("a-rewritten", b"rewritten");
+    fixture.put("a-temporary", b"replacement");
+    fixture.rename("a-temporary", "z-replaced");
+    fixture.remove("z-deleted");
     run.process().signal(Signal::SIGCONT);
     assert!(run.wait_for_exit(COMMAND_DEADLINE).success(), "{}", run.read_log());
-    let saved = site.saved_contents();
+    let saved = fixture.saved_contents();
     for bytes in ["z-renamed", "rewritten", "replacement"] {
         assert_saved_once(&saved, bytes);
     }
@@ -48,12 +48,12 @@ fn a_file_that_is_renamed_backwards_during_a_run_is_saved() {
 
     for _ in 0..RACING_BACKUPS {
         thread::scope(|scope| {
-            let run = scope.spawn(|| site.backup("create", &["--keep", "1"]).expect_success());
+            let run = scope.spawn(|| fixture.backup("create", &["--keep", "1"]).expect_success());
             while !run.is_finished() {
-                site.rename("a-renamed", "z-renamed");
-                site.rename("z-renamed", "a-renamed");
+                fixture.rename("a-renamed", "z-renamed");
+                fixture.rename("z-renamed", "a-renamed");
             }
         });
-        assert_saved_once(&site.saved_contents(), "z-renamed");
+        assert_saved_once(&fixture.saved_contents(), "z-renamed");
     }
 }

@@ -1,4 +1,4 @@
-//! Goal: a restore brings back bytes, attributes, layouts and key-value entries, and only its owner can read a backup.
+//! Goal: a restore recovers contents, attributes, layouts and key-value entries, and only its owner can read a backup.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -7,26 +7,26 @@ use cairn_proto::records::Attributes;
 use cairn_tests::{ClusterOptions, Machine, workload};
 use serde_json::Value;
 
-use super::site::{Contents, PRIVATE, Site, assert_says, key, large, paths_in};
+use super::fixture::{Contents, Fixture, PRIVATE, assert_stderr_contains, key, large, paths_in};
 
 #[test]
 fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
     let _machine = Machine::shared();
-    let site = Site::small();
+    let fixture = Fixture::small();
     let names = ["wrong", "wrong-in-other-layout", "right-in-other-layout", "other-mode"];
     let files: Contents = names.into_iter().map(|name| (name.to_owned(), large(1))).collect();
-    site.put_all(&files);
-    site.backup("create", &[]).expect_success();
-    site.put("wrong", &large(2));
-    site.put_in_layout("wrong-in-other-layout", &large(2), "1+1");
-    site.put_in_layout("right-in-other-layout", &large(1), "1+1");
-    let entry = || site.runtime.block_on(site.client.entry(&key("other-mode"))).unwrap().unwrap();
+    fixture.put_all(&files);
+    fixture.backup("create", &[]).expect_success();
+    fixture.put("wrong", &large(2));
+    fixture.put_in_layout("wrong-in-other-layout", &large(2), "1+1");
+    fixture.put_in_layout("right-in-other-layout", &large(1), "1+1");
+    let entry = || fixture.runtime.block_on(fixture.client.entry(&key("other-mode"))).unwrap().unwrap();
     let public = Attributes { mode: 0o644, ..PRIVATE };
-    site.runtime.block_on(site.client.set_attributes(&key("other-mode"), entry().blob, public)).unwrap();
+    fixture.runtime.block_on(fixture.client.set_attributes(&key("other-mode"), entry().blob, public)).unwrap();
 
-    let refused: Value = site.backup("restore", &["--json"]).expect_code(4).json();
-    let restored: Value = site.backup("restore", &["--overwrite", "--json"]).expect_success().json();
-    site.assert_holds(&files);
+    let refused: Value = fixture.backup("restore", &["--json"]).expect_code(4).json();
+    let restored: Value = fixture.backup("restore", &["--overwrite", "--json"]).expect_success().json();
+    fixture.assert_holds(&files);
     assert_eq!(entry().attributes, PRIVATE);
     assert_eq!([&refused["left"], &restored["files"], &restored["present"]], [3, 3, 1]);
 }
@@ -34,10 +34,10 @@ fn overwrite_replaces_wrong_bytes_of_the_same_size_and_attributes() {
 #[test]
 fn only_the_owner_can_read_a_backup() {
     let _machine = Machine::shared();
-    let site = Site::small();
-    site.put("secret", b"secret");
-    site.backup("create", &[]).expect_success();
-    for path in [paths_in(&site.directory), site.copies(), vec![site.directory.clone()]].concat() {
+    let fixture = Fixture::small();
+    fixture.put("secret", b"secret");
+    fixture.backup("create", &[]).expect_success();
+    for path in [paths_in(&fixture.directory), fixture.copies(), vec![fixture.directory.clone()]].concat() {
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
     }
 }
@@ -45,7 +45,7 @@ fn only_the_owner_can_read_a_backup() {
 #[test]
 fn layouts_values_and_odd_keys_are_restored_to_a_write_once_cluster() {
     let _machine = Machine::shared();
-    let source = Site::start(ClusterOptions::small().nodes(4));
+    let source = Fixture::start(ClusterOptions::small().nodes(4));
     let odd = ["../up", "-dash", "line\nbreak", "quote\"\\", "*", "ü/{a,b}[1]", " ", &"k".repeat(1024)];
     for name in odd {
         source.put(name, name.as_bytes());
@@ -68,11 +68,14 @@ fn layouts_values_and_odd_keys_are_restored_to_a_write_once_cluster() {
 
     target.remove("copies");
     target.runtime.block_on(target.client.put_value(&key("copies"), "newer".into())).unwrap();
-    assert_says(&target.backup("restore", &["--key", "copies", "--default-layout"]).expect_code(4), "--overwrite");
+    assert_stderr_contains(
+        &target.backup("restore", &["--key", "copies", "--default-layout"]).expect_code(4),
+        "--overwrite",
+    );
     assert_eq!((target.layout("copies"), value("copies")), ("2+1".into(), "newer".into()));
     target.remove("wide");
     target.put("wide", &large(4));
-    assert_says(&target.backup("restore", &["--overwrite"]).expect_code(4), "write-once");
+    assert_stderr_contains(&target.backup("restore", &["--overwrite"]).expect_code(4), "write-once");
     assert!(target.get("wide") == large(4) && value("copies") == values[0].1);
 
     for (option, text) in [("--key", "*"), ("--prefix", "ü/{a,b}["), ("--prefix", "line"), ("--prefix", "quote\"\\")] {

@@ -5,64 +5,67 @@ use std::fs;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, Machine};
 use serde_json::{Value, json};
 
-use super::site::{Contents, Site, assert_says, files_of, flip_bit, key, large};
+use super::fixture::{Contents, Fixture, assert_stderr_contains, files_of, flip_bit, key, large};
 
 #[test]
-fn an_unreadable_file_is_named_and_costs_neither_other_files_nor_its_earlier_version() {
+fn unreadable_file_is_reported_and_its_earlier_version_is_kept() {
     let _machine = Machine::shared();
-    let site = Site::small();
-    site.put("a-scratch", b"earlier");
-    site.backup("create", &[]).expect_success();
-    let earlier = site.lists().remove(0);
-    site.put_in_layout("a-scratch", &large(1), "1+0");
+    let fixture = Fixture::small();
+    fixture.put("a-scratch", b"earlier");
+    fixture.backup("create", &[]).expect_success();
+    let earlier = fixture.lists().remove(0);
+    fixture.put_in_layout("a-scratch", &large(1), "1+0");
     let good = Contents::from([("good-1".into(), large(2)), ("good-2".into(), large(3))]);
-    site.put_all(&good);
-    let found = site.runtime.block_on(site.client.look_up(&key("a-scratch"))).unwrap().unwrap();
+    fixture.put_all(&good);
+    let found = fixture.runtime.block_on(fixture.client.look_up(&key("a-scratch"))).unwrap().unwrap();
     let node = &found.node(found.segments()[0].chunks[0].place.unwrap().node).unwrap().name;
-    site.cluster.kill(node);
-    site.cluster.wait_nodes(COMMAND_DEADLINE, "dead", &[node]);
+    fixture.cluster.kill(node);
+    fixture.cluster.wait_nodes(COMMAND_DEADLINE, "dead", &[node]);
 
-    let partial = site.backup("create", &["--keep", "1", "--json"]).expect_code(5);
-    assert_says(&partial, "\"a-scratch\" was not saved");
+    let partial = fixture.backup("create", &["--keep", "1", "--json"]).expect_code(5);
+    assert_stderr_contains(&partial, "\"a-scratch\" was not saved");
     assert_eq!(partial.json::<Value>()["unsaved"], json!(["a-scratch"]));
-    assert!(site.saved_contents() == good);
-    site.backup("prune", &["--keep", "1", "--yes"]).expect_success();
-    assert_eq!(site.lists().len(), 2);
-    assert_says(&site.backup("verify", &[]).expect_code(5), "a-scratch");
+    assert!(fixture.saved_contents() == good);
+    fixture.backup("prune", &["--keep", "1", "--yes"]).expect_success();
+    assert_eq!(fixture.lists().len(), 2);
+    assert_stderr_contains(&fixture.backup("verify", &[]).expect_code(5), "a-scratch");
 
-    site.cluster.restart_daemons(&[node]);
-    site.remove_all();
-    assert_says(&site.backup("restore", &[]).expect_code(5), "a-scratch");
-    site.assert_holds(&good);
-    site.backup("restore", &["--prefix", "good"]).expect_success();
-    assert_says(&site.backup("restore", &["--key", "a-scratch"]).expect_code(5), earlier.to_str().unwrap());
-    site.backup_at("restore", &earlier, &["--key", "a-scratch"]).expect_success();
-    assert_eq!(site.get("a-scratch"), b"earlier");
-    site.backup("create", &["--keep", "1"]).expect_success();
-    assert_eq!((site.lists().len(), site.copies().len()), (1, 3));
+    fixture.cluster.restart_daemons(&[node]);
+    fixture.remove_all();
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(5), "a-scratch");
+    fixture.assert_holds(&good);
+    fixture.backup("restore", &["--prefix", "good"]).expect_success();
+    assert_stderr_contains(
+        &fixture.backup("restore", &["--key", "a-scratch"]).expect_code(5),
+        earlier.to_str().unwrap(),
+    );
+    fixture.backup_at("restore", &earlier, &["--key", "a-scratch"]).expect_success();
+    assert_eq!(fixture.get("a-scratch"), b"earlier");
+    fixture.backup("create", &["--keep", "1"]).expect_success();
+    assert_eq!((fixture.lists().len(), fixture.copies().len()), (1, 3));
 }
 
 #[test]
 fn a_directory_refuses_another_cluster_until_it_is_switched() {
     let _machine = Machine::shared();
-    let old = Site::small();
+    let old = Fixture::small();
     let files = Contents::from([("a".into(), large(1)), ("b".into(), b"small".to_vec())]);
     old.put_all(&files);
     old.backup("create", &["--keep", "1"]).expect_success();
     let new = old.another(ClusterOptions::small());
     let refused = new.backup("create", &["--keep", "1"]).expect_code(1);
-    assert_says(&refused, &format!("--switch-to {}", new.cluster_id()));
+    assert_stderr_contains(&refused, &format!("--switch-to {}", new.cluster_id()));
     fs::remove_file(old.directory.join("cluster")).unwrap();
-    assert_says(&new.backup("create", &["--keep", "1"]).expect_code(1), "another cluster");
-    assert_says(&new.backup("create", &["--switch-to", &old.cluster_id()]).expect_code(1), "--masters");
+    assert_stderr_contains(&new.backup("create", &["--keep", "1"]).expect_code(1), "another cluster");
+    assert_stderr_contains(&new.backup("create", &["--switch-to", &old.cluster_id()]).expect_code(1), "--masters");
     new.backup("restore", &[]).expect_success();
     new.assert_holds(&files);
 
     let of_old_cluster = old.lists().remove(0);
     new.backup("create", &["--keep", "1", "--switch-to", &new.cluster_id()]).expect_success();
-    assert_says(&new.backup("create", &["--keep", "1"]).expect_success(), of_old_cluster.to_str().unwrap());
+    assert_stderr_contains(&new.backup("create", &["--keep", "1"]).expect_success(), of_old_cluster.to_str().unwrap());
     assert_eq!((new.lists().len(), new.copies().len()), (2, 4));
-    assert_says(&old.backup("create", &[]).expect_code(1), "another cluster");
+    assert_stderr_contains(&old.backup("create", &[]).expect_code(1), "another cluster");
     fs::remove_file(of_old_cluster).unwrap();
     new.backup("create", &["--keep", "1"]).expect_success();
     assert_eq!((new.lists().len(), new.copies().len()), (1, 2));
@@ -70,38 +73,44 @@ fn a_directory_refuses_another_cluster_until_it_is_switched() {
 }
 
 #[test]
-fn a_backup_of_a_prefix_or_key_expires_only_backups_of_the_same_keys() {
+fn prefix_backup_expires_only_backups_of_the_same_scope() {
     let _machine = Machine::shared();
-    let site = Site::small();
+    let fixture = Fixture::small();
     for name in ["letters/a", "photos/deleted", "photos/x"] {
-        site.put(name, name.as_bytes());
+        fixture.put(name, name.as_bytes());
     }
-    site.backup("create", &[]).expect_success();
-    let whole = site.lists().remove(0);
-    site.remove("photos/deleted");
+    fixture.backup("create", &[]).expect_success();
+    let whole = fixture.lists().remove(0);
+    fixture.remove("photos/deleted");
     for version in ["1", "2"] {
-        site.put("photos/x", version.as_bytes());
-        site.backup("create", &["--prefix", "photos/", "--keep", "1"]).expect_success();
+        fixture.put("photos/x", version.as_bytes());
+        fixture.backup("create", &["--prefix", "photos/", "--keep", "1"]).expect_success();
     }
-    site.backup("create", &["--key", "letters/a", "--keep", "1"]).expect_success();
-    let expected = site.contents();
-    site.remove_all();
-    assert_says(&site.backup("create", &["--key", "letters/a", "--keep", "1"]).expect_code(3), "nothing matches");
-    assert_eq!((site.lists().len(), site.copies().len()), (3, 4));
+    fixture.backup("create", &["--key", "letters/a", "--keep", "1"]).expect_success();
+    let expected = fixture.contents();
+    fixture.remove_all();
+    assert_stderr_contains(
+        &fixture.backup("create", &["--key", "letters/a", "--keep", "1"]).expect_code(3),
+        "nothing matches",
+    );
+    assert_eq!((fixture.lists().len(), fixture.copies().len()), (3, 4));
 
-    site.backup("restore", &[]).expect_success();
-    site.assert_holds(&expected);
-    assert_says(&site.backup("restore", &["--key", "photos/deleted"]).expect_code(3), whole.to_str().unwrap());
+    fixture.backup("restore", &[]).expect_success();
+    fixture.assert_holds(&expected);
+    assert_stderr_contains(
+        &fixture.backup("restore", &["--key", "photos/deleted"]).expect_code(3),
+        whole.to_str().unwrap(),
+    );
 }
 
 #[test]
 fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
     let _machine = Machine::shared();
-    let site = Site::small();
-    let (cluster, masters) = (&site.cluster, site.cluster.scratch_dir("backups").join("masters"));
+    let fixture = Fixture::small();
+    let (cluster, masters) = (&fixture.cluster, fixture.cluster.scratch_dir("backups").join("masters"));
     cluster.run(&["master", "backup", masters.to_str().unwrap()]).expect_success();
-    site.put("only-in-the-masters", b"small");
-    site.backup("create", &["--keep", "1"]).expect_success();
+    fixture.put("only-in-the-masters", b"small");
+    fixture.backup("create", &["--keep", "1"]).expect_success();
     cluster.kill("master-1");
     fs::remove_dir_all(cluster.data("master-1")).unwrap();
     let config = cluster.dir().join("config/master-1.toml");
@@ -110,20 +119,23 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
         .expect_success();
     cluster.dev_start("master-1").expect_success();
 
-    assert_says(&site.backup("create", &["--keep", "1"]).expect_code(5), "recovery of the masters was unfinished");
-    assert_eq!((site.lists().len(), site.copies().len()), (2, 1));
+    assert_stderr_contains(
+        &fixture.backup("recovery of the masters was still in progress", &["--keep", "1"]).expect_code(5),
+        "recovery of the masters was unfinished",
+    );
+    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 1));
 }
 
 #[test]
-fn a_damaged_copy_stops_prune_and_fails_a_restore_that_stores_nothing() {
+fn damaged_copy_fails_prune_and_restore() {
     let _machine = Machine::shared();
-    let site = Site::small();
+    let fixture = Fixture::small();
     for version in 0..2 {
-        site.put("file", &large(version));
-        site.backup("create", &[]).expect_success();
+        fixture.put("file", &large(version));
+        fixture.backup("create", &[]).expect_success();
     }
-    flip_bit(&site.copy_of(&files_of(&site.lists()[1])[0]), 80);
-    assert_says(&site.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
-    assert_eq!((site.lists().len(), site.copies().len()), (2, 2));
-    assert_says(&site.backup("restore", &[]).expect_code(1), "damaged");
+    flip_bit(&fixture.copy_of(&files_of(&fixture.lists()[1])[0]), 80);
+    assert_stderr_contains(&fixture.backup("prune", &["--keep", "1", "--yes"]).expect_code(1), "nothing was deleted");
+    assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 2));
+    assert_stderr_contains(&fixture.backup("restore", &[]).expect_code(1), "damaged");
 }

@@ -1,7 +1,7 @@
 //! Goal: whatever happens to a backup directory, each command restores the right bytes or fails with the cause.
 //!
-//! A seed draws a history of changes and backups, interrupts runs, and damages the directory. It fixes everything but
-//! the moment at which a killed run ends.
+//! Each seed generates a history of changes, backups, interrupted runs and damage. The seed determines everything
+//! except the moment at which a killed run ends.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -13,12 +13,12 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::site::{Contents, Site, flip_bit};
+use super::fixture::{Contents, Fixture, flip_bit};
 
-/// Seeds at full size, and in a normal run.
+/// Number of seeds at full size. A normal run samples [`DRAWN_SEEDS`] of them.
 const ALL_SEEDS: u64 = 50;
 const DRAWN_SEEDS: usize = 3;
-/// Faults tried on the directory of one seed, one after the other.
+/// Number of consecutive faults applied to the directory of one seed.
 const FAULTS: usize = 4;
 const KEYS: [&str; 6] = ["a", "b/1", "b/2", "c d", "é", "z"];
 const SIZES: [usize; 5] = [0, 1, 4097, 131_072, 200_000];
@@ -26,20 +26,20 @@ const SIZES: [usize; 5] = [0, 1, 4097, 131_072, 200_000];
 const KILL_WITHIN_MS: u64 = 200;
 
 struct History<'a> {
-    site: &'a Site,
+    fixture: &'a Fixture,
     random: StdRng,
     /// The seed and the steps so far, for failure messages.
     steps: Vec<String>,
 }
 
 #[test]
-fn damaged_cut_and_interrupted_directories_restore_the_right_bytes_or_fail_with_the_cause() {
+fn damaged_directory_restores_correctly_or_reports_the_cause() {
     let _machine = Machine::shared();
-    let mut site = Site::small();
+    let mut fixture = Fixture::small();
     for seed in sample_cases(DRAWN_SEEDS, &(0..ALL_SEEDS).collect::<Vec<_>>()) {
-        site.directory.set_file_name(format!("seed-{seed}"));
+        fixture.directory.set_file_name(format!("seed-{seed}"));
         let mut history =
-            History { site: &site, random: StdRng::seed_from_u64(seed), steps: vec![format!("seed {seed}")] };
+            History { fixture: &fixture, random: StdRng::seed_from_u64(seed), steps: vec![format!("seed {seed}")] };
         for _ in 0..FAULTS {
             history.change_files();
             history.kill_during("create", &["--keep", "2", "--bandwidth", "2MB"]);
@@ -52,45 +52,45 @@ fn damaged_cut_and_interrupted_directories_restore_the_right_bytes_or_fail_with_
 
 impl History<'_> {
     fn change_files(&mut self) {
-        let existing = self.site.keys();
+        let existing = self.fixture.keys();
         for name in KEYS {
             let exists = existing.iter().any(|key| key.as_str() == name);
             match self.random.random_range(0..4) {
-                0 if exists => self.site.remove(name),
+                0 if exists => self.fixture.remove(name),
                 1 if exists => {}
                 _ => {
                     let size = *SIZES.choose(&mut self.random).unwrap();
-                    self.site.put(name, &workload::random_bytes(self.random.random(), size));
+                    self.fixture.put(name, &workload::random_bytes(self.random.random(), size));
                 }
             }
         }
         // Every backup then has a copy that can be damaged.
-        self.site.put("always", &workload::random_bytes(self.random.random(), 100));
+        self.fixture.put("always", &workload::random_bytes(self.random.random(), 100));
     }
 
     fn kill_during(&mut self, command: &str, options: &[&str]) {
         let delay = Duration::from_millis(self.random.random_range(0..KILL_WITHIN_MS));
         self.steps.push(format!("{command} killed after {delay:?}"));
-        let mut run = self.site.spawn(command, options);
+        let mut run = self.fixture.spawn(command, options);
         wait::within(delay, || run.exit_status());
     }
 
     /// Makes a backup, which must succeed after any earlier fault, and returns the files that it must hold.
     fn back_up(&mut self) -> Contents {
-        let created = self.site.backup("create", &["--keep", "2"]);
+        let created = self.fixture.backup("create", &["--keep", "2"]);
         assert!(created.succeeded(), "{:?}: {created}", self.steps);
-        let files = self.site.contents();
-        assert!(self.site.saved_contents() == files, "{:?}: the backup differs from the cluster", self.steps);
+        let files = self.fixture.contents();
+        assert!(self.fixture.saved_contents() == files, "{:?}: the backup differs from the cluster", self.steps);
         files
     }
 
     fn damage_directory(&mut self) {
-        let lists = self.site.lists();
+        let lists = self.fixture.lists();
         let candidates = match self.random.random_range(0..6) {
             0 | 1 => lists[lists.len() - 1..].to_vec(),
             2 => lists.clone(),
-            3 => ["cluster", "lock", "readers"].map(|name| self.site.directory.join(name)).to_vec(),
-            _ => self.site.copies(),
+            3 => ["cluster", "lock", "readers"].map(|name| self.fixture.directory.join(name)).to_vec(),
+            _ => self.fixture.copies(),
         };
         let path = candidates.choose(&mut self.random).unwrap();
         let bytes = if path.exists() { fs::read(path).unwrap() } else { Vec::new() };
@@ -123,22 +123,22 @@ impl History<'_> {
 
     /// Restores to an empty or a full cluster, and checks the exit codes against the result.
     fn check_restore(&mut self, saved: &Contents) {
-        let verified = self.site.backup("verify", &[]);
-        self.assert_names_cause(&verified);
+        let verified = self.fixture.backup("verify", &[]);
+        self.assert_reports_cause(&verified);
         if self.random.random_bool(0.7) {
-            self.site.remove_all();
+            self.fixture.remove_all();
         }
         self.kill_during("restore", &["--overwrite", "--bandwidth", "2MB"]);
-        let restored = self.site.backup("restore", &["--overwrite"]);
-        self.assert_names_cause(&restored);
-        let (found, steps) = (self.site.contents(), &self.steps);
+        let restored = self.fixture.backup("restore", &["--overwrite"]);
+        self.assert_reports_cause(&restored);
+        let (found, steps) = (self.fixture.contents(), &self.steps);
         assert!(found.iter().all(|(key, bytes)| saved.get(key) == Some(bytes)), "{steps:?}: wrong bytes: {restored}");
         assert!(!restored.succeeded() || found == *saved, "{steps:?}: files are missing: {restored}");
         assert!(!verified.succeeded() || restored.succeeded(), "{steps:?}: {verified}\n{restored}");
     }
 
     /// Checks that a command succeeded, or exited with 1 and named a list or copy.
-    fn assert_names_cause(&self, finished: &CommandOutput) {
+    fn assert_reports_cause(&self, finished: &CommandOutput) {
         let names_file = ["/keys-", "/blobs/"].iter().any(|name| finished.stderr.contains(name));
         assert!(finished.succeeded() || (finished.code() == Some(1) && names_file), "{:?}: {finished}", self.steps);
     }

@@ -1,5 +1,5 @@
-//! Draws a history, backs up the master at a random point, loses it, starts the daemons in a random order and follows the
-//! guide. `make recovery` runs 50 seeds.
+//! Randomized restore test. Each seed generates a history, backs up the master at a random point, deletes its data,
+//! starts the daemons in random order and follows the guide. `make recovery` runs 50 seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,41 +13,41 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
-use super::site::{DEADLINE, Site};
+use super::fixture::{DEADLINE, Fixture};
 
 const DEFAULT_SEEDS: Range<u64> = 0..2;
 const CONCURRENT_SEEDS: usize = 3;
 const STEPS: usize = 20;
-/// Few keys, so that writes and renames meet existing files.
+/// Few keys, so that writes and renames hit existing files.
 const KEYS: u32 = 16;
 /// Writes before the first step, so that every step has chunks to move.
 const FIRST_WRITES: u32 = 10;
-/// The masters store files up to this size themselves, so newer ones are lost with them.
+/// Files up to this size are stored inline, so those written after the backup are lost with the masters.
 const INLINE_BYTES: usize = 4096;
 const FILE_SIZES: [usize; 5] = [900, 20_000, 300_000, 1_500_000, 3_000_000];
 /// Layouts with their numbers of chunks.
 const LAYOUTS: [(&str, usize); 3] = [("2+1", 3), ("2+2", 4), ("3+1", 4)];
 
-/// A file of the history.
+/// A file written during the history.
 #[derive(Debug, Clone)]
 struct File {
     seed: u64,
     length: usize,
     written_as: String,
-    /// Its key in the backup, if it existed then.
+    /// The file's key in the backup, if it existed then.
     backed_up_as: Option<String>,
-    /// Whether it was renamed after both its write and the backup.
+    /// Whether the file was renamed after both its write and the backup.
     is_renamed: bool,
 }
 
 struct Run {
-    site: Site,
+    fixture: Fixture,
     rng: StdRng,
     chunks: usize,
     files: BTreeMap<String, File>,
     /// Nodes that never return.
     gone: Vec<String>,
-    /// Keys that `orphans delete` listed as unreadable when it gave them up.
+    /// Keys that `orphans delete` listed as unreadable when it deleted them.
     given_up: BTreeSet<String>,
 }
 
@@ -73,8 +73,8 @@ fn run(seed: u64) -> String {
     let mut rng = StdRng::seed_from_u64(seed);
     let (layout, chunks) = *LAYOUTS.choose(&mut rng).unwrap();
     let backup_at = rng.random_range(0..STEPS - 4);
-    let site = Site::start(layout, chunks);
-    let mut run = Run { site, rng, chunks, files: BTreeMap::new(), gone: Vec::new(), given_up: BTreeSet::new() };
+    let fixture = Fixture::start(layout, chunks);
+    let mut run = Run { fixture, rng, chunks, files: BTreeMap::new(), gone: Vec::new(), given_up: BTreeSet::new() };
     (0..FIRST_WRITES).for_each(|number| run.write(format!("file-{number}")));
     for step in 0..STEPS {
         if step == backup_at {
@@ -94,18 +94,18 @@ impl Run {
         let existing = self.files.keys().cloned().collect::<Vec<_>>().choose(&mut self.rng).cloned();
         match (self.rng.random_range(0..20), existing) {
             (0..3, Some(from)) if from != key => {
-                self.site.run(&["mv", &from, &key]).expect_success();
+                self.fixture.run(&["mv", &from, &key]).expect_success();
                 let file = self.files.remove(&from).unwrap();
                 self.files.insert(key, File { is_renamed: true, ..file });
             }
             (3, Some(key)) => {
-                self.site.run(&["rm", &key]).expect_success();
+                self.fixture.run(&["rm", &key]).expect_success();
                 self.files.remove(&key);
             }
-            (4, Some(_)) => self.site.grow(),
+            (4, Some(_)) => self.fixture.grow(),
             (5..8, Some(_)) => {
                 let node = self.spare_node();
-                self.site.drain(&node);
+                self.fixture.drain(&node);
                 self.gone.push(node);
             }
             (8, Some(_)) => self.repair(),
@@ -115,33 +115,33 @@ impl Run {
 
     fn write(&mut self, key: String) {
         let (seed, length) = (self.rng.random(), *FILE_SIZES.choose(&mut self.rng).unwrap());
-        self.site.put(&key, &random_bytes(seed, length));
+        self.fixture.put(&key, &random_bytes(seed, length));
         self.files.insert(key.clone(), File { seed, length, written_as: key, backed_up_as: None, is_renamed: false });
     }
 
-    /// Picks a node that the layout can do without, and grows the cluster first if there is none.
+    /// Picks a node to remove, and first adds a node if the layout needs all of them.
     fn spare_node(&mut self) -> String {
-        let node = self.site.running.choose(&mut self.rng).unwrap().clone();
-        if self.site.running.len() == self.chunks {
-            self.site.grow();
+        let node = self.fixture.running.choose(&mut self.rng).unwrap().clone();
+        if self.fixture.running.len() == self.chunks {
+            self.fixture.grow();
         }
         node
     }
 
-    /// Has the chunks of a dead node rebuilt. The node then returns with its stale chunks, or never.
+    /// Kills a node and waits for the repair. The node then either returns with its stale chunks or stays down.
     fn repair(&mut self) {
         let node = self.spare_node();
-        self.site.fail_node(&node);
+        self.fixture.fail_node(&node);
         if self.rng.random() {
-            self.site.start_node(&node);
-            self.site.wait_active();
+            self.fixture.start_node(&node);
+            self.fixture.wait_active();
         } else {
             self.gone.push(node);
         }
     }
 
     fn back_up(&mut self) {
-        self.site.back_up();
+        self.fixture.back_up();
         for (key, file) in &mut self.files {
             (file.backed_up_as, file.is_renamed) = (Some(key.clone()), false);
         }
@@ -149,16 +149,16 @@ impl Run {
 
     /// Restores the master and starts it among some of the nodes. Returns the others, in the order of their return.
     fn lose_master(&mut self) -> Vec<String> {
-        self.site.lose_and_restore_master();
-        let mut late = self.site.running.clone();
+        self.fixture.lose_and_restore_master();
+        let mut late = self.fixture.running.clone();
         late.shuffle(&mut self.rng);
         late.truncate(self.rng.random_range(0..=late.len()));
         for node in &late {
-            self.site.stop_node(node);
+            self.fixture.stop_node(node);
         }
-        self.site.start_master();
+        self.fixture.start_master();
         for node in late.split_off(self.rng.random_range(0..=late.len())) {
-            self.site.start_node(&node);
+            self.fixture.start_node(&node);
         }
         late
     }
@@ -171,7 +171,7 @@ impl Run {
         wait::until_true("the metadata is accepted", DEADLINE, || {
             let is_accepted = self.follow_guide(force);
             match late.pop().map(|node| (node, is_accepted || is_impatient)) {
-                Some((node, false)) => self.site.start_node(&node),
+                Some((node, false)) => self.fixture.start_node(&node),
                 Some((node, true)) => {
                     late.push(node);
                     force = true;
@@ -181,13 +181,13 @@ impl Run {
             is_accepted
         });
         for node in late {
-            self.site.start_node(&node);
+            self.fixture.start_node(&node);
         }
-        self.site.wait_active();
-        let registered: Vec<String> = self.site.nodes().into_iter().map(|node| node.name).collect();
+        self.fixture.wait_active();
+        let registered: Vec<String> = self.fixture.nodes().into_iter().map(|node| node.name).collect();
         for node in self.gone.iter().filter(|node| registered.contains(node)) {
             wait::until_true("the lost node is removed", DEADLINE, || {
-                self.site.run(&["node", "remove", node, "--yes", "--force"]).succeeded()
+                self.fixture.run(&["node", "remove", node, "--yes", "--force"]).succeeded()
             });
         }
         let mut force = false;
@@ -198,12 +198,12 @@ impl Run {
 
     /// Returns false if the deletion was refused.
     fn follow_guide(&mut self, force: bool) -> bool {
-        if !self.site.run(&["orphans", "list"]).succeeded() {
+        if !self.fixture.run(&["orphans", "list"]).succeeded() {
             return false;
         }
         // Fails for files whose nodes are still down.
-        self.site.run(&["orphans", "adopt", "--all"]);
-        let deleted = self.site.run(&["orphans", "delete", "--yes", "--force"][..3 + usize::from(force)]);
+        self.fixture.run(&["orphans", "adopt", "--all"]);
+        let deleted = self.fixture.run(&["orphans", "delete", "--yes", "--force"][..3 + usize::from(force)]);
         if !deleted.succeeded() {
             assert_eq!(deleted.code(), Some(5), "{deleted}");
             return false;
@@ -214,16 +214,16 @@ impl Run {
         true
     }
 
-    /// Checks the files after the cluster has deleted all that it is going to. Returns how many it has read.
+    /// Checks the files before and after garbage collection. Returns the number of files checked.
     fn check(&self) -> usize {
-        let listed = || self.site.run(&["ls", "--json"]).expect_success().json_lines::<Value>();
+        let listed = || self.fixture.run(&["ls", "--json"]).expect_success().json_lines::<Value>();
         let mut contents = BTreeMap::new();
-        self.site.run(&["orphans", "delete"]).expect_success();
+        self.fixture.run(&["orphans", "delete"]).expect_success();
         for key in listed().iter().map(|entry| entry["key"].as_str().unwrap()) {
-            match self.site.read(key) {
+            match self.fixture.read(key) {
                 Ok(bytes) => drop(contents.insert(key.to_owned(), bytes)),
-                // Deleted or overwritten after the backup. If it was not, it is missed below.
-                Err(_) => drop(self.site.run(&["rm", key]).expect_success()),
+                // The file was deleted or overwritten after the backup. Otherwise the check below reports it as lost.
+                Err(_) => drop(self.fixture.run(&["rm", key]).expect_success()),
             }
         }
         let is_expected = |file: &File| {
@@ -236,9 +236,9 @@ impl Run {
             let (found, _) = found.unwrap_or_else(|| panic!("{key} is lost: {file:?}; found {:?}", contents.keys()));
             expected.push((found, bytes));
         }
-        self.site.wait_clean();
+        self.fixture.wait_clean();
         for (key, bytes) in &expected {
-            self.site.assert_reads(key, bytes);
+            self.fixture.assert_reads(key, bytes);
         }
         expected.len()
     }

@@ -1,4 +1,5 @@
-//! Goal: the log names who was refused, who administered and, on request, who deleted, and counts what it leaves out.
+//! Goal: the audit log records refusals, administrative commands and, optionally, deletions, and counts the lines that
+//! it suppresses.
 
 use std::net::TcpStream;
 
@@ -52,13 +53,13 @@ fn refusals_are_logged_or_counted_and_probes_are_not() {
         }
     });
     let by = identity(&cluster, "adder");
-    for (arguments, said, logged) in [
+    for (arguments, message, logged) in [
         (&["cat", "in/1"][..], "may not read", "call=\"LookUp\""),
         (&["rm", "in/1\nforged line"], "may not delete", "forged line"),
-        (&["key", "list"], "is no administrator's", "call=\"ListAccessKeys\""),
+        (&["key", "list"], "does not have administrator rights", "call=\"ListAccessKeys\""),
         (&["put", source, "in/1"], "exists", "may not overwrite"),
     ] {
-        assert_refused(run_with(&cluster, &adder, arguments), said);
+        assert_refused(run_with(&cluster, &adder, arguments), message);
         assert_eq!(lines(&cluster, &["a request was refused", &by, ADDRESS, logged]).len(), 1, "{arguments:?}");
     }
     let logged = lines(&cluster, &["a request was refused", "identity=\"anonymous\"", ADDRESS]).len();
@@ -108,7 +109,7 @@ fn deletions_and_overwrites_are_logged_on_request() {
     };
     run(&[&["put", source, "quiet"], &["rm", "quiet"]]);
     cluster.run(&["settings", "set", "--log-deletions", "on"]).expect_success();
-    // Another change and a restart keep the setting.
+    // The setting survives another settings change and a restart.
     cluster.run(&["settings", "set", "--repair-grace", "1h"]).expect_success();
     cluster.kill("master-1");
     cluster.restart_daemons(&["master-1"]);

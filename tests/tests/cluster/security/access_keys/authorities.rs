@@ -1,4 +1,5 @@
-//! Goal: a cluster changes its authority without spreading a private key, and foreign credentials are reported as such.
+//! Goal: a cluster can change its authority without distributing a private key, and foreign credentials are reported as
+//! such.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -29,14 +30,14 @@ fn foreign_credentials_and_authorities_are_reported_as_such() {
     let _machine = Machine::shared();
     let (cluster, second) = start_with_second_authority();
     let foreign = Path::new(&second).join("administrator.pem");
-    // These trust the master, so the master is the one that rejects.
+    // These credentials trust the master, so it is the master that rejects the connection.
     let trusting = cluster.scratch_dir("keys").join("trusting");
     let text = fs::read_to_string(&foreign).unwrap() + &certificates(&cluster.credentials("authority"))[0];
     write_secret(&trusting, &text).unwrap();
     for key in [&foreign, &trusting] {
         for arguments in [&["ls"][..], &["status"], &["master", "list"]] {
             let refused = run_with(&cluster, key, arguments);
-            assert!(!refused.stderr.contains("no master answers"), "{refused}");
+            assert!(!refused.stderr.contains("no master responds"), "{refused}");
             assert_refused(refused.expect_code(1), "belong to another cluster or authority");
         }
     }
@@ -44,10 +45,11 @@ fn foreign_credentials_and_authorities_are_reported_as_such() {
     assert!(log.lines().any(|line| line.contains("a connection was refused") && line.contains("127.0.0.1:")), "{log}");
 
     let output = cluster.scratch_dir("keys").join("web");
-    for (authority, said) in [("authority", "is not the authority of this cluster"), ("node", "belongs to a daemon")] {
+    for (authority, message) in [("authority", "is not the authority of this cluster"), ("node", "belongs to a daemon")]
+    {
         let authority = format!("{second}/{authority}.pem");
         let create = ["key", "create", "web", "--read", "", "--authority", &authority, "-o", output.to_str().unwrap()];
-        assert_refused(cluster.run(&create).expect_code(2), said);
+        assert_refused(cluster.run(&create).expect_code(2), message);
     }
     assert!(!output.exists());
     assert_eq!(cluster.run(&["key", "list", "--json"]).expect_success().text(), "");
@@ -89,7 +91,7 @@ fn authority_is_replaced_without_copying_its_private_key() {
     fs::write(&public, security("certificate", &new, &[]).expect_success().stdout).unwrap();
     assert_eq!([fs::read_to_string(&public).unwrap()], certificates(Path::new(&new))[..]);
 
-    // The mistake that the command replaces, and repairs.
+    // Append the whole authority file by mistake. `security trust` must remove its private key.
     fs::write(&team, fs::read_to_string(&team).unwrap() + &fs::read_to_string(&new).unwrap()).unwrap();
     fs::set_permissions(&team, Permissions::from_mode(0o640)).unwrap();
     assert!(run_with(&cluster, &team, &["ls"]).expect_success().stderr.contains("second private key"));

@@ -1,4 +1,5 @@
-//! Goal: credentials work as people save them, and no output or log repeats a private key, however it was passed.
+//! Goal: credentials work despite common formatting changes, and no output or log contains a private key, however it
+//! was passed.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +11,7 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, M
 
 use super::run_with;
 
-/// Characters of a key that count as a leak.
+/// Number of consecutive characters of a private key that count as a leak.
 const PART: usize = 12;
 /// Characters at the start of each private key that only name its algorithm, as those in certificates do.
 const PUBLIC_START: usize = 48;
@@ -31,7 +32,7 @@ impl LeakDetector {
     }
 }
 
-/// Returns what the command printed, followed by the log or bundle that it wrote. Checks that it ended by itself.
+/// Runs a command and checks its exit code. Returns its output, followed by the log or bundle that it wrote.
 fn output(folder: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> String {
     let mut command = Command::new(cairn_binary());
     command.args(arguments).current_dir(folder).envs(variable).env("CAIRN_LOG", "debug").env("XDG_STATE_HOME", folder);
@@ -48,8 +49,8 @@ fn output(folder: &Path, arguments: &[&str], variable: Option<(&str, &str)>) -> 
     all
 }
 
-/// Passes `value` in every place that expects the name of a file with credentials. Returns each way and its output.
-fn as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(String, String)> {
+/// Passes `value` everywhere that a credentials file name is expected. Returns a label and the output for each case.
+fn pass_as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(String, String)> {
     let (masters, administrator) = (cluster.masters(), cluster.credentials("administrator"));
     let administrator = administrator.to_str().unwrap();
     let daemon = "name = 'x'\ndir = 'data'\nlisten = '127.0.0.1:0'\n";
@@ -91,7 +92,7 @@ fn as_file_name(cluster: &DevCluster, folder: &Path, value: &str) -> Vec<(String
         (&["ls", "--masters", masters, "--access-key", administrator, "--", "*", value], None),
     ];
     let run = |(number, (arguments, variable)): (usize, (&[&str], Option<&str>))| {
-        (format!("way {number}"), output(folder, arguments, variable.map(|name| (name, value))))
+        (format!("case {number}"), output(folder, arguments, variable.map(|name| (name, value))))
     };
     ways.into_iter().enumerate().map(run).collect()
 }
@@ -109,14 +110,14 @@ fn no_output_or_log_contains_a_part_of_a_malformed_key() {
     let encode = format!("base64 -w0 {}", cluster.credentials("administrator").display());
     let encoded = tools::shell(&encode, &folder, COMMAND_DEADLINE).expect_success().text();
     let detector = LeakDetector::new(body, &encoded);
-    assert!(detector.leaks(&pem) && detector.leaks(&format!("{:?}", pem.as_bytes())), "the detector works");
+    assert!(detector.leaks(&pem) && detector.leaks(&format!("{:?}", pem.as_bytes())), "the detector misses a leak");
 
     let truncated = &pem[..pem.find("-----END PRIVATE").unwrap()];
     let flattened = truncated.replace('\n', " ");
     write_secret(&folder.join("truncated.pem"), &flattened).unwrap();
     let names =
         [("whole", pem.as_str()), ("only the body", body), ("encoded twice", &encoded), ("file", "truncated.pem")];
-    let mut outputs = Vec::from(names.map(|(form, name)| (form, as_file_name(&cluster, &folder, name))));
+    let mut outputs = Vec::from(names.map(|(form, name)| (form, pass_as_file_name(&cluster, &folder, name))));
     let damaged = pem.replace("\n-----END PRIVATE", "*\n-----END PRIVATE").replace('\n', "\\n");
     for (form, text) in
         [("truncated, with blanks as line ends", &flattened), ("damaged, with escaped line ends", &damaged)]
@@ -137,12 +138,12 @@ fn no_output_or_log_contains_a_part_of_a_malformed_key() {
     let all = outputs.iter().flat_map(|(form, ways)| ways.iter().map(move |(way, output)| (form, way, output)));
     let leaks: Vec<_> = all.filter(|(.., output)| detector.leaks(output)).map(|(form, way, _)| (form, way)).collect();
     assert!(leaks.is_empty(), "{leaks:?}");
-    let (_, said) = &outputs[0].1[2];
-    assert!(said.contains("looks like the contents of a key") && said.contains("CAIRN_ACCESS_KEY"), "{said}");
+    let (_, message) = &outputs[0].1[2];
+    assert!(message.contains("looks like the contents of a key") && message.contains("CAIRN_ACCESS_KEY"), "{message}");
 }
 
 #[test]
-fn credentials_work_as_editors_and_shells_leave_them() {
+fn reformatted_credentials_are_accepted() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().secure());
     let forms: [fn(&str) -> String; 7] = [

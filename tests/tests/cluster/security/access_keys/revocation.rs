@@ -52,7 +52,7 @@ fn expired_key_is_refused_by_masters_nodes_and_its_mount_until_it_is_extended() 
     assert!(listed()["expires_at_ms"].is_u64() && listed()["expired"] == false, "{}", listed());
     let mount = fuse::is_usable().then(|| cluster.mount_with("job", &["--access-key", key.to_str().unwrap()]));
 
-    // This change ends all tokens, so the file is opened after it: only the expiry can end that one's token.
+    // This change invalidates all tokens. The file is opened afterwards, so only the expiry can invalidate its token.
     cluster.run(&["key", "enable", "job", "--expires", "4s"]).expect_success();
     OpenFile::open(&cluster, &key, "a").wait_refused();
     assert_refused(run_with(&cluster, &key, &["ls"]), "expired at");
@@ -100,7 +100,7 @@ fn initial_administrator_can_be_revoked_but_not_the_last_one() {
         assert_refused(cluster.run(arguments), "is disabled");
     }
     run_with(&cluster, &boss, &["ls"]).expect_success();
-    // The way back if all administrators' files are lost.
+    // The master's credentials restore access if all administrators' files are lost.
     run_with(&cluster, &cluster.credentials("master"), &["key", "enable", "administrator.cairn"]).expect_success();
     cluster.run(&["ls"]).expect_success();
 }

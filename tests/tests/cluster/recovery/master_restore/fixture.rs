@@ -11,29 +11,29 @@ use cairn_tests::binary::cairn_binary;
 use cairn_tests::status::{FsckReport, ListedNode};
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, fuse, wait};
 
-/// For any one step, on a machine that has other work too.
+/// Time limit for one step on a busy machine.
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
 const MASTER: &str = "master-1";
 /// Small enough that a few files make the masters rebalance onto a new node.
 const NODE_LIMIT: &str = "64MiB";
 const SHORT_GRACES: &str = "session_timeout = '3s'\ncollection_grace = '500ms'\nrepair_grace = '1s'";
 
-pub(super) struct Site {
+pub(super) struct Fixture {
     cluster: BareCluster,
-    /// The nodes that run.
+    /// Names of the running nodes.
     pub(super) running: Vec<String>,
     added: usize,
 }
 
-impl Site {
+impl Fixture {
     pub(super) fn start(layout: &str, nodes: usize) -> Self {
         let cluster = BareCluster::with_masters(1, layout, DaemonMode::Cairn);
         cluster.configure(MASTER, "timing", SHORT_GRACES.parse::<toml::Table>().unwrap());
-        let mut site = Self { cluster, running: Vec::new(), added: 0 };
-        site.start_master();
-        (0..nodes).for_each(|_| site.add_node());
-        site.wait_active();
-        site
+        let mut fixture = Self { cluster, running: Vec::new(), added: 0 };
+        fixture.start_master();
+        (0..nodes).for_each(|_| fixture.add_node());
+        fixture.wait_active();
+        fixture
     }
 
     pub(super) fn run(&self, arguments: &[&str]) -> CommandOutput {
@@ -42,7 +42,7 @@ impl Site {
         CommandOutput::run(&mut command, COMMAND_DEADLINE)
     }
 
-    /// Returns `None` where tests may not mount.
+    /// Mounts the cluster. Returns `None` if FUSE is not available.
     pub(super) fn mount(&self) -> Option<Mount> {
         let (path, masters) = (self.path("mount"), self.cluster.addresses().join(","));
         fs::create_dir_all(&path).unwrap();
@@ -53,7 +53,7 @@ impl Site {
         self.cluster.root().join(name)
     }
 
-    /// Retries, because a node that has just died or joined may refuse a write.
+    /// Writes a file, with retries because a node that has just died or joined may refuse a write.
     pub(super) fn put(&self, key: &str, bytes: &[u8]) {
         let source = self.path("source");
         fs::write(&source, bytes).unwrap();
@@ -76,7 +76,7 @@ impl Site {
     #[track_caller]
     pub(super) fn assert_reads(&self, key: &str, bytes: &[u8]) {
         match self.read(key) {
-            Ok(read) => assert!(read == bytes, "{key} has other bytes"),
+            Ok(read) => assert!(read == bytes, "{key} has the wrong contents"),
             Err(failed) => panic!("{key} cannot be read: {failed}"),
         }
     }
@@ -104,7 +104,7 @@ impl Site {
         self.running.retain(|node| node != name);
     }
 
-    /// Empties a node, removes it and stops it.
+    /// Drains, removes and stops a node.
     pub(super) fn drain(&mut self, name: &str) {
         wait::until_true("the drain starts", DEADLINE, || self.run(&["node", "drain", name, "--yes"]).succeeded());
         wait::until_true("the node is removed", DEADLINE, || self.run(&["node", "remove", name, "--yes"]).succeeded());
@@ -119,13 +119,13 @@ impl Site {
         });
     }
 
-    /// Returns no nodes while the master does not respond.
+    /// Lists the nodes. The list is empty if the master does not respond.
     pub(super) fn nodes(&self) -> Vec<ListedNode> {
         let listed = self.run(&["node", "list", "--json"]);
         if listed.succeeded() { listed.json() } else { Vec::new() }
     }
 
-    /// Waits until the master has heard from every running node.
+    /// Waits until the master reports every running node as active.
     pub(super) fn wait_active(&self) {
         wait::until_true("the running nodes respond", DEADLINE, || {
             let nodes = self.nodes();
@@ -146,7 +146,7 @@ impl Site {
         self.cluster.kill(MASTER);
     }
 
-    /// Leaves the restored master stopped.
+    /// Deletes the master's data and restores it from the backup, without starting the master.
     pub(super) fn lose_and_restore_master(&mut self) {
         self.stop_master();
         fs::remove_dir_all(self.cluster.data(MASTER)).unwrap();

@@ -13,18 +13,18 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-/// Larger than the masters store inline, and than one row.
+/// Larger than the inline data limit and than one row.
 pub(super) const LARGE_BYTES: usize = 300_000;
-/// The attributes of every file that [`Site::put`] stores.
+/// The attributes of every file that [`Fixture::put`] stores.
 pub(super) const PRIVATE: Attributes =
     Attributes { mode: 0o600, uid: 1, gid: 2, mtime_seconds: 3, mtime_nanoseconds: 4 };
 /// Files stored or read concurrently.
 const CONCURRENT_FILES: usize = 32;
 
-/// Bytes by key.
+/// File contents by key.
 pub(super) type Contents = BTreeMap<String, Vec<u8>>;
 
-pub(super) struct Site {
+pub(super) struct Fixture {
     pub(super) client: Client,
     pub(super) runtime: Runtime,
     pub(super) cluster: DevCluster,
@@ -64,11 +64,11 @@ pub(super) fn flip_bit(path: &Path, bit: usize) {
 }
 
 #[track_caller]
-pub(super) fn assert_says(finished: &CommandOutput, text: &str) {
+pub(super) fn assert_stderr_contains(finished: &CommandOutput, text: &str) {
     assert!(finished.stderr.contains(text), "no {text:?} in the messages: {finished}");
 }
 
-impl Site {
+impl Fixture {
     pub(super) fn small() -> Self {
         Self::start(ClusterOptions::small())
     }
