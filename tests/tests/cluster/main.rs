@@ -1,9 +1,10 @@
-//! End-to-end tests: real daemons, a real kernel mount, the programs people use.
+//! End-to-end tests with real daemons, real kernel mounts and common applications.
 //!
-//! One binary, so that its tests share the machine by one lock. `DESIGN.md` says how to run the long versions.
+//! The tests form one binary so that one lock can coordinate their use of the machine. `DESIGN.md` explains how to run
+//! them at full size.
 
-#![allow(clippy::unwrap_used, reason = "all of this binary is test code, functions beside the tests included")]
-#![allow(clippy::print_stdout, reason = "what a fault did is shown with a failed run")]
+#![allow(clippy::unwrap_used, reason = "the whole binary is test code, including its helper functions")]
+#![allow(clippy::print_stdout, reason = "the effects of injected faults are printed when a test fails")]
 
 mod commands;
 mod compatibility;

@@ -1,5 +1,5 @@
-//! Tests with time limits, which need the machine to themselves. Tests start in name order, so keeping these in one module
-//! means that the other tests have to drain only once.
+//! Tests with time limits, which need exclusive use of the machine. Tests start in name order, so keeping these in one
+//! module means that the other tests have to drain only once.
 
 mod killed_masters;
 mod master_failover;

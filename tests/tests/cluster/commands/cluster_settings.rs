@@ -1,4 +1,4 @@
-//! Goal: what belongs to the cluster counts whoever is elected, and whatever the configurations of the masters say.
+//! Goal: cluster settings take precedence over the masters' configuration files, whichever master is elected.
 
 use std::fs;
 use std::process::Command;
@@ -8,13 +8,13 @@ use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::binary::cairn_binary;
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, wait};
 
-/// From the death of a master to the election of the next, on a machine that has other work too.
+/// Time allowed for an election after a master dies, with slack for a busy machine.
 const ELECTION_DEADLINE: Duration = Duration::from_secs(30);
-/// `cairn` ends with this code for a key that exists.
+/// Exit code of `cairn` if the key already exists.
 const EXISTS: i32 = 4;
 
 #[test]
-fn a_cluster_that_writes_once_does_so_under_a_master_whose_configuration_says_otherwise() {
+fn write_once_setting_overrides_master_configuration() {
     let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
     for name in cluster.names() {
@@ -41,13 +41,15 @@ fn a_cluster_that_writes_once_does_so_under_a_master_whose_configuration_says_ot
     cluster.kill(other);
     cluster.configure(other, "overwrite", "replace");
     cluster.start(other);
-    wait::until_true("it says that its configuration does not count", ELECTION_DEADLINE, || {
-        cluster.read_log(other).contains("contradicts the cluster's settings")
+    wait::until_true("the master logs that its configuration is ignored", ELECTION_DEADLINE, || {
+        cluster.read_log(other).contains("configuration differs from the cluster setting")
     });
     cluster.kill(&elected);
-    wait::until_true("it is elected", ELECTION_DEADLINE, || run(&["master", "transfer-leader", id]).succeeded());
-    let said = run(&["put", path, "key"]).expect_code(EXISTS);
-    assert!(said.stderr.contains("exists"), "{said}");
+    wait::until_true("the reconfigured master is elected", ELECTION_DEADLINE, || {
+        run(&["master", "transfer-leader", id]).succeeded()
+    });
+    let output = run(&["put", path, "key"]).expect_code(EXISTS);
+    assert!(output.stderr.contains("exists"), "{output}");
     assert_eq!(run(&["cat", "key"]).expect_success().text(), "one");
     let status = run(&["status", "--json"]).expect_success().json::<serde_json::Value>();
     let contradiction = serde_json::json!([{ "name": "overwrite", "configured": "replace", "cluster": "worm" }]);

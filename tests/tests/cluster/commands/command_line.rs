@@ -1,4 +1,4 @@
-//! Goal: the commands that other programs rely on, with their JSON fields and exit codes.
+//! Goal: the commands that scripts rely on keep their JSON fields and exit codes.
 
 use std::fs;
 use std::process::Command;
@@ -9,16 +9,16 @@ use cairn_tests::status::{ClusterStatus, KeyStatus, ListedKey, MasterStatus};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
 
 #[test]
-fn files_go_in_and_out_by_put_get_and_cat() {
+fn put_get_and_cat_round_trip_files() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
-    let folder = cluster.scratch_dir("source");
-    let file = workload::random_file(&folder, "file", 3_000_000, 1);
+    let directory = cluster.scratch_dir("source");
+    let file = workload::random_file(&directory, "file", 3_000_000, 1);
     let bytes = fs::read(&file.path).unwrap();
     cluster.run(&["put", file.path.to_str().unwrap()]).expect_success();
     tools::assert_get_matches(&cluster, &file);
 
-    let target = folder.join("got");
+    let target = directory.join("got");
     cluster.run(&["get", "file", target.to_str().unwrap()]).expect_success();
     assert_eq!(fs::read(&target).unwrap(), bytes);
     assert_eq!(cluster.run(&["cat", "file"]).expect_success().stdout, bytes);
@@ -38,7 +38,7 @@ fn files_go_in_and_out_by_put_get_and_cat() {
 }
 
 #[test]
-fn keys_that_are_no_file_names_work_by_command() {
+fn commands_accept_keys_that_are_not_file_names() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = cluster.scratch_dir("source").join("file");
@@ -53,7 +53,7 @@ fn keys_that_are_no_file_names_work_by_command() {
 }
 
 #[test]
-fn listings_are_sorted_and_filtered_and_follow_every_change() {
+fn listings_are_sorted_filtered_and_current() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = cluster.scratch_dir("source").join("file");
@@ -79,7 +79,7 @@ fn listings_are_sorted_and_filtered_and_follow_every_change() {
 }
 
 #[test]
-fn stat_tells_where_every_chunk_is() {
+fn stat_shows_chunk_locations() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
@@ -87,21 +87,21 @@ fn stat_tells_where_every_chunk_is() {
     let status: KeyStatus = cluster.run(&["stat", "file", "--json"]).expect_success().json();
     assert_eq!((status.key.as_str(), status.size), ("file", 1_000_000));
     assert!(status.layout.to_string().contains("2+1"), "{:?}", status.layout);
-    assert_eq!(status.digest.len(), 64, "32 bytes in hexadecimal: {}", status.digest);
+    assert_eq!(status.digest.len(), 64, "the digest should be 32 bytes in hexadecimal: {}", status.digest);
     assert_eq!(status.chunks.iter().map(|chunk| chunk.index).collect::<Vec<_>>(), [0, 1, 2]);
     let mut nodes: Vec<_> = status.chunks.iter().filter_map(|chunk| chunk.node.clone()).collect();
     nodes.sort();
-    assert_eq!(nodes, cluster.node_names(), "three chunks on three nodes");
+    assert_eq!(nodes, cluster.node_names(), "each node should hold one chunk");
     let again: KeyStatus = cluster.run(&["stat", "file", "--json"]).expect_success().json();
     assert_eq!(again.uuid, status.uuid);
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();
     let replaced: KeyStatus = cluster.run(&["stat", "file", "--json"]).expect_success().json();
-    assert_ne!(replaced.uuid, status.uuid, "new bytes make a new blob");
-    assert_eq!(replaced.digest, status.digest, "the same bytes have the same digest");
+    assert_ne!(replaced.uuid, status.uuid, "an overwrite should create a new blob");
+    assert_eq!(replaced.digest, status.digest, "equal contents should have equal digests");
 }
 
 #[test]
-fn status_shows_masters_nodes_and_what_died() {
+fn status_shows_live_and_dead_daemons() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 1_000_000, 1);
@@ -122,9 +122,12 @@ fn status_shows_masters_nodes_and_what_died() {
 
     let (masters, elected) = (cluster.master_names(), cluster.elected());
     let [lost, follower] = &masters.into_iter().filter(|name| *name != elected).collect::<Vec<_>>()[..] else {
-        panic!("three masters, of which {elected} is elected");
+        panic!("expected two followers besides the elected master {elected}");
     };
-    assert!(master_states(&cluster, follower).iter().all(|(_, state)| state == "active"), "asked of one that follows");
+    assert!(
+        master_states(&cluster, follower).iter().all(|(_, state)| state == "active"),
+        "a follower should list all masters as active"
+    );
     cluster.kill("node-6");
     cluster.kill(lost);
     cluster.wait_nodes(Duration::from_secs(15), "dead", &["node-6"]);
@@ -133,20 +136,20 @@ fn status_shows_masters_nodes_and_what_died() {
     assert_eq!((status.redundancy["2"], status.redundancy["1"]), (0, 1), "{:?}", status.redundancy);
     let text = cluster.run(&["status"]).expect_success().text();
     assert!(text.contains("node-6") && text.contains("dead"), "{text}");
-    let told = master_states(&cluster, follower);
-    for (name, state) in &told {
-        assert_eq!(state, if name == lost { "unreachable" } else { "active" }, "{told:?}");
+    let states = master_states(&cluster, follower);
+    for (name, state) in &states {
+        assert_eq!(state, if name == lost { "unreachable" } else { "active" }, "{states:?}");
     }
 }
 
-/// The masters and their states as `cairn master list` tells them that knows of `asked` alone.
+/// Returns each master's name and state from `cairn master list`, given only the address of the master `asked`.
 fn master_states(cluster: &DevCluster, asked: &str) -> Vec<(String, String)> {
     let list = cluster.run(&["master", "list", "--json", "--masters", &cluster.address(asked)]).expect_success();
     list.json::<Vec<MasterStatus>>().into_iter().map(|master| (master.name, master.state)).collect()
 }
 
 #[test]
-fn ready_says_when_a_cluster_cannot_take_writes() {
+fn ready_fails_if_too_few_nodes_are_writable() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     cluster.run(&["ready"]).expect_success();
@@ -161,7 +164,7 @@ fn ready_says_when_a_cluster_cannot_take_writes() {
 }
 
 #[test]
-fn a_mount_goes_to_the_background_when_ready_and_is_taken_away_by_umount() {
+fn daemon_mount_returns_when_ready_and_umount_removes_it() {
     if !fuse::is_usable() {
         return;
     }
@@ -170,10 +173,10 @@ fn a_mount_goes_to_the_background_when_ready_and_is_taken_away_by_umount() {
     let path = cluster.scratch_dir("by-hand");
     let text = path.to_str().unwrap();
     cluster.run(&["mount", text, "--daemon"]).expect_success();
-    assert!(fuse::is_mounted(&path), "--daemon returns when the mount is ready");
+    assert!(fuse::is_mounted(&path), "--daemon returned before the mount was ready");
     fs::write(path.join("file"), "bytes").unwrap();
     cluster.run(&["umount", text]).expect_success();
-    wait::until_true("the mount is gone", COMMAND_DEADLINE, || !fuse::is_mounted(&path));
+    wait::until_true("the directory is unmounted", COMMAND_DEADLINE, || !fuse::is_mounted(&path));
     assert_eq!(cluster.run(&["cat", "file"]).expect_success().text(), "bytes");
     let _ = cluster.run(&["umount", text]).expect_failure();
 }

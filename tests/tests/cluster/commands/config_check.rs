@@ -1,4 +1,4 @@
-//! Goal: `cairn config check` refuses what a start refuses, with the same cause.
+//! Goal: `cairn config check` rejects the same files as a starting daemon, for the same reasons.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const NODE: &str = "name = 'n'\ndir = 'data'\nlisten = '127.0.0.1:0'\nmasters = ['127.0.0.1:1']";
 const MASTER: &str = "id = 1\nname = 'm'\ndir = 'data'\nlisten = '127.0.0.1:0'\njoin = ['127.0.0.1:1']";
 
-/// A directory with credentials in `security`, in which commands run.
+/// A working directory for commands, with credentials in its `security` subdirectory.
 struct Host(TempDir);
 
 impl Host {
@@ -38,7 +38,7 @@ impl Host {
         CommandOutput::run(&mut self.command(arguments), DEADLINE)
     }
 
-    /// Writes `file.toml`: the lines of `base` that `changes` does not replace, then `changes`. Checks it.
+    /// Writes `base` to `file.toml`, with the lines of `changes` added or substituted, and runs `cairn config check`.
     #[track_caller]
     fn check(&self, base: &str, changes: &str) -> CommandOutput {
         let is_kept = |line: &&str| changes.lines().all(|change| change.split(' ').next() != line.split(' ').next());
@@ -51,7 +51,7 @@ impl Host {
 #[test]
 fn check_and_start_refuse_the_same_files() {
     let host = Host::new();
-    let of_both = [
+    let common_cases = [
         ("http = '127.0.0.1'", "host:port"),
         ("http = '0.0.0.0:0'", "public_http"),
         ("listen = '127.0.0.1:1'\nhttp = '127.0.0.1:1'", "same port"),
@@ -60,7 +60,7 @@ fn check_and_start_refuse_the_same_files() {
         ("credentials = 'absent.pem'", "absent.pem"),
         ("dir = 'file.toml/data'", "not a directory"),
     ];
-    let of_node = [
+    let node_cases = [
         ("credentials = 'security/master.pem'", "master.pem"),
         ("advertise = '127.0.0.1'", "host:port"),
         ("masters = ['127.0.0.1']", "host:port"),
@@ -68,14 +68,14 @@ fn check_and_start_refuse_the_same_files() {
         ("planned_stop = '10M'", "10m or 10months?"),
         ("scrub_period = '0s'", "without pause"),
     ];
-    let of_master = [
+    let master_cases = [
         ("credentials = 'security/node.pem'", "node.pem"),
         ("address = '127.0.0.1'", "host:port"),
         ("timing.repair_grace = '10M'", "10m or 10months?"),
     ];
-    for (daemon, base, cases) in [("node", NODE, &of_node[..]), ("master", MASTER, &of_master[..])] {
+    for (daemon, base, cases) in [("node", NODE, &node_cases[..]), ("master", MASTER, &master_cases[..])] {
         host.check(base, "").expect_success();
-        for (changes, cause) in cases.iter().chain(&of_both) {
+        for (changes, cause) in cases.iter().chain(&common_cases) {
             let checked = host.check(base, changes).expect_failure();
             let started = host.run(&[daemon, "--config", "file.toml"]);
             assert!(

@@ -1,4 +1,4 @@
-//! Goal: small values that all masters agree on, through the command line, whichever master dies.
+//! Goal: the `cairn kv` commands stay consistent when the elected master dies.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -14,7 +14,7 @@ const APPENDS_BEFORE_THE_KILL: usize = 20;
 const WRITERS: usize = 3;
 
 #[derive(Deserialize)]
-struct Shown {
+struct KvOutput {
     key: String,
     size: usize,
     value: Option<String>,
@@ -22,7 +22,7 @@ struct Shown {
 }
 
 #[test]
-fn values_are_put_appended_to_and_read_as_they_are() {
+fn kv_put_append_and_get_preserve_bytes() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let _ = cluster.run(&["kv", "get", "a"]).expect_code(NOT_FOUND);
@@ -32,28 +32,29 @@ fn values_are_put_appended_to_and_read_as_they_are() {
     let mut put = cluster.cairn(&["kv", "put", "b", "-"]).stdin(Stdio::piped()).spawn().unwrap();
     put.stdin.take().unwrap().write_all(&[0xff, 0, b'\n']).unwrap();
     assert!(put.wait().unwrap().success());
-    let shown = cluster.run(&["kv", "get", "--json", "b"]).expect_success().json::<Shown>();
+    let shown = cluster.run(&["kv", "get", "--json", "b"]).expect_success().json::<KvOutput>();
     assert_eq!((shown.key.as_str(), shown.size, shown.value, shown.value_hex.as_str()), ("b", 3, None, "ff000a"));
     let long = "x".repeat(100_000);
     for _ in 0..10 {
         cluster.run(&["kv", "append", "c", &long]).expect_success();
     }
     let refused = cluster.run(&["kv", "append", "c", &long]).expect_failure();
-    assert!(refused.to_string().contains("longer than the 1048576 bytes"), "{refused}");
+    assert!(refused.to_string().contains("would exceed the limit of 1048576 bytes"), "{refused}");
 }
 
 #[test]
-fn no_append_is_lost_or_doubled_and_no_read_stale_when_the_elected_master_is_killed() {
+fn kv_stays_consistent_when_elected_master_is_killed() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3));
     let elected = cluster.elected();
-    let answered: [AtomicUsize; WRITERS] = Default::default();
+    let acknowledged: [AtomicUsize; WRITERS] = Default::default();
     std::thread::scope(|scope| {
         let (reached, wait_for_appends) = mpsc::channel();
         let (cluster, elected) = (&cluster, &elected);
-        let answered: &[AtomicUsize; WRITERS] = &answered;
+        let acknowledged: &[AtomicUsize; WRITERS] = &acknowledged;
         scope.spawn(move || {
-            (0..APPENDS_BEFORE_THE_KILL).for_each(|_| wait_for_appends.recv().expect("the writers get that far"));
+            (0..APPENDS_BEFORE_THE_KILL)
+                .for_each(|_| wait_for_appends.recv().expect("the writers should reach the kill point"));
             cluster.kill(elected);
         });
         for writer in 0..WRITERS {
@@ -61,14 +62,17 @@ fn no_append_is_lost_or_doubled_and_no_read_stale_when_the_elected_master_is_kil
             scope.spawn(move || {
                 for number in 0..APPENDS {
                     cluster.run(&["kv", "append", "log", &format!("{writer}:{number};")]).expect_success();
-                    answered[writer].fetch_add(1, Ordering::SeqCst);
-                    let before: Vec<_> = answered.iter().map(|count| count.load(Ordering::SeqCst)).collect();
+                    acknowledged[writer].fetch_add(1, Ordering::SeqCst);
+                    let before: Vec<_> = acknowledged.iter().map(|count| count.load(Ordering::SeqCst)).collect();
                     let log = cluster.run(&["kv", "get", "log"]).expect_success().text();
                     for (other, count) in before.into_iter().enumerate() {
                         let seen = entries_of(other, &log).len();
-                        assert!(seen >= count, "stale: {seen} entries of writer {other} after {count} were answered");
+                        assert!(
+                            seen >= count,
+                            "stale read: {seen} entries of writer {other} after {count} were acknowledged"
+                        );
                     }
-                    // Nobody listens any more once the master was killed.
+                    // The receiver is dropped once the master has been killed.
                     let _ = reached.send(());
                 }
             });
@@ -78,11 +82,11 @@ fn no_append_is_lost_or_doubled_and_no_read_stale_when_the_elected_master_is_kil
     let log = cluster.run(&["kv", "get", "log"]).expect_success().text();
     for writer in 0..WRITERS {
         let appended: Vec<_> = (0..APPENDS).map(|number| number.to_string()).collect();
-        assert_eq!(entries_of(writer, &log), appended, "of writer {writer}");
+        assert_eq!(entries_of(writer, &log), appended, "wrong entries for writer {writer}");
     }
 }
 
-/// What one writer added, in its order.
+/// Returns the entries that `writer` appended to `log`, in order.
 fn entries_of(writer: usize, log: &str) -> Vec<&str> {
     let mine = format!("{writer}:");
     log.split_terminator(';').filter_map(|entry| entry.strip_prefix(mine.as_str())).collect()

@@ -1,4 +1,4 @@
-//! Goal: flags, variables and files mean to a running cluster what their writer meant.
+//! Goal: a running cluster interprets flags, environment variables and configuration files as the user intended.
 
 use std::fs;
 use std::process::Command;
@@ -13,7 +13,7 @@ fn smallest() -> ClusterOptions {
 }
 
 #[test]
-fn flags_give_the_intended_values() {
+fn flags_accept_common_value_formats() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 300_000, 1);
@@ -72,7 +72,7 @@ fn configured_access_key_applies_when_masters_are_named_elsewhere() {
     }
 
     if !fuse::is_usable() || !Uid::effective().is_root() {
-        return fuse::notice("skipped the line of fstab, which needs root and FUSE");
+        return fuse::notice("skipped the fstab check, which needs root and FUSE");
     }
     let script = r#"unset CAIRN_ACCESS_KEY_FILE; mkdir place
         echo "$CAIRN_MASTERS $PWD/place fuse.cairn _netdev,allow_other 0 0" > fstab; unset CAIRN_MASTERS
@@ -82,7 +82,7 @@ fn configured_access_key_applies_when_masters_are_named_elsewhere() {
 }
 
 #[test]
-fn new_dev_cluster_takes_the_base_port_of_a_stopped_one() {
+fn new_dev_cluster_reuses_ports_of_stopped_cluster() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(smallest());
     let master_port: u16 = cluster.masters().rsplit_once(':').unwrap().1.parse().unwrap();

@@ -1,4 +1,4 @@
-//! Goal: the benchmark of the key-value service measures what it says, on a real cluster.
+//! Goal: the key-value benchmark produces plausible results on a real cluster.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use cairn_tests::Machine;
 use cairn_tests::bench::{KvOptions, compare_kv};
 
 #[test]
-fn every_work_has_figures_and_each_change_is_there_once() {
+fn benchmark_reports_every_workload_and_applies_changes_once() {
     let _machine = Machine::shared();
     let options = KvOptions {
         etcd: false,

@@ -1,4 +1,4 @@
-//! Goal: a benchmark that is killed leaves no daemon, no mount and no data behind, and the next one has its figures.
+//! Goal: a killed benchmark leaves no daemon, mount or data behind, and the next run produces results.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,37 +9,37 @@ use cairn_tests::binary::profile_directory;
 use cairn_tests::{CommandOutput, Machine, Process, fuse, wait};
 use nix::unistd::Uid;
 
-/// From its start until a cluster with a mount is there, and from its death until nothing is.
+/// Time allowed for a benchmark to mount a cluster, and for the cleanup after it is killed.
 const DEADLINE: Duration = Duration::from_mins(3);
 
-/// A mount of the cluster that is measured, if there is one.
-fn mount(scene: &Path) -> Option<PathBuf> {
-    let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut folders = entries(scene).flat_map(|cluster| entries(&cluster).collect::<Vec<_>>());
-    folders.find(|folder| fuse::is_mounted(folder))
+/// Returns a mount point of the benchmarked cluster, if one is mounted.
+fn mount(work_dir: &Path) -> Option<PathBuf> {
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut directories = entries(work_dir).flat_map(|cluster| entries(&cluster).collect::<Vec<_>>());
+    directories.find(|directory| fuse::is_mounted(directory))
 }
 
 /// Kills a benchmark while it has a mount.
 fn kill_while_mounted(arguments: &[&str]) {
-    let scene = profile_directory().join("clusters/comparison");
+    let work_dir = profile_directory().join("clusters/comparison");
     let mut benchmark =
         Command::new(env!("CARGO_BIN_EXE_cairn-bench")).args(arguments).stdout(Stdio::null()).spawn().unwrap();
-    let mount = wait::until("it mounts a cluster", DEADLINE, || mount(&scene));
+    let mount = wait::until("the benchmark mounts a cluster", DEADLINE, || mount(&work_dir));
     let pid_file = mount.with_file_name("dev").join("run/node-1.pid");
     let node = Process::from_pid_file(&pid_file).expect("a mounted cluster has nodes");
 
     Process::new(benchmark.id()).kill();
     benchmark.wait().unwrap();
-    wait::until_true("nothing is left of it", DEADLINE, || !scene.exists());
-    assert!(!node.is_alive(), "a node outlived it");
+    wait::until_true("the benchmark's directory is removed", DEADLINE, || !work_dir.exists());
+    assert!(!node.is_alive(), "a node outlived the benchmark");
     assert!(!fuse::is_mounted(&mount), "{} is still mounted", mount.display());
 }
 
 #[test]
 #[ignore = "full size"]
-fn a_benchmark_that_is_killed_is_cleared_up() {
+fn killed_benchmark_is_cleaned_up() {
     if !fuse::is_usable() || !Uid::effective().is_root() {
-        fuse::notice("skipped: what is killed takes root and mounts");
+        fuse::notice("skipped: the benchmark needs root and FUSE");
         return;
     }
     let _machine = Machine::shared();

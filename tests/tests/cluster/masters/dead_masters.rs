@@ -1,18 +1,19 @@
-//! Goal: a command that no master can answer says so soon, and scripts can tell.
+//! Goal: without an elected master, commands fail quickly with an exit code that scripts can check.
 
 use std::thread;
 use std::time::Duration;
 
 use cairn_tests::{ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools, wait, workload};
 
-/// A command tries for 10 s; the rest is for a machine that has other work too.
+/// A command retries for 10 s; the rest is slack for a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
-/// On a mount a listing takes 10 s at most, a request 30 s, and one that begins when others have waited so long 5 s.
+/// On a mount, a listing fails within 10 s and any other request within 30 s. A request that starts after others have
+/// timed out fails within 5 s.
 const LISTING_LIMIT: Duration = Duration::from_secs(15);
 const REQUEST_LIMIT: Duration = Duration::from_secs(45);
 
 #[test]
-fn s42_without_an_elected_master_programs_on_a_mount_wait_no_longer_than_is_said() {
+fn s42_mount_requests_fail_in_time_without_elected_master() {
     if !fuse::is_usable() {
         return;
     }
@@ -31,11 +32,11 @@ fn s42_without_an_elected_master_programs_on_a_mount_wait_no_longer_than_is_said
     );
     thread::scope(|scope| {
         scope.spawn(|| run(&inherits));
-        let seconds = wait::until("a program ends that has the file open and wrote nothing", REQUEST_LIMIT, || {
+        let seconds = wait::until("a program that only inherited the open file exits", REQUEST_LIMIT, || {
             std::fs::read_to_string(&waited).ok()?.trim().parse::<u64>().ok()
         });
-        assert!(seconds < 5, "it waited for {seconds} s");
-        // At first the master that is left knows nothing of it, and room is known for a second.
+        assert!(seconds < 5, "the program waited for {seconds} s");
+        // The remaining master takes a moment to notice the failure, and free space is cached for a second.
         for look in ["ls", "df ."] {
             let refused = wait::until("no master is elected", REQUEST_LIMIT, || {
                 Some(run(look)).filter(|finished| !finished.succeeded())
@@ -51,7 +52,7 @@ fn s42_without_an_elected_master_programs_on_a_mount_wait_no_longer_than_is_said
 }
 
 #[test]
-fn with_all_masters_dead_every_command_ends_soon_with_6_and_says_what_it_tried() {
+fn commands_exit_with_6_if_all_masters_are_dead() {
     let _machine = Machine::exclusive_at_full_size();
     let cluster = DevCluster::start(ClusterOptions::default());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 100_000, 1);
@@ -74,13 +75,13 @@ fn with_all_masters_dead_every_command_ends_soon_with_6_and_says_what_it_tried()
     thread::scope(|scope| {
         for command in commands {
             scope.spawn(|| {
-                let answer = cluster.run(command).expect_code(6);
-                assert!(answer.elapsed < LIMIT, "took {:?}: {answer}", answer.elapsed);
-                assert!(answer.stdout.is_empty(), "messages go to standard error: {answer}");
-                let said = &answer.stderr;
-                let tried = cluster.masters().split(',').all(|address| said.contains(address));
-                assert!(tried, "not all addresses are named: {answer}");
-                assert!(said.contains("cairn dev"), "the next step is not named: {answer}");
+                let response = cluster.run(command).expect_code(6);
+                assert!(response.elapsed < LIMIT, "the command took {:?}: {response}", response.elapsed);
+                assert!(response.stdout.is_empty(), "errors should go to standard error: {response}");
+                let output = &response.stderr;
+                let tried = cluster.masters().split(',').all(|address| output.contains(address));
+                assert!(tried, "the error does not list every address: {response}");
+                assert!(output.contains("cairn dev"), "the error does not suggest a next step: {response}");
             });
         }
     });

@@ -1,5 +1,4 @@
-//! Goal: masters whose disks are full refuse what makes their data grow and do all the rest; with room they go on by
-//! themselves.
+//! Goal: masters with full disks refuse only the requests that add data, and recover automatically once space is freed.
 
 use std::cell::Cell;
 use std::fs;
@@ -16,38 +15,38 @@ use cairn_tests::workload::random_bytes;
 use cairn_tests::{CommandOutput, Machine, Mount, fuse, tools, wait};
 use tokio::runtime::{Builder, Runtime};
 
-/// Of each master: the smallest of which as much stays free as masters need at once.
+/// Disk size of each master: the smallest for which the free space minimum covers a master's peak demand.
 const DISK_BYTES: u64 = 256 << 20;
-const FLOOR: &str = "its floor of 64.0 MiB";
+const MINIMUM_TEXT: &str = "the minimum of 64.0 MiB";
 const VALUE_BYTES: usize = 1 << 20;
-/// More values than fit.
+/// More values than the disks can hold.
 const VALUES: u64 = 256;
-/// In which masters that can make room have mostly made it. On a busy machine they pause for up to a minute.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often masters are filled again because they made room later than that.
+/// Time in which masters usually reclaim space if they can. On a busy machine they pause for up to a minute.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of refills, for masters that reclaim space only after [`RECLAIM_TIMEOUT`].
 const REFILLS: usize = 5;
 const NOT_READY: i32 = 5;
-/// Elections, and what is done to have room again.
+/// Time allowed for an election or for reclaiming space.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Three masters, each with a small disk of its own, and a node.
-struct Scene {
-    // Taken away before the folder that they are mounted in.
+/// A cluster of one node and three masters, each master on its own small disk.
+struct SmallDiskCluster {
+    // Declared first, so that the disks are unmounted before their parent directory is removed.
     disks: Vec<SmallDisk>,
     cluster: BareCluster,
     runtime: Runtime,
 }
 
-impl Scene {
+impl SmallDiskCluster {
     fn new() -> Self {
         let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::Cairn);
         let disks = cluster.names().iter().map(|name| SmallDisk::new(&cluster.data(name), DISK_BYTES)).collect();
         cluster.add_node("node-1", DaemonMode::Cairn);
         cluster.start_all();
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let scene = Self { disks, cluster, runtime };
-        scene.cairn(&["ready", "--wait"]).expect_success();
-        scene
+        let fixture = Self { disks, cluster, runtime };
+        fixture.cairn(&["ready", "--wait"]).expect_success();
+        fixture
     }
 
     fn cairn(&self, arguments: &[&str]) -> CommandOutput {
@@ -60,24 +59,24 @@ impl Scene {
         self.runtime.block_on(Client::connect(ClientOptions::new(self.cluster.addresses(), "test"))).unwrap()
     }
 
-    /// Puts values behind the first `stored` until no more are taken, although the masters make room; says how many there
-    /// are, and why there are no more.
+    /// Puts values, starting at number `stored`, until the masters refuse one even after time to reclaim space. Returns
+    /// the total number stored and the error.
     fn fill_with_values(&self, client: &Client, stored: u64) -> (u64, ClientError) {
         for number in stored..VALUES {
             let value = Bytes::from(random_bytes(number, VALUE_BYTES));
             let put = || self.runtime.block_on(client.put_value(&value_key(number), value.clone()));
             if let Err(refused) = put()
-                && wait::within(PATIENCE, || put().ok()).is_none()
+                && wait::within(RECLAIM_TIMEOUT, || put().ok()).is_none()
             {
                 return (number, refused);
             }
         }
-        panic!("{VALUES} values of {VALUE_BYTES} bytes fit on disks of {DISK_BYTES}");
+        panic!("the masters accepted {VALUES} values of {VALUE_BYTES} bytes on disks of {DISK_BYTES} bytes");
     }
 
-    fn assert_none_ended(&mut self) {
+    fn assert_all_running(&mut self) {
         for name in self.cluster.names() {
-            assert!(self.cluster.process(&name).is_some(), "{name} ended: {}", self.cluster.read_log(&name));
+            assert!(self.cluster.process(&name).is_some(), "{name} exited: {}", self.cluster.read_log(&name));
         }
     }
 }
@@ -88,59 +87,60 @@ fn value_key(number: u64) -> Key {
 
 #[test]
 #[ignore = "full size"]
-fn masters_full_of_values_refuse_more_and_take_it_again_once_there_is_room() {
+fn full_masters_refuse_writes_until_space_is_freed() {
     if !fuse::is_usable() || !SmallDisk::is_usable() {
         return;
     }
     let _machine = Machine::shared();
-    let mut scene = Scene::new();
-    let (folder, log) = (scene.cluster.root().join("mount"), scene.cluster.root().join("mount.log"));
-    let mount = Mount::start(&folder, &scene.cluster.addresses().join(","), &[], &log);
+    let mut fixture = SmallDiskCluster::new();
+    let (directory, log) = (fixture.cluster.root().join("mount"), fixture.cluster.root().join("mount.log"));
+    let mount = Mount::start(&directory, &fixture.cluster.addresses().join(","), &[], &log);
     for name in ["kept", "deleted"] {
         fs::write(mount.path().join(name), name).unwrap();
     }
 
-    let client = scene.client();
-    let source = scene.cluster.root().join("new");
+    let client = fixture.client();
+    let source = fixture.cluster.root().join("new");
     fs::write(&source, "new").unwrap();
     let mut values = 0;
     let refusals = (0..=REFILLS).find_map(|_| {
-        let (stored, refused) = scene.fill_with_values(&client, values);
+        let (stored, refused) = fixture.fill_with_values(&client, values);
         values = stored;
         println!("refused after {values} values: {refused}");
-        assert!(matches!(&refused, ClientError::NoSpace { why } if why.contains(FLOOR)), "{refused}");
-        let put = scene.cairn(&["kv", "put", "another", "value"]);
-        let answers = [put, tools::copy(&source, mount.path()), scene.cairn(&["ready"])];
-        if answers[1].succeeded() {
+        assert!(matches!(&refused, ClientError::NoSpace { why } if why.contains(MINIMUM_TEXT)), "{refused}");
+        let put = fixture.cairn(&["kv", "put", "another", "value"]);
+        let responses = [put, tools::copy(&source, mount.path()), fixture.cairn(&["ready"])];
+        if responses[1].succeeded() {
             fs::remove_file(mount.path().join("new")).unwrap();
         }
-        Some(answers).filter(|answers| !answers.iter().any(CommandOutput::succeeded))
+        Some(responses).filter(|responses| !responses.iter().any(CommandOutput::succeeded))
     });
-    let [put, copy, ready] = refusals.expect("full masters refuse values and files, and are not ready");
+    let [put, copy, ready] =
+        refusals.expect("full masters should refuse values and files, and fail the readiness check");
     let put = put.expect_code(1);
-    assert!(put.stderr.contains(FLOOR) && put.stderr.contains("delete files or add space"), "{put}");
+    assert!(put.stderr.contains(MINIMUM_TEXT) && put.stderr.contains("delete files or add space"), "{put}");
     assert!(copy.stderr.contains("No space left on device"), "{copy}");
-    assert!(ready.expect_code(NOT_READY).stderr.contains(FLOOR));
+    assert!(ready.expect_code(NOT_READY).stderr.contains(MINIMUM_TEXT));
 
     assert_eq!(fs::read_to_string(mount.path().join("kept")).unwrap(), "kept");
     fs::remove_file(mount.path().join("deleted")).unwrap();
-    scene.assert_none_ended();
+    fixture.assert_all_running();
     let masters: Vec<String> = (1..=3).map(|id| format!("master-{id}")).collect();
     for name in &masters {
-        scene.cluster.kill(name);
+        fixture.cluster.kill(name);
     }
-    scene.cluster.start_all();
-    wait::until_true("killed masters start on full disks", DEADLINE, || scene.cairn(&["cat", "kept"]).succeeded());
+    fixture.cluster.start_all();
+    wait::until_true("killed masters start on full disks", DEADLINE, || fixture.cairn(&["cat", "kept"]).succeeded());
 
-    scene.runtime.block_on(async {
+    fixture.runtime.block_on(async {
         for number in 0..values {
             client.put_value(&value_key(number), Bytes::new()).await.unwrap();
         }
     });
-    wait::until_true("files are taken again", DEADLINE, || tools::copy(&source, mount.path()).succeeded());
+    wait::until_true("the mount accepts new files again", DEADLINE, || tools::copy(&source, mount.path()).succeeded());
     assert_eq!(fs::read_to_string(mount.path().join("new")).unwrap(), "new");
-    scene.assert_none_ended();
-    scene.runtime.block_on(client.close());
+    fixture.assert_all_running();
+    fixture.runtime.block_on(client.close());
 }
 
 #[test]
@@ -149,71 +149,74 @@ fn s63_with_full_masters_a_mount_refuses_only_what_needs_space() {
         return;
     }
     let _machine = Machine::shared();
-    let scene = Scene::new();
-    let (folder, log) = (scene.cluster.root().join("mount"), scene.cluster.root().join("mount.log"));
-    let mount = Mount::start(&folder, &scene.cluster.addresses().join(","), &[], &log);
+    let fixture = SmallDiskCluster::new();
+    let (directory, log) = (fixture.cluster.root().join("mount"), fixture.cluster.root().join("mount.log"));
+    let mount = Mount::start(&directory, &fixture.cluster.addresses().join(","), &[], &log);
     let run = |script: &str| tools::shell(&format!("export LC_ALL=C; {script}"), mount.path(), DEADLINE);
     run("for name in kept deleted renamed; do echo $name > $name; done").expect_success();
-    for (disk, name) in scene.disks.iter().zip(scene.cluster.names()) {
-        // A master that takes its reserve while the disk is being filled finds it completely full for a moment.
+    for (disk, name) in fixture.disks.iter().zip(fixture.cluster.names()) {
+        // A master that allocates its reserve while the disk is being filled briefly finds the disk completely full.
         disk.fill_up_to(160 << 20);
-        let reserve = scene.cluster.data(&name).join("reserve");
+        let reserve = fixture.cluster.data(&name).join("reserve");
         let is_taken = || fs::metadata(&reserve).is_ok_and(|reserve| reserve.len() > 0);
-        wait::until_true("the master has taken its reserve", DEADLINE, is_taken);
+        wait::until_true("the master has allocated its reserve", DEADLINE, is_taken);
         disk.fill_up_to(50 << 20);
     }
-    let is_refused = || scene.cairn(&["kv", "put", "key", "value"]).stderr.contains("no space left");
+    let is_refused = || fixture.cairn(&["kv", "put", "key", "value"]).stderr.contains("no space left");
     wait::until_true("the masters are full", DEADLINE, is_refused);
     for growth in ["cp kept new", "dd if=deleted of=kept oflag=append conv=notrunc", "mv kept longer"] {
         let refused = run(growth);
         assert!(refused.stderr.contains("No space left on device"), "{refused}");
     }
     assert_eq!(run("rm deleted && mv renamed moved && sync . && cat kept").expect_success().text(), "kept\n");
-    assert_eq!(scene.cairn(&["ls"]).expect_success().text(), "kept\nmoved\n");
+    assert_eq!(fixture.cairn(&["ls"]).expect_success().text(), "kept\nmoved\n");
 }
 
 #[test]
-fn one_full_master_holds_nobody_up_and_two_do_until_they_have_room() {
+fn writes_fail_only_while_majority_of_masters_is_full() {
     if !SmallDisk::is_usable() {
         return;
     }
     let _machine = Machine::shared();
-    let mut scene = Scene::new();
-    let client = scene.client();
-    let elected = scene.cluster.master_at(&scene.runtime.block_on(client.leader()).unwrap().address);
+    let mut fixture = SmallDiskCluster::new();
+    let client = fixture.client();
+    let elected = fixture.cluster.master_at(&fixture.runtime.block_on(client.leader()).unwrap().address);
     let others: Vec<(usize, String)> =
-        scene.cluster.names().into_iter().take(3).enumerate().filter(|(_, name)| *name != elected).collect();
+        fixture.cluster.names().into_iter().take(3).enumerate().filter(|(_, name)| *name != elected).collect();
     let [(first_disk, first), (second_disk, second)] = &others[..] else {
-        panic!("one of three is elected: {others:?}")
+        panic!("expected two followers: {others:?}")
     };
     let keys = Cell::new(0);
     let put = || {
         keys.set(keys.get() + 1);
-        scene.cairn(&["kv", "put", &format!("key {}", keys.get()), "value"])
+        fixture.cairn(&["kv", "put", &format!("key {}", keys.get()), "value"])
     };
 
-    // So little that it can write nothing.
-    scene.disks[*first_disk].fill_up_to(1 << 20);
+    // Leaves too little space for the master to write anything.
+    fixture.disks[*first_disk].fill_up_to(1 << 20);
     let named = format!("{first} has ");
-    wait::until_true("the full one is named", DEADLINE, || scene.cairn(&["status"]).text().contains(&named));
+    wait::until_true("the status names the full master", DEADLINE, || {
+        fixture.cairn(&["status"]).text().contains(&named)
+    });
     put().expect_success();
-    scene.cairn(&["ready"]).expect_success();
+    fixture.cairn(&["ready"]).expect_success();
 
-    scene.disks[*second_disk].fill_up_to(30 << 20);
-    // A master that was just elected has not heard from all yet.
+    fixture.disks[*second_disk].fill_up_to(30 << 20);
+    // A newly elected master may not have received every master's free space yet.
     let names_both = |put: &CommandOutput| put.stderr.contains(first) && put.stderr.contains(second);
-    let refused = wait::until("more is refused", DEADLINE, || Some(put()).filter(names_both)).expect_code(1);
+    let refused = wait::until("a put is refused because of both masters", DEADLINE, || Some(put()).filter(names_both))
+        .expect_code(1);
     assert!(refused.stderr.contains("no space left"), "{refused}");
     assert!(!refused.stderr.contains(&elected), "{refused}");
 
-    scene.disks[*first_disk].empty();
-    scene.disks[*second_disk].empty();
-    wait::until_true("more is taken", DEADLINE, || put().succeeded());
-    scene.assert_none_ended();
-    scene.cluster.kill(second);
-    // There is no majority now without the one that could write nothing.
-    let put_last = || scene.cairn(&["kv", "put", "key", "last"]).succeeded();
-    wait::until_true("it takes part again", DEADLINE, put_last);
-    assert_eq!(scene.cairn(&["kv", "get", "key"]).expect_success().text(), "last");
-    scene.runtime.block_on(client.close());
+    fixture.disks[*first_disk].empty();
+    fixture.disks[*second_disk].empty();
+    wait::until_true("a put succeeds again", DEADLINE, || put().succeeded());
+    fixture.assert_all_running();
+    fixture.cluster.kill(second);
+    // A majority now requires the master whose disk was completely full.
+    let put_last = || fixture.cairn(&["kv", "put", "key", "last"]).succeeded();
+    wait::until_true("the previously full master accepts writes", DEADLINE, put_last);
+    assert_eq!(fixture.cairn(&["kv", "get", "key"]).expect_success().text(), "last");
+    fixture.runtime.block_on(client.close());
 }

@@ -1,4 +1,4 @@
-//! Goal: what the store does not do is refused with the errno or exit code that says so.
+//! Goal: unsupported or invalid operations fail with the matching errno or exit code.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,12 +14,12 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, M
 
 #[track_caller]
 fn assert_errno<T>(result: io::Result<T>, expected: Errno) {
-    let error = result.err().expect("the call is refused");
+    let error = result.err().expect("the call should fail");
     assert_eq!(error.raw_os_error().map(Errno::from_raw), Some(expected), "{error}");
 }
 
 #[test]
-fn the_mount_refuses_what_a_flat_directory_of_blobs_cannot_have() {
+fn mount_rejects_unsupported_operations() {
     if !fuse::is_usable() {
         return;
     }
@@ -41,7 +41,7 @@ fn the_mount_refuses_what_a_flat_directory_of_blobs_cannot_have() {
     assert_errno(File::options().read(true).custom_flags(nix::libc::O_DIRECTORY).open(&file), Errno::ENOTDIR);
     assert_long_names(&mount);
     assert_eq!(fs::read_to_string(&file).unwrap(), "bytes");
-    assert_eq!(fs::read_dir(&mount).unwrap().count(), 2, "nothing refused is listed");
+    assert_eq!(fs::read_dir(&mount).unwrap().count(), 2, "a failed call left a directory entry");
 }
 
 fn assert_long_names(mount: &Path) {
@@ -55,7 +55,7 @@ fn assert_long_names(mount: &Path) {
 }
 
 #[test]
-fn commands_say_by_their_exit_code_what_is_wrong() {
+fn exit_codes_identify_the_error() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     for command in [
@@ -65,9 +65,9 @@ fn commands_say_by_their_exit_code_what_is_wrong() {
         &["rm", "missing"],
         &["mv", "missing", "x"],
     ] {
-        let answer = cluster.run(command).expect_code(3);
-        assert!(answer.stderr.contains("missing"), "the key is named: {answer}");
-        assert!(answer.stdout.is_empty(), "messages go to standard error: {answer}");
+        let response = cluster.run(command).expect_code(3);
+        assert!(response.stderr.contains("missing"), "the error does not name the key: {response}");
+        assert!(response.stdout.is_empty(), "errors should go to standard error: {response}");
     }
     let _ = cluster.run(&["put", "/no/such/file", "key"]).expect_code(1);
     let _ = cluster.run(&["no-such-command"]).expect_code(2);
@@ -77,32 +77,35 @@ fn commands_say_by_their_exit_code_what_is_wrong() {
 }
 
 #[test]
-fn without_a_cluster_commands_say_so_and_exit_with_6() {
-    let folder = tempfile::tempdir().unwrap();
-    let unknown = cairn(&["ls"], folder.path()).expect_code(6);
-    assert!(unknown.stderr.contains("--masters"), "the next step is named: {unknown}");
+fn commands_exit_with_6_without_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let unknown = cairn(&["ls"], directory.path()).expect_code(6);
+    assert!(unknown.stderr.contains("--masters"), "the error does not suggest a next step: {unknown}");
 
-    let nobody = format!("127.0.0.1:{}", port_of_nobody());
+    let dead_address = format!("127.0.0.1:{}", unused_port());
     let commands = [&["ls"][..], &["status", "--json"], &["ready"], &["get", "key", "-"], &["put", "/dev/null", "key"]];
-    // Each tries for as long as it may.
+    // Runs the commands concurrently, because each retries until its timeout.
     std::thread::scope(|scope| {
         for command in commands {
-            let arguments = [command, &["--masters", &nobody]].concat();
+            let arguments = [command, &["--masters", &dead_address]].concat();
             scope.spawn(|| {
-                let unreachable = cairn(&{ arguments }, folder.path()).expect_code(6);
-                assert!(unreachable.stderr.contains(&nobody), "the address is named: {unreachable}");
+                let unreachable = cairn(&{ arguments }, directory.path()).expect_code(6);
+                assert!(
+                    unreachable.stderr.contains(&dead_address),
+                    "the error does not name the address: {unreachable}"
+                );
             });
         }
     });
 }
 
-fn port_of_nobody() -> u16 {
+fn unused_port() -> u16 {
     std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
 }
 
 #[track_caller]
-fn cairn(arguments: &[&str], folder: &Path) -> CommandOutput {
+fn cairn(arguments: &[&str], directory: &Path) -> CommandOutput {
     let mut command = Command::new(cairn_binary());
-    command.args(arguments).current_dir(folder).env_remove("CAIRN_MASTERS").env("HOME", folder);
+    command.args(arguments).current_dir(directory).env_remove("CAIRN_MASTERS").env("HOME", directory);
     CommandOutput::run(&mut command, COMMAND_DEADLINE)
 }

@@ -25,7 +25,7 @@ fn s35_ctime_advances_with_every_change_and_is_the_same_on_every_mount() {
         let what = format!("both mounts show {shown:?} after {script}");
         wait::until_true(&what, COMMAND_DEADLINE, || ctime(&there.path().join(name)) == shown);
         run(&format!("sync . && cat {name} && ls -l && : >> {name}"));
-        assert_eq!(ctime(&here.path().join(name)), shown, "reading changed it after {script}");
+        assert_eq!(ctime(&here.path().join(name)), shown, "a read changed the ctime after {script}");
         shown.unwrap()
     };
     let mut last = (0, 0);
@@ -48,13 +48,13 @@ fn s35_ctime_advances_with_every_change_and_is_the_same_on_every_mount() {
     // A file that stays open shows the same times as a closed one.
     let mut file = File::options().append(true).open(here.path().join("b")).unwrap();
     file.write_all(b"more").unwrap();
-    assert!(ctime(&here.path().join("b")) > Some(last), "an uncommitted write");
+    assert!(ctime(&here.path().join("b")) > Some(last), "an uncommitted write should advance the ctime");
     file.sync_all().unwrap();
     last = agreed("b", "fsync");
     for script in ["mv b c", "chmod 640 c"] {
         run(script);
         let now = agreed("c", script);
-        assert!(now > last, "{script} of an open file");
+        assert!(now > last, "{script} should advance the ctime of an open file");
         last = now;
     }
     drop(file);

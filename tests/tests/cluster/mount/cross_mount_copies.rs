@@ -1,10 +1,10 @@
-//! Goal: what `cp` wrote on one mount, `cat` reads on another, byte for byte.
+//! Goal: files copied into one mount read back identically on another.
 
 use cairn_tests::scale::Scale;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
 
 #[test]
-fn a_big_file_and_a_tree_copied_in_read_the_same_on_a_second_mount() {
+fn copied_files_read_back_on_second_mount() {
     if !fuse::is_usable() {
         return;
     }
@@ -21,11 +21,11 @@ fn a_big_file_and_a_tree_copied_in_read_the_same_on_a_second_mount() {
     let mut expected: Vec<_> =
         tree.iter().chain([&big]).map(|file| file.name.clone().into()).collect::<Vec<std::ffi::OsString>>();
     expected.sort();
-    assert_eq!(listed, expected, "the mount lists exactly what was copied");
+    assert_eq!(listed, expected, "the mount should list exactly the copied files");
 }
 
 #[test]
-fn layouts_from_one_copy_to_wide_ones_read_back() {
+fn files_read_back_in_narrow_and_wide_layouts() {
     if !fuse::is_usable() {
         return;
     }

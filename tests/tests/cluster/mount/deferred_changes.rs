@@ -15,16 +15,15 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, M
 use nix::sys::signal::Signal;
 use tokio::runtime::Runtime;
 
-/// Well above the 30 s after which a mount's call gives up.
+/// Well above a mount's request deadline of 30 s.
 const OUTAGE_DEADLINE: Duration = Duration::from_mins(2);
 
-/// Deletes, renames and changes attributes of more files than one command of the masters takes; then asks for all of it to be
-/// durable.
+/// Script that deletes, renames and changes more files than fit in one Raft command, then syncs the directory.
 const CHANGE: &str = "set -e; for n in $(seq 300); do echo $n > f$n; done
     chmod 640 f7; mv -f f7 kept; touch -d @1000000000 kept; rm f*; sync .";
 
 #[test]
-fn s65_names_changed_before_a_sync_of_the_directory_outlast_the_death_of_the_mount() {
+fn s65_changes_survive_killed_mount_after_directory_sync() {
     if !fuse::is_usable() {
         return;
     }
@@ -47,10 +46,12 @@ fn chmod(path: &Path, mode: u32) {
 
 /// Waits until the mount's watch is connected. Before that it defers nothing.
 fn wait_until_deferring(mount: &Mount) {
-    wait::until_true("the mount watches", COMMAND_DEADLINE, || mount.read_log().contains("told from now on"));
+    wait::until_true("the mount's watch is connected", COMMAND_DEADLINE, || {
+        mount.read_log().contains("watch connected")
+    });
 }
 
-/// Creates files, and mounts them with their entries cached, so that changing them needs no request.
+/// Creates files and returns a mount that has their entries cached, so that changing them needs no request.
 fn mount_with_cached(cluster: &DevCluster, names: &[&str]) -> Mount {
     let source = cluster.scratch_dir("source").join("file");
     fs::write(&source, "contents").unwrap();
@@ -65,9 +66,9 @@ fn mount_with_cached(cluster: &DevCluster, names: &[&str]) -> Mount {
     mount
 }
 
-/// Lets the master crash after it has applied a mount's `chmod 600`, and stay away for longer than the mount's deadline.
-/// Another client then sets the mode to 640 before the mount reaches the master again. Returns the result of the next
-/// `fsync` of the directory.
+/// Crashes the master after it has applied a mount's `chmod 600`, and keeps it down beyond the mount's deadline.
+/// Another client then sets the mode to 640 before the mount reconnects. Returns the result of the next `fsync` of the
+/// directory.
 fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::Result<()> {
     cluster.add_node("node-1", DaemonMode::Cairn);
     cluster.add_node("node-2", DaemonMode::Cairn);
@@ -83,7 +84,9 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
 
     cluster.arm("master-1");
     chmod(&path, 0o600);
-    wait::until_true("the first call gives up", OUTAGE_DEADLINE, || mount.read_log().contains("wait for the masters"));
+    wait::until_true("the mount's first request times out", OUTAGE_DEADLINE, || {
+        mount.read_log().contains("cannot send deferred changes to the masters")
+    });
     mount.process().signal(Signal::SIGSTOP);
     cluster.start("master-1");
     let (runtime, key) = (Runtime::new().unwrap(), Key::try_from("file").unwrap());
@@ -91,7 +94,7 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
     let other = wait::until("the master is back", COMMAND_DEADLINE, connect);
     let stored = || runtime.block_on(other.entry(&key)).unwrap().unwrap();
     let entry = stored();
-    assert_eq!(entry.attributes.mode, 0o600, "the master applied the change before it crashed");
+    assert_eq!(entry.attributes.mode, 0o600, "the master should have applied the change before it crashed");
     if loses_session {
         let sessions = || runtime.block_on(other.status()).unwrap().sessions;
         wait::until_true("the mount's session expires", OUTAGE_DEADLINE, || sessions() == 0);
@@ -108,7 +111,7 @@ fn lose_response_to_chmod(mut cluster: BareCluster, loses_session: bool) -> io::
 }
 
 #[test]
-fn s65_a_change_whose_response_was_lost_applies_once_after_a_long_outage() {
+fn s65_change_applies_once_after_lost_response() {
     if !fuse::is_usable() {
         return;
     }
@@ -117,7 +120,7 @@ fn s65_a_change_whose_response_was_lost_applies_once_after_a_long_outage() {
 }
 
 #[test]
-fn s65_a_change_whose_response_was_lost_with_the_session_applies_once() {
+fn s65_change_applies_once_after_lost_response_and_expired_session() {
     if !fuse::is_usable() {
         return;
     }
@@ -126,11 +129,11 @@ fn s65_a_change_whose_response_was_lost_with_the_session_applies_once() {
     let timing = ["session_timeout", "open_file_timeout"].map(|key| (key.to_owned(), "5s".into()));
     cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
     let synced = lose_response_to_chmod(cluster, true);
-    assert_eq!(synced.unwrap_err().kind(), io::ErrorKind::TimedOut, "the mount cannot know the outcome");
+    assert_eq!(synced.unwrap_err().kind(), io::ErrorKind::TimedOut, "fsync should report an unknown outcome");
 }
 
 #[test]
-fn s43_umount_names_the_deletions_and_attribute_changes_that_are_lost() {
+fn s43_umount_reports_lost_deferred_changes() {
     if !fuse::is_usable() {
         return;
     }
@@ -142,9 +145,9 @@ fn s43_umount_names_the_deletions_and_attribute_changes_that_are_lost() {
     chmod(&mount.path().join("private"), 0o600);
     let refused = cluster.run(&["umount", mount.path().to_str().unwrap()]).expect_code(1);
     assert_eq!(mount.wait_end(COMMAND_DEADLINE).code(), Some(1));
-    for said in [refused.stderr, mount.read_log()] {
+    for output in [refused.stderr, mount.read_log()] {
         for loss in ["deleted: cannot delete the file", "private: cannot change the file's attributes"] {
-            assert!(said.contains(loss), "{said}");
+            assert!(output.contains(loss), "{output}");
         }
     }
 }
@@ -173,7 +176,7 @@ fn s65_fsync_of_a_file_waits_for_its_attributes_and_reports_their_loss() {
         assert_eq!(stored_mode(&cluster, key), "0600");
     }
 
-    // The mount acknowledges this for a file that the masters no longer have under its name.
+    // The mount acknowledges this change although the file has been renamed at the masters.
     cluster.run(&["mv", "written", "moved"]).expect_success();
     writer.set_permissions(Permissions::from_mode(0o640)).and_then(|()| writer.sync_all()).unwrap_err();
     assert_eq!(stored_mode(&cluster, "moved"), "0600");

@@ -1,5 +1,5 @@
-//! Goal: what people trust a mount with: many writers of one file, files that outlive their keys, masters that go away
-//! and come back.
+//! Goal: a mount supports many writers of one file, keeps deleted files readable while they are open, and recovers from
+//! an outage of the masters.
 
 use std::fs::File;
 use std::io::Read;
@@ -10,21 +10,21 @@ use cairn_tests::status::KeyStatus;
 use cairn_tests::workload::{checksum, random_file};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 
-/// Extents that a file has at most.
+/// Maximum number of extents in a file.
 const EXTENT_LIMIT: usize = 64;
-/// Bytes of a file whose space is looked for.
+/// Size of the files whose disk usage is tracked.
 const LARGE_BYTES: u64 = 64 << 20;
-/// What logs and tables of the nodes may grow or shrink by meanwhile.
+/// Tolerance for changes in the size of the nodes' logs and tables.
 const SLACK_BYTES: u64 = 24 << 20;
-/// From a deletion until its space is back: the grace of a dev cluster is 10 s.
+/// Time allowed for a deleted file's space to be freed. The grace period of a dev cluster is 10 s.
 const COLLECTED_DEADLINE: Duration = Duration::from_mins(2);
-/// A listing that no master answers.
+/// Time within which a listing must fail if no master responds.
 const NO_MASTER_LIMIT: Duration = Duration::from_secs(10);
-/// From the return of the masters until the mount lists again.
-const BACK_DEADLINE: Duration = Duration::from_secs(30);
+/// Time allowed for listings to work again after the masters restart.
+const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_thousand_children_that_write_to_one_descriptor_leave_every_line() {
+fn children_sharing_a_descriptor_lose_no_line() {
     if !fuse::is_usable() {
         return;
     }
@@ -36,11 +36,11 @@ fn a_thousand_children_that_write_to_one_descriptor_leave_every_line() {
     counted.expect_success();
     let status: KeyStatus = cluster.run(&["stat", "lines", "--json"]).expect_success().json();
     let extents = status.extents.as_array().map_or(0, Vec::len);
-    assert!((1..=EXTENT_LIMIT).contains(&extents), "{extents} extents");
+    assert!((1..=EXTENT_LIMIT).contains(&extents), "the file has {extents} extents");
 }
 
 #[test]
-fn a_file_held_open_outlives_its_key_and_gives_its_space_back_when_it_is_closed() {
+fn deleted_file_stays_readable_until_closed() {
     if !fuse::is_usable() {
         return;
     }
@@ -51,12 +51,12 @@ fn a_file_held_open_outlives_its_key_and_gives_its_space_back_when_it_is_closed(
     let empty_bytes = cluster.stored_bytes();
     let held = random_file(&source, "held", LARGE_BYTES, 1);
     tools::copy(&held.path, &mount).expect_success();
-    let open = [&*mount, other.path()].map(|folder| File::open(folder.join("held")).unwrap());
+    let open = [&*mount, other.path()].map(|directory| File::open(directory.join("held")).unwrap());
     let next = random_file(&source, "next", 1 << 20, 2);
     tools::copy(&next.path, &mount.join("held")).expect_success();
     cluster.run(&["rm", "held"]).expect_success();
 
-    // What was deleted later is collected, so the held file would be if nobody held it.
+    // Files deleted later are collected, which shows that the held file survives only because it is open.
     for round in 0..rounds {
         let before_bytes = cluster.stored_bytes();
         let later = random_file(&source, &format!("later-{round}"), LARGE_BYTES, 3 + round);
@@ -70,15 +70,15 @@ fn a_file_held_open_outlives_its_key_and_gives_its_space_back_when_it_is_closed(
     for mut file in open {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).unwrap();
-        assert!(checksum(&bytes) == held.sum, "other bytes than were opened");
+        assert!(checksum(&bytes) == held.sum, "the contents of the open file changed");
     }
-    wait::until_true("the space of the held file is back", COLLECTED_DEADLINE, || {
+    wait::until_true("the held file's space is freed", COLLECTED_DEADLINE, || {
         cluster.stored_bytes() < empty_bytes + SLACK_BYTES
     });
 }
 
 #[test]
-fn a_mount_without_masters_says_so_in_time_and_goes_on_when_they_are_back() {
+fn mount_fails_fast_without_masters_and_recovers() {
     if !fuse::is_usable() {
         return;
     }
@@ -92,11 +92,11 @@ fn a_mount_without_masters_says_so_in_time_and_goes_on_when_they_are_back() {
     let started = Instant::now();
     let listed = tools::shell("ls", &mount, tools::BULK_DEADLINE).expect_failure();
     let took = started.elapsed();
-    assert!(took < NO_MASTER_LIMIT, "{took:?} until {listed}");
+    assert!(took < NO_MASTER_LIMIT, "the listing failed only after {took:?}: {listed}");
     assert!(listed.stderr.contains("No route to host"), "{listed}");
 
     cluster.restart_daemons(&["master-1"]);
-    wait::until_true("the mount lists again", BACK_DEADLINE, || {
+    wait::until_true("the mount can list files again", RECOVERY_DEADLINE, || {
         tools::shell("ls", &mount, tools::BULK_DEADLINE).text() == "file\n"
     });
     tools::assert_read_back(&mount, [&file]);

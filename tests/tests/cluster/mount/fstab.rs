@@ -1,10 +1,10 @@
-//! Goal: a line of fstab mounts a cluster, with the options that people write there.
+//! Goal: a cluster can be mounted from `fstab` with the common mount options.
 
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools};
 use nix::unistd::Uid;
 
-/// Mounts by two lines, changes one place, and tries to change the other.
-const LINES: &str = r#"
+/// Script that mounts a writable and a read-only `fstab` entry, and tries to modify both.
+const FSTAB_SCRIPT: &str = r#"
     usual=defaults,dev,nodev,suid,nosuid,exec,noatime,relatime,auto,noauto,_netdev,nofail,user,default_permissions,x-systemd.automount
     mkdir open closed
     echo "cairn#$CAIRN_MASTERS $PWD/open fuse $usual,rw,exec,allow_other 0 0" > fstab
@@ -19,14 +19,14 @@ const LINES: &str = r#"
     { ./f 2>&1 || true; } | grep -o 'Permission denied'
     cd ..; umount open closed; ls -A open closed"#;
 
-const SAID: &str = "ran\necho ran\n12 34 750\n12 34 750\n";
+const EXPECTED_OUTPUT: &str = "ran\necho ran\n12 34 750\n12 34 750\n";
 
 fn cluster() -> Option<(Machine, DevCluster)> {
     if !fuse::is_usable() {
         return None;
     }
     if !Uid::effective().is_root() {
-        fuse::notice("skipped: fstab is for root");
+        fuse::notice("skipped: mounting from fstab needs root");
         return None;
     }
     tools::assert_installed("mount.fuse3");
@@ -34,11 +34,11 @@ fn cluster() -> Option<(Machine, DevCluster)> {
 }
 
 #[test]
-fn s58_a_line_of_fstab_mounts_with_the_options_that_people_write_there() {
+fn s58_fstab_entry_accepts_common_options() {
     let Some((_machine, cluster)) = cluster() else { return };
-    let text = tools::shell_in_namespace(LINES, &cluster.scratch_dir("work"), &cluster).expect_success().text();
+    let text = tools::shell_in_namespace(FSTAB_SCRIPT, &cluster.scratch_dir("work"), &cluster).expect_success().text();
     let refusals = "Read-only file system\n".repeat(7) + "Permission denied\n";
-    assert_eq!(text, format!("{SAID}{refusals}closed:\n\nopen:\n"));
+    assert_eq!(text, format!("{EXPECTED_OUTPUT}{refusals}closed:\n\nopen:\n"));
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn mount_at_boot_waits_for_masters_that_start_at_the_same_time() {
     let mounted = std::thread::scope(|scope| {
         let mounting = scope.spawn(|| tools::shell_in_namespace(script, &work, &cluster));
         cluster.restart_daemons(&["master-1"]);
-        mounting.join().expect("mount ends")
+        mounting.join().expect("the mount thread panicked")
     });
     assert_eq!(mounted.expect_success().text(), "here\n");
 }

@@ -1,4 +1,4 @@
-//! Goal: what a program was told had failed, because the masters did not answer in time, does not happen later.
+//! Goal: an operation that failed because the masters timed out does not take effect later.
 
 use std::fs::File;
 use std::io::Write;
@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 
-/// A mount answers within 30 s; the rest is for a machine that has other work too.
-const ANSWER_DEADLINE: Duration = Duration::from_mins(2);
+/// A mount responds within 30 s; the rest is slack for a busy machine.
+const RESPONSE_DEADLINE: Duration = Duration::from_mins(2);
 
-/// Each of them asks the masters. Several change the same file, so that one waits for the other, and has the time of both.
-/// None changes a name: the kernel sends those one after the other.
+/// Changes that each need the masters. Several affect the same file, so they queue and their timeouts overlap. None
+/// changes a name, because the kernel serializes such requests.
 const CHANGES: [&str; 5] = ["> log", "> log", "> log", "truncate -s 2 log", "truncate -s 0 cut"];
 
 #[test]
-fn a_log_is_not_emptied_once_the_masters_are_back_when_truncating_it_timed_out() {
+fn timed_out_truncation_is_not_applied_later() {
     if !fuse::is_usable() {
         return;
     }
@@ -34,28 +34,32 @@ fn a_log_is_not_emptied_once_the_masters_are_back_when_truncating_it_timed_out()
         cluster.freeze(master);
     }
     std::thread::scope(|scope| {
-        let changes = CHANGES.map(|change| scope.spawn(|| tools::shell(change, first.path(), ANSWER_DEADLINE)));
+        let changes = CHANGES.map(|change| scope.spawn(|| tools::shell(change, first.path(), RESPONSE_DEADLINE)));
         for change in changes {
-            let told = change.join().unwrap().expect_failure();
-            let says_why = ["timed out", "No route to host"].iter().any(|why| told.stderr.contains(why));
-            assert!(says_why, "void: {told}");
+            let failed = change.join().unwrap().expect_failure();
+            let says_why = ["timed out", "No route to host"].iter().any(|why| failed.stderr.contains(why));
+            assert!(says_why, "inconclusive: the change failed for another reason: {failed}");
         }
     });
     for master in &masters {
         cluster.thaw(master);
     }
 
-    // Closing waits for all that still goes on with the file.
+    // Closing waits for all pending operations on the file.
     drop(logger);
     let seen = || tools::shell(look, first.path(), COMMAND_DEADLINE);
     wait::until_true("the mount works again", COMMAND_DEADLINE, || seen().succeeded());
-    assert_eq!(seen().expect_success().text(), before, "on the same mount");
+    assert_eq!(seen().expect_success().text(), before, "the files changed on the same mount");
     cluster.run(&["umount", first.path().to_str().unwrap()]).expect_success();
-    assert_eq!(tools::shell(look, second.path(), COMMAND_DEADLINE).expect_success().text(), before, "elsewhere");
+    assert_eq!(
+        tools::shell(look, second.path(), COMMAND_DEADLINE).expect_success().text(),
+        before,
+        "the files changed on the other mount"
+    );
 }
 
 #[test]
-fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() {
+fn s22_chunks_of_timed_out_commit_are_deleted() {
     if !fuse::is_usable() {
         return;
     }
@@ -64,7 +68,7 @@ fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() 
     let mut file = File::create(cluster.mount_path().join("file")).unwrap();
     file.write_all(&vec![7; 1 << 20]).unwrap();
     cluster.freeze("master-1");
-    let error = file.sync_all().expect_err("no master responds");
+    let error = file.sync_all().expect_err("fsync should fail while the master is frozen");
     assert_eq!(error.raw_os_error(), Some(nix::libc::ETIMEDOUT), "{error}");
     // Closing waits until the mount has stopped retrying. The requests in the master's sockets are lost with it.
     drop(file);
@@ -73,5 +77,8 @@ fn s22_the_chunks_of_a_commit_that_timed_out_are_deleted_while_the_mount_runs() 
 
     let _ = cluster.run(&["stat", "file"]).expect_code(3);
     wait::until_true("the chunks are deleted", COMMAND_DEADLINE, || cluster.stored_chunks() == 0);
-    assert!(!cluster.log("master-1").contains("session timed out"), "void: the chunks went with the session");
+    assert!(
+        !cluster.log("master-1").contains("session timed out"),
+        "inconclusive: the session timed out, which also deletes the chunks"
+    );
 }

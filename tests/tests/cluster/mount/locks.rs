@@ -113,7 +113,7 @@ def can_lock(first):
     child = f"import fcntl; fcntl.lockf(open('f', 'r+'), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, {first})"
     return subprocess.run([sys.executable, "-c", child], capture_output=True).returncode == 0
 fcntl.lockf(holder, fcntl.LOCK_EX, 2, 0)
-assert not can_lock(1) and can_lock(2), "ranges conflict, and flock is apart from them"
+assert not can_lock(1) and can_lock(2), "only overlapping ranges should conflict, independently of flock"
 os.close(os.open("f", os.O_RDONLY))
 assert can_lock(1), "closing any descriptor releases the POSIX locks of a process"
 
@@ -151,7 +151,7 @@ for value in (3, 4):
 writer = sqlite3.connect("db", isolation_level=None)
 writer.execute("pragma synchronous = off")
 writer.execute("update t set a = 5")
-assert rows() == [(5,)], "bytes that the mount has not committed yet"
+assert rows() == [(5,)], "the reader should see writes that the mount has not committed yet"
 "#,
     );
 }

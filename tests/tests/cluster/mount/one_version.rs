@@ -78,7 +78,7 @@ for name, mount in (("local", here), ("remote", there)):
 }
 
 #[test]
-fn s09_reader_keeps_its_version_when_a_file_that_is_open_for_appending_is_overwritten() {
+fn s09_reader_keeps_its_version_when_appended_file_is_overwritten() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"
@@ -149,7 +149,7 @@ until(reads_whole)
 }
 
 #[test]
-fn s61_writing_through_a_descriptor_leaves_other_programs_their_version() {
+fn s61_write_through_reopened_descriptor_does_not_affect_other_readers() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"

@@ -1,4 +1,4 @@
-//! Goal: programs that share an open file, or map it, find what they find on a local disk.
+//! Goal: shared and memory-mapped open files behave as on a local disk.
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, tools};
 use nix::unistd::Uid;
@@ -8,8 +8,8 @@ fn run(script: &str, cluster: &DevCluster) -> CommandOutput {
     tools::shell(script, &cluster.mount_path(), COMMAND_DEADLINE)
 }
 
-/// Changes a file of 10,000 bytes in a mapping.
-const CHANGED_IN_A_MAPPING: &str = r#"
+/// Script that modifies a file of 10,000 bytes through a memory mapping.
+const MMAP_SCRIPT: &str = r#"
 import mmap
 with open("f", "a+b") as file:
     file.write(b"x" * 10000)
@@ -29,13 +29,13 @@ fn mmap_write_stays_in_place_on_a_file_opened_for_append() {
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    run(&format!("python3 - <<'END'{CHANGED_IN_A_MAPPING}END"), &cluster).expect_success();
+    run(&format!("python3 - <<'END'{MMAP_SCRIPT}END"), &cluster).expect_success();
     let elsewhere = tools::shell("wc -c < f", cluster.mount("second").path(), COMMAND_DEADLINE);
     assert_eq!(elsewhere.expect_success().text(), "10003\n");
 }
 
-/// Creates files that must not exist, and writes over them before they are closed.
-const WRITTEN_OVER_WHILE_NEW: &str = r#"
+/// Script that creates files with `O_EXCL` and overwrites them before they are closed.
+const EXCLUSIVE_OVERWRITE_SCRIPT: &str = r#"
 import os
 for name in "12345":
     first = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY)
@@ -48,22 +48,22 @@ for name in "12345":
 "#;
 
 #[test]
-fn a_file_that_had_to_be_new_is_written_over_while_it_is_open() {
+fn exclusively_created_file_can_be_overwritten_while_open() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().mounted());
-    run(&format!("python3 - <<'END'{WRITTEN_OVER_WHILE_NEW}END"), &cluster).expect_success();
+    run(&format!("python3 - <<'END'{EXCLUSIVE_OVERWRITE_SCRIPT}END"), &cluster).expect_success();
 }
 
 #[test]
-fn s62_a_program_of_another_user_uses_the_file_that_was_opened_for_it() {
+fn s62_other_user_can_use_inherited_descriptor() {
     if !fuse::is_usable() {
         return;
     }
     if !Uid::effective().is_root() {
-        fuse::notice("skipped: only root starts programs as another user");
+        fuse::notice("skipped: only root can run programs as another user");
         return;
     }
     let _machine = Machine::shared();
@@ -73,5 +73,8 @@ fn s62_a_program_of_another_user_uses_the_file_that_was_opened_for_it() {
     let script = "setpriv --reuid 65534 --clear-groups dd status=none < f | cmp /etc/hostname";
     run(script, &cluster).expect_success();
     let refused = run("setpriv --reuid 65534 --clear-groups cat f", &cluster).expect_failure();
-    assert!(refused.stderr.contains("Permission denied"), "others are not let in by that: {refused}");
+    assert!(
+        refused.stderr.contains("Permission denied"),
+        "another user should not be able to open the file: {refused}"
+    );
 }

@@ -10,9 +10,9 @@ use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, w
 
 /// The deadline is 30 s. The rest allows for a busy machine.
 const REQUEST_LIMIT: Duration = Duration::from_secs(45);
-/// The largest request of the kernel.
+/// Size of the largest request that the kernel sends.
 const FILE_BYTES: u64 = 1 << 20;
-/// One request of [`FILE_BYTES`] takes 34 s.
+/// Mount options under which one request of [`FILE_BYTES`] takes 34 s.
 const SLOW: [&str; 2] = ["-o", "bandwidth=30K"];
 
 #[test]
@@ -45,7 +45,7 @@ fn s42_waiting_for_the_bandwidth_limit_is_progress() {
 }
 
 #[test]
-fn s42_without_masters_queued_callers_fail_at_the_deadline_while_a_transfer_continues() {
+fn s42_queued_requests_time_out_while_a_transfer_continues() {
     if !fuse::is_usable() {
         return;
     }
@@ -64,12 +64,12 @@ fn s42_without_masters_queued_callers_fail_at_the_deadline_while_a_transfer_cont
             scope.spawn(move || {
                 let failed = shell(&format!("export LC_ALL=C; {script}"), path, BULK_DEADLINE).expect_failure();
                 assert!(["timed out", "No route to host"].iter().any(|why| failed.stderr.contains(why)), "{failed}");
-                assert!(failed.elapsed < REQUEST_LIMIT, "took {:?}: {failed}", failed.elapsed);
+                assert!(failed.elapsed < REQUEST_LIMIT, "the call took {:?}: {failed}", failed.elapsed);
             });
         }
         let mut bytes = vec![0; usize::try_from(FILE_BYTES).unwrap()];
         reader.read_exact(&mut bytes).unwrap();
-        assert!(workload::checksum(&bytes) == file.sum, "the bytes differ");
+        assert!(workload::checksum(&bytes) == file.sum, "the file read back with different contents");
     });
     cluster.thaw("master-1");
     let works = || shell("touch new", mount.path(), COMMAND_DEADLINE).succeeded();

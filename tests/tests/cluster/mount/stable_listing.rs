@@ -1,4 +1,4 @@
-//! Goal: a listing shows every key that stays exactly once, whatever comes and goes meanwhile.
+//! Goal: a listing shows every stable key exactly once while other keys are created and deleted.
 
 use std::fs;
 use std::path::Path;
@@ -9,35 +9,35 @@ use cairn_tests::scale::Scale;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, fuse, tools};
 
 const LISTINGS: u32 = 5;
-/// Stands behind the name of a key that stays, so that keys come and go between those.
-const PASSING: &str = ".passing";
+/// Suffix that makes temporary keys sort between the stable keys.
+const TEMPORARY_SUFFIX: &str = ".passing";
 
-/// Adds and removes keys all over the range until told to end; counts the changes.
-fn add_and_remove(folder: &Path, keys: u32, ends: &AtomicBool, changes: &AtomicU32) {
-    // A stride that meets every number in some order.
+/// Creates and deletes keys across the whole range until `ends` is set, and counts the changes.
+fn add_and_remove(directory: &Path, keys: u32, ends: &AtomicBool, changes: &AtomicU32) {
+    // A prime stride visits every number.
     let numbers = (0_u32..).map(|round| round.wrapping_mul(7919) % keys);
     for number in numbers {
         if ends.load(Ordering::Acquire) {
             return;
         }
-        let passing = folder.join(format!("key-{number:08}{PASSING}"));
-        fs::write(&passing, "passing").unwrap();
-        fs::remove_file(&passing).unwrap();
+        let temporary = directory.join(format!("key-{number:08}{TEMPORARY_SUFFIX}"));
+        fs::write(&temporary, "passing").unwrap();
+        fs::remove_file(&temporary).unwrap();
         changes.fetch_add(2, Ordering::AcqRel);
     }
 }
 
 #[track_caller]
 fn assert_each_once(listing: &str, keys: u32) {
-    let stable: Vec<&str> = listing.lines().filter(|name| !name.ends_with(PASSING)).collect();
+    let stable: Vec<&str> = listing.lines().filter(|name| !name.ends_with(TEMPORARY_SUFFIX)).collect();
     let expected = (0..keys).map(|number| format!("key-{number:08}"));
     let differs = expected.zip(&stable).find(|(expected, listed)| expected.as_str() != **listed);
-    assert_eq!(differs, None, "in key order each key comes once");
+    assert_eq!(differs, None, "each key should be listed once, in order");
     assert_eq!(stable.len(), keys as usize);
 }
 
 #[test]
-fn a_listing_shows_each_key_that_stays_once_while_others_come_and_go() {
+fn listing_shows_stable_keys_once_during_changes() {
     if !fuse::is_usable() {
         return;
     }
@@ -48,7 +48,7 @@ fn a_listing_shows_each_key_that_stays_once_while_others_come_and_go() {
     let other = cluster.mount("other");
     let (ends, changes) = (AtomicBool::new(false), AtomicU32::new(0));
     let listings: Vec<(String, u32)> = std::thread::scope(|scope| {
-        let passing = scope.spawn(|| add_and_remove(other.path(), keys, &ends, &changes));
+        let temporary = scope.spawn(|| add_and_remove(other.path(), keys, &ends, &changes));
         let stopping = StopOnDrop(&ends);
         let list = |_| {
             let before = changes.load(Ordering::Acquire);
@@ -57,24 +57,24 @@ fn a_listing_shows_each_key_that_stays_once_while_others_come_and_go() {
         };
         let listings: Vec<_> = (0..LISTINGS).map(list).collect();
         drop(stopping);
-        passing.join().expect("keys can be added and removed");
+        temporary.join().expect("the thread that creates and deletes keys panicked");
         listings.into_iter().map(|(listing, changed)| (listing.expect_success().text(), changed)).collect()
     });
     for (listing, _) in &listings {
         assert_each_once(listing, keys);
     }
     let during: u32 = listings.iter().map(|(_, during)| during).sum();
-    assert!(during >= LISTINGS, "void: {during} changes during {LISTINGS} listings");
+    assert!(during >= LISTINGS, "inconclusive: only {during} changes during {LISTINGS} listings");
 }
 
 #[test]
 #[should_panic(expected = "key-00000001")]
-fn a_key_that_is_listed_twice_is_found() {
+fn check_detects_duplicate_key() {
     assert_each_once("key-00000000\nkey-00000000\nkey-00000001\n", 2);
 }
 
 #[test]
 #[should_panic(expected = "key-00000001")]
-fn a_key_that_is_missing_is_found() {
+fn check_detects_missing_key() {
     assert_each_once("key-00000000\nkey-00000001.passing\nkey-00000002\n", 3);
 }

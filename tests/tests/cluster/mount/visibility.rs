@@ -1,4 +1,4 @@
-//! Goal: a reader sees no key and then the whole file, and after an overwrite the old or the new one whole.
+//! Goal: a reader never sees a partial file, either during the first write or during an overwrite.
 
 use std::fs;
 use std::io;
@@ -10,19 +10,19 @@ use cairn_tests::scale::Scale;
 use cairn_tests::workload::{self, Checksum};
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait};
 
-/// From the end of the copy until another mount shows it.
+/// Time allowed for a finished copy to appear on another mount.
 const VISIBLE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// What a reader saw, one entry a change: `None` for ENOENT, else the sum of all it read.
+/// The successive states that a reader observed: `None` for `ENOENT`, otherwise the file's checksum.
 #[derive(Debug, Default)]
-struct Seen(Vec<Option<Checksum>>);
+struct Observations(Vec<Option<Checksum>>);
 
-impl Seen {
-    fn look(&mut self, path: &Path) {
+impl Observations {
+    fn observe(&mut self, path: &Path) {
         let now = match workload::file_checksum(path) {
             Ok(sum) => Some(sum),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => panic!("a reader got {error}"),
+            Err(error) => panic!("the read failed: {error}"),
         };
         if self.0.last() != Some(&now) {
             self.0.push(now);
@@ -30,31 +30,31 @@ impl Seen {
     }
 }
 
-fn watch_while<T>(path: &Path, last: Checksum, work: impl FnOnce() -> T + Send) -> Seen
+fn watch_while<T>(path: &Path, last: Checksum, work: impl FnOnce() -> T + Send) -> Observations
 where
     T: Send,
 {
     let done = AtomicBool::new(false);
-    let mut seen = Seen::default();
+    let mut seen = Observations::default();
     std::thread::scope(|scope| {
         let copy = scope.spawn(|| {
             work();
             done.store(true, Ordering::Release);
         });
         while !done.load(Ordering::Acquire) && !copy.is_finished() {
-            seen.look(path);
+            seen.observe(path);
         }
-        copy.join().expect("the copy succeeds");
+        copy.join().expect("the copy should succeed");
     });
-    wait::until_true("the new file is seen", VISIBLE_DEADLINE, || {
-        seen.look(path);
+    wait::until_true("the new file is visible", VISIBLE_DEADLINE, || {
+        seen.observe(path);
         seen.0.last() == Some(&Some(last))
     });
     seen
 }
 
 #[test]
-fn a_reader_polling_during_a_copy_sees_no_key_and_then_the_whole_file() {
+fn new_file_appears_atomically() {
     if !fuse::is_usable() {
         return;
     }
@@ -66,11 +66,11 @@ fn a_reader_polling_during_a_copy_sees_no_key_and_then_the_whole_file() {
     let seen = watch_while(&reader.path().join("big"), file.sum, || {
         tools::copy(&file.path, &cluster.mount_path()).expect_success();
     });
-    assert_eq!(seen.0, [None, Some(file.sum)], "first no key, then the whole file, and nothing else");
+    assert_eq!(seen.0, [None, Some(file.sum)], "the reader should see no file and then the complete file");
 }
 
 #[test]
-fn a_reader_polling_during_an_overwrite_sees_the_old_file_and_then_the_new_one() {
+fn overwrite_appears_atomically() {
     if !fuse::is_usable() {
         return;
     }
@@ -89,7 +89,7 @@ fn a_reader_polling_during_an_overwrite_sees_the_old_file_and_then_the_new_one()
 }
 
 #[test]
-fn a_reader_keeps_the_bytes_it_opened_while_the_key_is_overwritten_and_removed() {
+fn open_reader_is_unaffected_by_overwrite_and_delete() {
     if !fuse::is_usable() {
         return;
     }

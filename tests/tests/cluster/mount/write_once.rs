@@ -1,12 +1,11 @@
-//! Goal: in a cluster that does not overwrite, what is there stays until it is deleted, whoever tries, and the error says
-//! "File exists".
+//! Goal: in a write-once cluster, every attempt to modify a stored file fails with "File exists".
 
 use std::fs;
 
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Machine, fuse, tools};
 
 #[test]
-fn s48_programs_are_told_that_the_file_exists() {
+fn s48_modifying_a_file_fails_with_eexist() {
     if !fuse::is_usable() {
         return;
     }
@@ -26,7 +25,7 @@ fn s48_programs_are_told_that_the_file_exists() {
 }
 
 #[test]
-fn commands_end_with_the_code_for_what_exists() {
+fn commands_exit_with_4_if_key_exists() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().write_once());
     let source = cluster.scratch_dir("source").join("file");
@@ -36,11 +35,11 @@ fn commands_end_with_the_code_for_what_exists() {
     cluster.run(&["put", source, "b"]).expect_success();
     fs::write(source, "two").unwrap();
     for refused in [["put", source, "a"], ["mv", "b", "a"]] {
-        let said = cluster.run(&refused).expect_code(4);
-        assert!(said.stderr.contains("exists"), "{said}");
+        let output = cluster.run(&refused).expect_code(4);
+        assert!(output.stderr.contains("exists"), "{output}");
     }
     assert_eq!(cluster.run(&["cat", "a"]).expect_success().text(), "one");
-    // The masters keep to it after a restart.
+    // The setting survives a restart.
     cluster.kill_everything();
     cluster.restart();
     assert_eq!(cluster.run(&["put", source, "a"]).code(), Some(4));

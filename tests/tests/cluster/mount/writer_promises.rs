@@ -1,4 +1,4 @@
-//! Goal: what a writer is told is true. A failed write commits nothing, a sync is durable, and no append is lost.
+//! Goal: a failed write commits nothing, a sync is durable, and no append is lost.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

@@ -1,4 +1,4 @@
-//! Goal: whatever arrives on a port, the daemon goes on serving.
+//! Goal: daemons keep serving when they receive malformed traffic.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -8,11 +8,11 @@ use cairn_tests::{ClusterOptions, DevCluster, Machine, resident_memory, tools, w
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WRITE_DEADLINE: Duration = Duration::from_secs(5);
-/// What garbage may cost a daemon in memory.
+/// Maximum memory that a daemon may use while it receives malformed traffic.
 const MEMORY_LIMIT_BYTES: u64 = 256 << 20;
 
-/// What strangers send: noise, another protocol, the right protocol with noise behind it, a frame that claims
-/// 16 MiB, a gRPC request to nowhere cut off in the middle, nothing at all.
+/// Returns the malformed messages: random bytes, HTTP/1.1, HTTP/2 followed by random bytes, a frame that claims 16 MiB,
+/// a frame with invalid headers, and an empty message.
 fn messages() -> Vec<Vec<u8>> {
     let frame =
         |length: [u8; 3], kind: u8, flags: u8, stream: u8| [&length[..], &[kind, flags, 0, 0, 0, stream]].concat();
@@ -29,7 +29,7 @@ fn messages() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn garbage_on_any_port_disturbs_nobody() {
+fn daemons_survive_malformed_traffic() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small());
     let file = workload::random_file(&cluster.scratch_dir("source"), "file", 2_000_000, 1);
@@ -41,19 +41,19 @@ fn garbage_on_any_port_disturbs_nobody() {
         for message in messages() {
             let mut connection = TcpStream::connect(address).unwrap_or_else(|error| panic!("{}: {error}", daemon.name));
             connection.set_write_timeout(Some(WRITE_DEADLINE)).unwrap();
-            // The daemon may hang up before it has read all; that is its right.
+            // The daemon may close the connection before it has read everything.
             let sent = connection.write_all(&message).and_then(|()| connection.shutdown(Shutdown::Write));
             if sent.is_ok() {
                 open.push(connection);
             }
         }
     }
-    assert!(!open.is_empty(), "no daemon took any connection");
+    assert!(!open.is_empty(), "no daemon accepted a connection");
     for daemon in &daemons {
         let process = cluster.process(&daemon.name);
         assert_eq!(u32::try_from(process.id()).ok(), daemon.pid, "{} was restarted", daemon.name);
         assert!(process.is_alive(), "{} died", daemon.name);
-        assert!(resident_memory::peak_bytes(process) < MEMORY_LIMIT_BYTES, "{} swallowed memory", daemon.name);
+        assert!(resident_memory::peak_bytes(process) < MEMORY_LIMIT_BYTES, "{} used too much memory", daemon.name);
         assert!(!cluster.log(&daemon.name).contains("panicked"), "{} panicked", daemon.name);
     }
     cluster.run(&["put", file.path.to_str().unwrap(), "file"]).expect_success();

@@ -1,4 +1,4 @@
-//! Goal: clients and daemons connect where name resolution, TCP and TLS are slow, and still pass over a dead master.
+//! Goal: clients and daemons connect despite slow name resolution, TCP and TLS, and still skip a dead master.
 
 use std::io;
 use std::process::Command;
@@ -23,10 +23,10 @@ const RESOLVER_DELAY: Duration = Duration::from_millis(600);
 const BUFFER_BYTES: usize = 256 << 10;
 /// More than the masters store inline.
 const FILE_BYTES: usize = 100_000;
-/// Never completes a TCP handshake. Nothing is sent to it.
+/// Address for which [`DistantConnector`] never completes a connection. Nothing is sent to it.
 const DEAD_HOST: &str = "127.0.0.1:1";
 
-/// Connects with a delay of [`ROUND_TRIP`].
+/// A connector that simulates a round-trip time of [`ROUND_TRIP`].
 #[derive(Debug, Clone)]
 struct DistantConnector;
 
@@ -62,7 +62,7 @@ async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
 }
 
 #[test]
-fn secured_client_at_a_long_round_trip_passes_over_a_dead_master_and_writes_and_reads() {
+fn tls_client_works_with_high_latency_and_dead_master() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().masters(3).secure());
     let credentials = Credentials::read(&cluster.credentials("administrator")).unwrap();

@@ -1,4 +1,4 @@
-//! Goal: over a slow link, transfers take their time and no healthy node is blamed.
+//! Goal: transfers over a slow link complete, and no healthy node is treated as failed.
 
 use std::process::Command;
 
@@ -6,9 +6,9 @@ use cairn_tests::private_network::in_private_network;
 use cairn_tests::tools::{self, BULK_DEADLINE};
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, CommandOutput, DevCluster, Machine, fuse, workload};
 
-/// With its code chunks it takes 36 s, and the failure detector allows 20 s without progress.
+/// Sending this file and its code chunks takes 36 s; the failure detector allows 20 s without progress.
 const FILE_BYTES: u64 = 12_000_000;
-/// Limits all traffic of the test's network, in packets of the usual size.
+/// Command that throttles all traffic in the test's network and sets a typical MTU.
 const THROTTLE: &str = "ip link set lo mtu 1500 && tc qdisc add dev lo root tbf rate 4mbit burst 32k latency 400ms";
 
 fn throttle() {
@@ -32,7 +32,7 @@ fn put_over_a_slow_link_loses_no_node() {
 
 #[test]
 fn s42_reads_that_share_a_slow_link_outlast_the_deadline() {
-    // Each sends one request, and all of them together take longer than the deadline of 30 s.
+    // Each reader sends one request, and together they take longer than the deadline of 30 s.
     const READERS: u64 = 18;
     if !fuse::is_usable() {
         return;
@@ -51,6 +51,6 @@ fn s42_reads_that_share_a_slow_link_outlast_the_deadline() {
         let script = format!("seq {READERS} | xargs -P {READERS} -n 1 sh -c '{read}'");
         tools::shell(&script, &cluster.mount_path(), BULK_DEADLINE).expect_success();
         let log = cluster.log("mount");
-        assert!(!log.is_empty() && !log.contains("did not give its cells"), "{log}");
+        assert!(!log.is_empty() && !log.contains("cannot read cells from a node"), "{log}");
     });
 }

@@ -1,5 +1,5 @@
-//! Goal: with any two of six nodes dead everything reads; with one dead everything writes; with two dead
-//! writing is refused at once, by name.
+//! Goal: with six nodes, reads survive any two dead nodes and writes survive one. With two dead nodes, writes fail
+//! immediately and the error names the nodes.
 
 use std::fs::File;
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use cairn_tests::sample::sample_cases;
 use cairn_tests::scale::Scale;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, workload};
 
-/// From the death of a node until `cairn status` calls it dead: 5 s, and a few heartbeats.
+/// Time allowed for `cairn status` to report a killed node as dead: 5 s plus a few heartbeats.
 const KNOWN_DEAD_DEADLINE: Duration = Duration::from_secs(15);
-/// Pairs of dead nodes that the short version tries. With each pair one in so many files is read.
+/// Number of node pairs that the short run kills. Also the stride with which files are read for each pair.
 const SOME_PAIRS: usize = 3;
-/// A refused open, from call to answer.
+/// Time within which a refused `open` must return.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(1);
 
 fn pairs(names: &[String]) -> Vec<[&str; 2]> {
@@ -22,7 +22,7 @@ fn pairs(names: &[String]) -> Vec<[&str; 2]> {
 }
 
 #[test]
-fn everything_reads_with_each_pair_of_nodes_dead() {
+fn files_stay_readable_with_any_two_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
@@ -41,7 +41,7 @@ fn everything_reads_with_each_pair_of_nodes_dead() {
         }
         // A new mount has nothing cached.
         let mount = cluster.mount(&format!("without-{}-{}", pair[0], pair[1]));
-        // Each file is read with some of the pairs dead, and with each pair some of the files.
+        // Each pair reads a different subset of the files; together the subsets cover all files.
         tools::assert_read_back(mount.path(), files.iter().copied().skip(number % SOME_PAIRS).step_by(SOME_PAIRS));
         drop(mount);
         cluster.restart_daemons(pair);
@@ -49,7 +49,7 @@ fn everything_reads_with_each_pair_of_nodes_dead() {
 }
 
 #[test]
-fn with_one_of_six_nodes_dead_copies_succeed_and_read_right() {
+fn writes_succeed_with_one_of_six_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
@@ -60,7 +60,7 @@ fn with_one_of_six_nodes_dead_copies_succeed_and_read_right() {
         (0..6).map(|n| workload::random_file(&source, &format!("file-{n}"), 1 << (10 + 3 * n), n)).collect();
 
     cluster.kill("node-4");
-    // Nobody has noticed yet.
+    // The masters have not detected the failure yet.
     tools::copy_all(&files[..3], &cluster.mount_path());
     cluster.wait_nodes(KNOWN_DEAD_DEADLINE, "dead", &["node-4"]);
     tools::copy_all(&files[3..], &cluster.mount_path());
@@ -71,7 +71,7 @@ fn with_one_of_six_nodes_dead_copies_succeed_and_read_right() {
 }
 
 #[test]
-fn with_two_of_six_nodes_dead_opening_for_write_fails_at_once_and_names_them() {
+fn create_fails_immediately_with_two_of_six_nodes_dead() {
     if !fuse::is_usable() {
         return;
     }
@@ -88,20 +88,21 @@ fn with_two_of_six_nodes_dead_opening_for_write_fails_at_once_and_names_them() {
     let log_before = cluster.log("mount").len();
     let refusals = (0..3).map(|_| {
         let start = Instant::now();
-        let error = File::create(cluster.mount_path().join("new")).expect_err("two of six nodes are dead");
+        let error =
+            File::create(cluster.mount_path().join("new")).expect_err("create should fail with two of six nodes dead");
         (start.elapsed(), error)
     });
-    // The machine may have had other work during one of them.
-    let (took, error) = refusals.min_by_key(|(took, _)| *took).expect("there are three");
+    // Uses the fastest attempt, because the machine may be busy.
+    let (took, error) = refusals.min_by_key(|(took, _)| *took).expect("there are three attempts");
     assert!(took < REFUSAL_LIMIT, "the open was refused only after {took:?}: {error}");
     assert_eq!(error.raw_os_error(), Some(nix::libc::EHOSTUNREACH), "{error}");
-    let said = cluster.log("mount")[log_before..].to_owned();
-    assert!(dead.iter().all(|name| said.contains(name)), "the mount's log does not name {dead:?}: {said}");
+    let output = cluster.log("mount")[log_before..].to_owned();
+    assert!(dead.iter().all(|name| output.contains(name)), "the mount's log does not name {dead:?}: {output}");
 
     let put = cluster.run(&["put", file.path.to_str().unwrap(), "other"]).expect_code(5);
-    assert!(dead.iter().all(|name| put.stderr.contains(name)), "{dead:?} are not named: {put}");
+    assert!(dead.iter().all(|name| put.stderr.contains(name)), "the error does not name {dead:?}: {put}");
     let other = cluster.run(&["stat", "other"]);
-    assert_eq!(other.code(), Some(3), "a refused write leaves no key: {other}");
+    assert_eq!(other.code(), Some(3), "a refused write should leave no key: {other}");
     tools::assert_read_back(&cluster.mount_path(), [&file]);
 
     cluster.restart_daemons(&dead);

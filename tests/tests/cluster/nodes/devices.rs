@@ -1,4 +1,4 @@
-//! Goal: a node with several disks outlives the loss of one, and no disk that is merely away is taken for an empty one.
+//! Goal: a node with several disks survives the loss of one, and never mistakes an unmounted disk for an empty one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,11 +8,11 @@ use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, tools, wait, workload};
 use serde::Deserialize;
 
-/// From the loss of a disk until all is whole again, on a machine that has other work too.
+/// Time allowed for repair after a disk is lost, with slack for a busy machine.
 const HEAL_DEADLINE: Duration = Duration::from_mins(5);
-/// A node that was started serves.
+/// Time allowed for a started node to become active.
 const START_DEADLINE: Duration = Duration::from_mins(1);
-/// Files above what the masters keep, and one that gets tables.
+/// The small files are too large to be stored inline. The big file makes the nodes write tables.
 const SMALL_FILES: u64 = 30;
 const SMALL_FILE_BYTES: u64 = 300_000;
 const BIG_FILE_BYTES: u64 = 80 << 20;
@@ -53,16 +53,16 @@ fn put_files(cluster: &DevCluster) -> Vec<SourceFile> {
     files
 }
 
-/// Waits until every blob can lose a chunk again, and nothing is to be done any more.
+/// Waits until every blob has full redundancy and no repair is pending.
 fn wait_healed(cluster: &DevCluster, blobs: usize) {
-    wait::until_true("every blob is whole again", HEAL_DEADLINE, || {
+    wait::until_true("every blob has full redundancy", HEAL_DEADLINE, || {
         let status: Status = cluster.run(&["status", "--json"]).expect_success().json();
         status.redundancy.get("1") == Some(&(blobs as u64)) && status.pending_repairs == 0
     });
 }
 
 #[test]
-fn a_node_goes_on_without_a_lost_disk_and_takes_a_new_one_in_its_place() {
+fn node_survives_lost_disk_and_accepts_replacement() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::small().devices(2));
     let files = put_files(&cluster);
@@ -76,8 +76,8 @@ fn a_node_goes_on_without_a_lost_disk_and_takes_a_new_one_in_its_place() {
     fs::remove_dir_all(cluster.data("node-2").join("device-2")).unwrap();
     let refused = cluster.dev_start("node-2").expect_failure();
     assert!(refused.stderr.contains("node-2"), "{refused}");
-    let said = cluster.log("node-2");
-    assert!(said.contains("device device-2 is missing") && said.contains("--without-device device-2"), "{said}");
+    let output = cluster.log("node-2");
+    assert!(output.contains("device device-2 is missing") && output.contains("--without-device device-2"), "{output}");
 
     let config = cluster.dir().join("config/node-2.toml");
     let arguments = ["node", "--config", config.to_str().unwrap(), "--without-device", "device-2"];
@@ -95,10 +95,10 @@ fn a_node_goes_on_without_a_lost_disk_and_takes_a_new_one_in_its_place() {
     cluster.dev_start("node-2").expect_success();
     let renewed = node_devices(&cluster, "node-2");
     assert_eq!((renewed.devices.len(), renewed.chunks), (2, before.chunks), "{renewed:?}");
-    // The empty disk takes what is written from now on.
+    // New writes go to the empty disk.
     let more = workload::random_file(&cluster.scratch_dir("source"), "more", BIG_FILE_BYTES, 99);
     cluster.run(&["put", more.path.to_str().unwrap()]).expect_success();
-    wait::until_true("the empty disk is filled", START_DEADLINE, || {
+    wait::until_true("the empty disk receives data", START_DEADLINE, || {
         node_devices(&cluster, "node-2").devices[1].used_bytes > BIG_FILE_BYTES / 4
     });
     for file in files.iter().chain([&more]) {

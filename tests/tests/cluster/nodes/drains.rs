@@ -1,4 +1,4 @@
-//! Goal: a node can be emptied, sent away for a while and removed without anybody who reads or writes noticing.
+//! Goal: a node can be drained, put into maintenance and removed without affecting readers or writers.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,19 +9,19 @@ use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, StopOnDrop, tools, wait, workload};
 
-/// From an order to its end, on a machine that has other work too.
+/// Time allowed for a drain or repair to finish, with slack for a busy machine.
 const DEADLINE: Duration = Duration::from_mins(5);
-/// Above what the masters keep.
+/// Too large to be stored inline.
 const FILE_BYTES: u64 = 300_000;
-/// Programs that write at a time.
+/// Ids of the concurrent writers.
 const WRITERS: [u64; 3] = [0, 1, 2];
 
-fn listed(cluster: &DevCluster) -> Vec<ListedNode> {
+fn list_nodes(cluster: &DevCluster) -> Vec<ListedNode> {
     cluster.run(&["node", "list", "--json"]).expect_success().json()
 }
 
 fn node(cluster: &DevCluster, name: &str) -> ListedNode {
-    listed(cluster).into_iter().find(|node| node.name == name).unwrap_or_else(|| panic!("no {name}"))
+    list_nodes(cluster).into_iter().find(|node| node.name == name).unwrap_or_else(|| panic!("{name} is not listed"))
 }
 
 fn heal_status(cluster: &DevCluster) -> serde_json::Value {
@@ -35,15 +35,15 @@ fn put(cluster: &DevCluster, number: u64) -> SourceFile {
     file
 }
 
-/// Seven nodes for the six chunks of each blob, with files on them.
+/// Starts seven nodes, one more than the layout's six chunks, and stores `count` files.
 fn cluster_with_files(count: u64) -> (DevCluster, Vec<SourceFile>) {
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
     let files = (0..count).map(|number| put(&cluster, number)).collect();
     (cluster, files)
 }
 
-/// Writes files one after the other until told to stop.
-fn write_on(cluster: &DevCluster, writer: u64, stop: &AtomicBool) -> Vec<SourceFile> {
+/// Writes files until `stop` is set, and returns them.
+fn write_until_stopped(cluster: &DevCluster, writer: u64, stop: &AtomicBool) -> Vec<SourceFile> {
     let numbers = (0..).take_while(|_| !stop.load(Ordering::Relaxed));
     numbers.map(|number| put(cluster, 1000 * (writer + 1) + number)).collect()
 }
@@ -56,37 +56,37 @@ fn wait_drained(cluster: &DevCluster, name: &str) {
 }
 
 #[test]
-fn a_node_is_drained_under_writes_and_removed() {
+fn node_can_be_drained_and_removed_during_writes() {
     let _machine = Machine::shared();
     let (cluster, mut files) = cluster_with_files(24);
     assert!(node(&cluster, "node-3").chunks > 0);
     let planned: serde_json::Value = cluster.run(&["node", "drain", "node-3", "--json"]).expect_success().json();
     assert_eq!((&planned["started"], &planned["hindrance"]), (&false.into(), &serde_json::Value::Null), "{planned}");
-    assert_eq!(node(&cluster, "node-3").intended, "active", "it was tried out only");
+    assert_eq!(node(&cluster, "node-3").intended, "active", "a dry run should not start the drain");
     let refused = cluster.run(&["node", "remove", "node-3", "--yes"]).expect_code(5);
-    assert!(refused.stderr.contains("cairn node drain node-3"), "the next step is not named: {refused}");
+    assert!(refused.stderr.contains("cairn node drain node-3"), "the error does not suggest a next step: {refused}");
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let cluster = &cluster;
         let stop = &stop;
-        let writers = WRITERS.map(|writer| scope.spawn(move || write_on(cluster, writer, stop)));
+        let writers = WRITERS.map(|writer| scope.spawn(move || write_until_stopped(cluster, writer, stop)));
         let writing = StopOnDrop(stop);
         cluster.run(&["node", "drain", "node-3", "--yes"]).expect_success();
         wait_drained(cluster, "node-3");
         drop(writing);
         for writer in writers {
-            files.extend(writer.join().expect("no write failed"));
+            files.extend(writer.join().expect("a writer failed"));
         }
     });
     wait_drained(&cluster, "node-3");
     let refused = cluster.run(&["node", "drain", "node-4", "--yes"]).expect_code(5);
-    assert!(refused.stderr.contains("add a node"), "the next step is not named: {refused}");
+    assert!(refused.stderr.contains("add a node"), "the error does not suggest a next step: {refused}");
     cluster.run(&["node", "remove", "node-3", "--yes"]).expect_success();
-    assert_eq!(listed(&cluster).len(), 6);
+    assert_eq!(list_nodes(&cluster).len(), 6);
     assert!(cluster.status().nodes.iter().all(|node| node.name != "node-3"));
     let unknown = cluster.run(&["node", "undrain", "node-3"]).expect_code(3);
-    assert!(unknown.stderr.contains("node-4"), "those there are are not named: {unknown}");
-    // Any two of those that are left may go now, and nothing is read from the one that was removed.
+    assert!(unknown.stderr.contains("node-4"), "the error does not list the known nodes: {unknown}");
+    // The files must be readable without the removed node and any two of the others.
     for name in ["node-1", "node-3", "node-6"] {
         cluster.kill(name);
     }
@@ -96,7 +96,7 @@ fn a_node_is_drained_under_writes_and_removed() {
 }
 
 #[test]
-fn the_old_id_of_a_node_that_was_wiped_is_removed_by_that_id() {
+fn wiped_node_can_be_removed_by_its_old_id() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files(6);
     let old = node(&cluster, "node-2").id;
@@ -104,13 +104,13 @@ fn the_old_id_of_a_node_that_was_wiped_is_removed_by_that_id() {
     fs::remove_dir_all(cluster.data("node-2")).unwrap();
     cluster.dev_start("node-2").expect_success();
     let refused = cluster.run(&["node", "remove", "node-2", "--yes"]).expect_code(2);
-    assert!(refused.stderr.contains(&old), "the ids are not named: {refused}");
-    wait::until_true("what it had is rebuilt", DEADLINE, || {
-        let old = listed(&cluster).into_iter().find(|node| node.id == old).unwrap();
+    assert!(refused.stderr.contains(&old), "the error does not list the node ids: {refused}");
+    wait::until_true("the wiped node's chunks are rebuilt", DEADLINE, || {
+        let old = list_nodes(&cluster).into_iter().find(|node| node.id == old).unwrap();
         old.state == "dead" && old.chunks == 0
     });
     cluster.run(&["node", "remove", &old, "--yes"]).expect_success();
-    let left = listed(&cluster);
+    let left = list_nodes(&cluster);
     assert!(left.len() == 7 && left.iter().all(|node| node.id != old && node.state == "active"), "{left:?}");
     for file in &files {
         tools::assert_get_matches(&cluster, file);
@@ -118,7 +118,7 @@ fn the_old_id_of_a_node_that_was_wiped_is_removed_by_that_id() {
 }
 
 #[test]
-fn a_node_is_not_rebuilt_during_its_maintenance_and_is_afterwards() {
+fn repair_waits_until_maintenance_ends() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files(6);
     cluster.run(&["node", "maintenance", "node-5", "--for", "20s"]).expect_success();
@@ -132,10 +132,10 @@ fn a_node_is_not_rebuilt_during_its_maintenance_and_is_afterwards() {
     wait::until_true("the maintenance is over", DEADLINE, || {
         let made = made(&cluster);
         let is_over = node(&cluster, "node-5").intended == "active";
-        assert!(is_over || made == 0, "it is rebuilt although it may come back");
+        assert!(is_over || made == 0, "chunks were rebuilt during the node's maintenance");
         is_over
     });
-    wait::until_true("what it had is rebuilt", DEADLINE, || node(&cluster, "node-5").chunks == 0);
+    wait::until_true("the node's chunks are rebuilt", DEADLINE, || node(&cluster, "node-5").chunks == 0);
     for file in &files {
         tools::assert_get_matches(&cluster, file);
     }

@@ -17,17 +17,17 @@ const ROW_BYTES: usize = 256 << 10;
 const OUTAGE: Duration = Duration::from_secs(35);
 
 /// An open file, and the bytes written to it.
-struct Recording {
+struct OpenFile {
     name: &'static str,
     file: File,
     written: Vec<u8>,
 }
 
-impl Recording {
+impl OpenFile {
     fn start(mount: &Path, name: &'static str, length: usize) -> Self {
-        let mut recording = Self { name, file: File::create(mount.join(name)).unwrap(), written: Vec::new() };
-        recording.append(length);
-        recording
+        let mut open_file = Self { name, file: File::create(mount.join(name)).unwrap(), written: Vec::new() };
+        open_file.append(length);
+        open_file
     }
 
     fn append(&mut self, length: usize) {
@@ -36,7 +36,7 @@ impl Recording {
         self.written.extend(bytes);
     }
 
-    /// Appends and commits, then checks the bytes through another mount.
+    /// Appends and commits, then verifies the contents through another mount.
     fn finish(mut self, other_mount: &Path) {
         self.append(ROW_BYTES + 100);
         self.file.sync_all().unwrap_or_else(|error| panic!("cannot commit {}: {error}", self.name));
@@ -44,7 +44,7 @@ impl Recording {
     }
 }
 
-/// Runs each line of its input. `append` and `finish` work as in [`Recording`].
+/// Python script that executes each line of its input. `append` and `finish` work as in [`OpenFile`].
 const INTERPRETER: &str = r#"
 import os, sys, threading
 ROW = 256 << 10
@@ -109,9 +109,9 @@ fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
     let mount = cluster.mount_path();
-    let mut busy = Recording::start(&mount, "busy", 4 * ROW_BYTES);
+    let mut busy = OpenFile::start(&mount, "busy", 4 * ROW_BYTES);
     let idle = [("empty", 0), ("short", 100), ("idle", 4 * ROW_BYTES), ("large", 160 * ROW_BYTES)];
-    let idle = idle.map(|(name, length)| Recording::start(&mount, name, length));
+    let idle = idle.map(|(name, length)| OpenFile::start(&mount, name, length));
     for node in cluster.node_names() {
         let process = cluster.process(&node);
         process.signal(Signal::SIGTERM);
@@ -122,8 +122,8 @@ fn s47_open_files_survive_a_rolling_restart_of_all_nodes() {
         wait_ready(&cluster);
     }
     let second = cluster.mount("second");
-    for recording in idle.into_iter().chain([busy]) {
-        recording.finish(second.path());
+    for open_file in idle.into_iter().chain([busy]) {
+        open_file.finish(second.path());
     }
 }
 
@@ -147,10 +147,12 @@ fn s47_ready_waits_until_open_files_are_restored() {
     mount.process().signal(Signal::SIGCONT);
     assert!(looked.expect_success().stderr.contains("a lost chunk: 1"));
     // On a very busy machine the masters already consider the mount silent, and only warn.
-    assert!(waited.code() == Some(5) || waited.stderr.contains("cannot restore"), "{waited}");
+    assert!(waited.code() == Some(5) || waited.stderr.contains("cannot rebuild"), "{waited}");
 
     for node in ["node-2", "node-3"] {
-        wait::until_true("the mount is heard", COMMAND_DEADLINE, || !cluster.run(&["ready"]).stderr.contains("cannot"));
+        wait::until_true("the masters receive the mount's heartbeat", COMMAND_DEADLINE, || {
+            !cluster.run(&["ready"]).stderr.contains("cannot")
+        });
         wait_ready(&cluster);
         cluster.kill(node);
         cluster.restart_daemons(&[node]);
@@ -161,29 +163,29 @@ fn s47_ready_waits_until_open_files_are_restored() {
 }
 
 #[test]
-fn s47_an_open_file_survives_nodes_that_pause_one_after_the_other() {
+fn s47_open_file_survives_successive_node_pauses() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::one_master().mounted());
-    let mut recording = Recording::start(&cluster.mount_path(), "log", 4 * ROW_BYTES);
-    let losses = || cluster.log("mount").matches("lost a node in mid-write").count();
+    let mut open_file = OpenFile::start(&cluster.mount_path(), "log", 4 * ROW_BYTES);
+    let losses = || cluster.log("mount").matches("node failed during a write").count();
     for node in ["node-1", "node-2", "node-3"] {
         let before = losses();
         cluster.freeze(node);
-        recording.append(2 * ROW_BYTES);
-        wait::until_true("the mount gives the node up", COMMAND_DEADLINE, || losses() > before);
+        open_file.append(2 * ROW_BYTES);
+        wait::until_true("the mount detects the node failure", COMMAND_DEADLINE, || losses() > before);
         let restored = || cluster.log("mount").matches("restored an unsealed chunk").count();
         let before = restored();
         cluster.thaw(node);
         wait::until_true("the chunk is restored", COMMAND_DEADLINE, || restored() > before);
     }
-    recording.finish(cluster.mount("second").path());
+    open_file.finish(cluster.mount("second").path());
 }
 
-/// The length of an outage is the fault itself, so there is no event to wait for.
-fn let_outage_pass() {
+/// Waits for [`OUTAGE`]. The duration is the fault under test, so there is no event to wait for.
+fn wait_out_outage() {
     let start = Instant::now();
     wait::until_true_polling_slowly("the outage is over", 2 * OUTAGE, || start.elapsed() >= OUTAGE);
 }
@@ -203,7 +205,7 @@ fn s66_a_paused_mount_keeps_its_open_files() {
     // The deletion is collected only after every session has reported its open files.
     fs::write(other.path().join("marker"), &content).unwrap();
     cluster.run(&["rm", "marker"]).expect_success();
-    wait::until_true("the reader is reported", COMMAND_DEADLINE, || cluster.fsck(&[]).deleted_blobs == 0);
+    wait::until_true("the mount has reported its open file", COMMAND_DEADLINE, || cluster.fsck(&[]).deleted_blobs == 0);
     program.run("exclusive = open('exclusive', 'xb', 0); append(exclusive, 4 * ROW)");
     let stop = cluster.scratch_dir("signals").join("stop");
     program.run("busy = open('busy', 'wb', 0); append(busy, 32 * ROW)");
@@ -213,10 +215,10 @@ fn s66_a_paused_mount_keeps_its_open_files() {
     paused.process().signal(Signal::SIGSTOP);
     fs::write(&stop, "").unwrap();
     cluster.run(&["rm", "deleted"]).expect_success();
-    let_outage_pass();
+    wait_out_outage();
     let created = File::create_new(other.path().join("exclusive"));
     paused.process().signal(Signal::SIGCONT);
-    assert_eq!(created.expect_err("the name is reserved").kind(), ErrorKind::AlreadyExists);
+    assert_eq!(created.expect_err("the name should still be reserved").kind(), ErrorKind::AlreadyExists);
 
     let copy = cluster.scratch_dir("copies").join("deleted");
     program.run(&format!("open('{}', 'wb', 0).write(reader.readall())", copy.display()));
@@ -225,22 +227,22 @@ fn s66_a_paused_mount_keeps_its_open_files() {
 }
 
 #[test]
-fn s66_a_disconnected_mount_keeps_its_open_files_and_what_is_written_meanwhile() {
+fn s66_disconnected_mount_keeps_open_files_and_new_writes() {
     if !fuse::is_usable() {
         return;
     }
     let _machine = Machine::shared();
     in_private_network(|| {
         let cluster = DevCluster::start(ClusterOptions::small().mounted());
-        let mut log = Recording::start(&cluster.mount_path(), "log", ROW_BYTES);
-        let idle = Recording::start(&cluster.mount_path(), "idle", ROW_BYTES);
+        let mut log = OpenFile::start(&cluster.mount_path(), "log", ROW_BYTES);
+        let idle = OpenFile::start(&cluster.mount_path(), "idle", ROW_BYTES);
         let set_link = |state| {
             CommandOutput::run(Command::new("ip").args(["link", "set", "lo", state]), COMMAND_DEADLINE)
                 .expect_success();
         };
         set_link("down");
         log.append(ROW_BYTES);
-        let_outage_pass();
+        wait_out_outage();
         log.append(ROW_BYTES);
         set_link("up");
         wait_ready(&cluster);
@@ -261,7 +263,7 @@ fn s66_a_killed_mount_releases_its_reserved_names_without_the_timeout() {
     let other = cluster.mount_with("other", &["--access-key", key.to_str().unwrap()]);
     let _reserved = File::create_new(cluster.mount_path().join("lock")).unwrap();
     let create = || File::create_new(other.path().join("lock"));
-    assert_eq!(create().expect_err("the name is reserved").kind(), ErrorKind::AlreadyExists);
+    assert_eq!(create().expect_err("the name should be reserved").kind(), ErrorKind::AlreadyExists);
     cluster.kill("mount");
     wait::until_true("the name is free", COMMAND_DEADLINE, || create().is_ok());
 }

@@ -1,5 +1,5 @@
-//! Goal: a copy goes on when nodes that it writes to are lost, by holes where there may be some and by other nodes
-//! where there may not (S47).
+//! Goal: a copy survives the loss of nodes that it writes to. The writer leaves a chunk missing if the layout allows
+//! it, and otherwise switches to another node (S47).
 
 use std::fs;
 use std::process::{Child, Command};
@@ -12,22 +12,22 @@ use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, fuse, tools, wait, workload};
 use nix::sys::signal::Signal;
 
-/// To stop a process, or until it is seen stopped.
+/// Time allowed for a process to stop after `SIGSTOP`.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
-/// Of a stripe of the default layout, every target has 16 MiB.
+/// Stripe size of the default layout, which puts 16 MiB on each target.
 const STRIPE_BYTES: u64 = 64 << 20;
 
-/// A `cp` into the mount, stopped when it has written so much.
+/// Starts `cp` into the mount, and pauses it once it has written `bytes`.
 fn copy_stopped_at(cluster: &DevCluster, file: &SourceFile, bytes: u64) -> Child {
     let target = cluster.mount_path().join(&file.name);
-    let mut copy = Command::new("cp").arg(&file.path).arg(&target).spawn().expect("cp can be started");
-    wait::until_true("the copy is under way", tools::BULK_DEADLINE, || {
+    let mut copy = Command::new("cp").arg(&file.path).arg(&target).spawn().expect("cannot start cp");
+    wait::until_true("the copy has written enough data", tools::BULK_DEADLINE, || {
         fs::metadata(&target).is_ok_and(|metadata| metadata.len() >= bytes)
     });
     let process = Process::new(copy.id());
     process.signal(Signal::SIGSTOP);
     process.wait_stopped(STOP_DEADLINE);
-    assert!(copy.try_wait().unwrap().is_none(), "void: the copy was done before anything was killed");
+    assert!(copy.try_wait().unwrap().is_none(), "inconclusive: the copy finished before a node was killed");
     copy
 }
 
@@ -37,19 +37,19 @@ fn finish(mut copy: Child) {
     assert!(status.success(), "cp: {status}");
 }
 
-/// Kills so many of the nodes that hold the most.
+/// Kills the `count` nodes that store the most data, and returns their names.
 fn kill_fullest(cluster: &DevCluster, count: usize) -> Vec<String> {
     let mut names = cluster.node_names();
     names.sort_by_cached_key(|name| std::cmp::Reverse(allocated_bytes(&cluster.data(name))));
     names.truncate(count);
     for name in &names {
-        assert!(allocated_bytes(&cluster.data(name)) >= STRIPE_BYTES / 8, "void: {name} was not written to");
+        assert!(allocated_bytes(&cluster.data(name)) >= STRIPE_BYTES / 8, "inconclusive: {name} was not written to");
         cluster.kill(name);
     }
     names
 }
 
-/// States of the chunks of a blob, as `cairn stat` has them.
+/// Returns the state of each chunk of `key`, as reported by `cairn stat`.
 fn states(cluster: &DevCluster, key: &str) -> Vec<String> {
     let stat: serde_json::Value = cluster.run(&["stat", key, "--json"]).expect_success().json();
     let chunks = stat["chunks"].as_array().expect("chunks are listed");
@@ -57,7 +57,7 @@ fn states(cluster: &DevCluster, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_copy_outlives_two_of_seven_nodes_killed_in_its_middle() {
+fn copy_survives_loss_of_two_of_seven_nodes() {
     if !fuse::is_usable() {
         return;
     }
@@ -73,14 +73,14 @@ fn a_copy_outlives_two_of_seven_nodes_killed_in_its_middle() {
     let found = states(&cluster, &file.name);
     assert_eq!((found.len(), count(&found, "missing"), count(&found, "ok")), (6, 1, 5), "{found:?}");
     cluster.restart_daemons(&killed.iter().map(String::as_str).collect::<Vec<_>>());
-    wait::until_true("the hole is filled", tools::BULK_DEADLINE, || {
+    wait::until_true("the missing chunk is rebuilt", tools::BULK_DEADLINE, || {
         states(&cluster, &file.name).iter().all(|state| state == "ok")
     });
     tools::assert_read_back(cluster.mount("third").path(), [&file]);
 }
 
 #[test]
-fn a_layout_without_a_chunk_to_spare_for_a_hole_has_none_after_a_node_is_killed() {
+fn writer_replaces_killed_node_if_layout_has_one_code_chunk() {
     if !fuse::is_usable() {
         return;
     }

@@ -1,12 +1,12 @@
-//! Goal: what happened to a node can be read afterwards, also when the master that saw it is gone.
+//! Goal: a node's event history survives the failure of the master that recorded it.
 
 use std::time::Duration;
 
 use cairn_tests::{ClusterOptions, DevCluster, Machine, wait};
 use serde::Deserialize;
 
-/// From the death of a node until that is told: 5 s, and a few heartbeats.
-const TOLD_DEADLINE: Duration = Duration::from_secs(15);
+/// Time allowed for a node's death to appear in its events: 5 s plus a few heartbeats.
+const EVENT_DEADLINE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Deserialize)]
 struct Event {
@@ -19,38 +19,38 @@ fn events(cluster: &DevCluster, node: &str) -> Vec<Event> {
     cluster.run(&["node", "events", node, "--json"]).expect_success().json()
 }
 
-/// Waits until just this has happened to a node.
-fn wait_told(cluster: &DevCluster, node: &str, expected: &[&str]) -> Vec<Event> {
+/// Waits until the node's events are exactly `expected`, and returns them.
+fn wait_for_events(cluster: &DevCluster, node: &str, expected: &[&str]) -> Vec<Event> {
     let mut last = Vec::new();
-    let told = wait::within(TOLD_DEADLINE, || {
+    let recorded = wait::within(EVENT_DEADLINE, || {
         last = events(cluster, node);
-        (words(&last) == expected).then_some(())
+        (event_kinds(&last) == expected).then_some(())
     });
-    assert!(told.is_some(), "not {expected:?} after {TOLD_DEADLINE:?}: {last:?}");
+    assert!(recorded.is_some(), "expected {expected:?} within {EVENT_DEADLINE:?}, found {last:?}");
     last
 }
 
-fn words(events: &[Event]) -> Vec<&str> {
+fn event_kinds(events: &[Event]) -> Vec<&str> {
     events.iter().map(|event| event.what.as_str()).collect()
 }
 
 #[test]
-fn a_node_that_was_killed_was_missed_then_dead_then_back() {
+fn node_events_survive_master_failover() {
     let _machine = Machine::shared();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
     cluster.kill("node-2");
-    wait_told(&cluster, "node-2", &["joined", "missed", "dead"]);
+    wait_for_events(&cluster, "node-2", &["joined", "missed", "dead"]);
     let elected = cluster.elected();
     cluster.kill(&elected);
     cluster.restart_daemons(&[&elected, "node-2"]);
-    let told = wait_told(&cluster, "node-2", &["joined", "missed", "dead", "back"]);
+    let recorded = wait_for_events(&cluster, "node-2", &["joined", "missed", "dead", "back"]);
 
-    assert!(told.is_sorted_by_key(|event| event.at_ms) && told[0].at_ms > 0, "{told:?}");
-    assert!(told[0].detail.contains("127.0.0.1:"), "{told:?}");
-    assert_eq!(words(&events(&cluster, "node-1"))[0], "joined");
+    assert!(recorded.is_sorted_by_key(|event| event.at_ms) && recorded[0].at_ms > 0, "{recorded:?}");
+    assert!(recorded[0].detail.contains("127.0.0.1:"), "{recorded:?}");
+    assert_eq!(event_kinds(&events(&cluster, "node-1"))[0], "joined");
     let shown = cluster.run(&["node", "events", "node-2"]).expect_success();
     let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.contains("WHEN") && shown.contains("it has not answered for long"), "{shown}");
+    assert!(shown.contains("TIME") && shown.contains("no response within the node_dead timeout"), "{shown}");
     let unknown = cluster.run(&["node", "events", "node-9"]);
     assert_eq!(unknown.code(), Some(3), "{unknown}");
 }

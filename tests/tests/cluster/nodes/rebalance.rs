@@ -1,4 +1,4 @@
-//! Goal: nodes that are added take their share of what is there, by themselves, and nothing is lost on the way.
+//! Goal: rebalancing moves a fair share of the existing data to new nodes without losing any.
 
 use std::fs;
 use std::process::Command;
@@ -11,15 +11,15 @@ use cairn_tests::status::ListedNode;
 use cairn_tests::{Machine, wait, workload};
 use serde_json::Value;
 
-/// From the start of the nodes to their share, on a machine that has other work too.
+/// Time allowed for rebalancing, with slack for a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
 const COMMAND_DEADLINE: Duration = Duration::from_mins(1);
-/// Room on each node; the files fill three of them to some 60 %.
+/// Storage limit of each node. The files fill three nodes to about 60 %.
 const LIMIT: &str = "96MiB";
 const FILES: u64 = 56;
 const FILE_BYTES: u64 = 2 << 20;
-/// How far nodes may be apart afterwards, in percent of their limits.
-const WITHIN: u64 = 5;
+/// Maximum difference in usage between nodes after rebalancing, in percent of the limit.
+const MAX_GAP_PERCENT: u64 = 5;
 
 fn cairn(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
     let mut command = Command::new(cairn_binary());
@@ -27,7 +27,7 @@ fn cairn(cluster: &BareCluster, arguments: &[&str]) -> CommandOutput {
     CommandOutput::run(&mut command, COMMAND_DEADLINE)
 }
 
-fn listed(cluster: &BareCluster) -> Vec<ListedNode> {
+fn list_nodes(cluster: &BareCluster) -> Vec<ListedNode> {
     cairn(cluster, &["node", "list", "--json"]).expect_success().json()
 }
 
@@ -35,15 +35,15 @@ fn rebalance(cluster: &BareCluster, action: &str) -> Value {
     cairn(cluster, &["node", "rebalance", action, "--json"]).expect_success().json()
 }
 
-/// How far the fullest and the emptiest node are apart, in percent of the limit.
-fn gap(cluster: &BareCluster) -> u64 {
-    let nodes = listed(cluster);
+/// Returns the difference in usage between the fullest and the emptiest node, in percent of the limit.
+fn usage_gap(cluster: &BareCluster) -> u64 {
+    let nodes = list_nodes(cluster);
     let fills = || nodes.iter().map(|node| node.used_bytes * 100 / node.limit_bytes);
     fills().max().unwrap() - fills().min().unwrap()
 }
 
 #[test]
-fn two_nodes_that_are_added_are_filled_as_full_as_the_others() {
+fn rebalance_fills_new_nodes_evenly() {
     let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "2+1", DaemonMode::Cairn).with_short_timeouts();
     for name in ["node-1", "node-2", "node-3", "node-4", "node-5"] {
@@ -68,23 +68,25 @@ fn two_nodes_that_are_added_are_filled_as_full_as_the_others() {
     for name in ["node-4", "node-5"] {
         cluster.start(name);
     }
-    wait::until_true("the new nodes serve", DEADLINE, || {
-        let nodes = listed(&cluster);
+    wait::until_true("the new nodes are active", DEADLINE, || {
+        let nodes = list_nodes(&cluster);
         nodes.len() == 5 && nodes.iter().all(|node| node.state == "active")
     });
-    assert!(gap(&cluster) > 5 * WITHIN);
-    assert_eq!(rebalance(&cluster, "status")["moved_chunks"], 0, "it was stopped");
+    assert!(usage_gap(&cluster) > 5 * MAX_GAP_PERCENT);
+    assert_eq!(rebalance(&cluster, "status")["moved_chunks"], 0, "chunks moved while rebalancing was stopped");
     rebalance(&cluster, "start");
     wait::until_true("the nodes are about equally full", DEADLINE, || {
         let status = rebalance(&cluster, "status");
-        status["running"] == false && status["moved_chunks"].as_u64() > Some(0) && gap(&cluster) <= WITHIN
+        status["running"] == false
+            && status["moved_chunks"].as_u64() > Some(0)
+            && usage_gap(&cluster) <= MAX_GAP_PERCENT
     });
-    wait::until_true("the old chunks are cleared", DEADLINE, || {
-        listed(&cluster).iter().all(|node| node.chunks == node.stored_chunks)
+    wait::until_true("the old chunks are deleted", DEADLINE, || {
+        list_nodes(&cluster).iter().all(|node| node.chunks == node.stored_chunks)
     });
     for file in &files {
         let out = cluster.root().join("copy");
         cairn(&cluster, &["get", &file.name, out.to_str().unwrap()]).expect_success();
-        assert!(fs::read(&out).unwrap() == fs::read(&file.path).unwrap(), "{} reads wrong", file.name);
+        assert!(fs::read(&out).unwrap() == fs::read(&file.path).unwrap(), "{} has wrong contents", file.name);
     }
 }

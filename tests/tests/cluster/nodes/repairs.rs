@@ -1,4 +1,4 @@
-//! Goal: what a lost disk or a dead node took is rebuilt without anybody asking, and everything reads right throughout.
+//! Goal: the chunks of a lost disk or dead node are rebuilt automatically, and all files stay readable meanwhile.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,16 +12,16 @@ use cairn_tests::workload::SourceFile;
 use cairn_tests::{ClusterOptions, DevCluster, Machine, tools, wait, workload};
 use serde::Deserialize;
 
-/// From a loss until all is whole again, on a machine that has other work too.
+/// Time allowed for repair after a loss, with slack for a busy machine.
 const HEAL_DEADLINE: Duration = Duration::from_mins(5);
-/// Small files; above what the masters keep.
+/// Number of small files. They are too large to be stored inline.
 const SMALL_FILES: u64 = 12;
 const SMALL_FILE_BYTES: u64 = 300_000;
-/// Part of all bytes that middle-sized files take.
-const MIDDLE_PART: u64 = 8;
-const MIDDLE_FILE_BYTES: u64 = 16 << 20;
+/// Medium files make up the total size divided by this number.
+const MEDIUM_SHARE_DIVISOR: u64 = 8;
+const MEDIUM_FILE_BYTES: u64 = 16 << 20;
 const BIG_FILE_BYTES: u64 = 1 << 30;
-/// What a node without a chunk takes on the disk at most.
+/// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Deserialize)]
@@ -37,7 +37,7 @@ struct Status {
     pending_repairs: u64,
 }
 
-/// Seven nodes for the six chunks of each blob, with files on them.
+/// Starts seven nodes, one more than the layout's six chunks, and stores files of mixed sizes.
 fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     let cluster = DevCluster::start(ClusterOptions::one_master().nodes(7));
     let source = cluster.scratch_dir("source");
@@ -52,12 +52,12 @@ fn cluster_with_files() -> (DevCluster, Vec<SourceFile>) {
     (cluster, files)
 }
 
-/// Small, middle-sized and big files, no two of one size, of at least so many bytes together.
+/// Returns distinct small and medium file sizes, plus big ones, that add up to at least `bytes`.
 fn mixed_sizes(bytes: u64) -> Vec<u64> {
-    let middle = bytes / MIDDLE_PART / MIDDLE_FILE_BYTES;
+    let medium = bytes / MEDIUM_SHARE_DIVISOR / MEDIUM_FILE_BYTES;
     let mut sizes: Vec<u64> = (0..SMALL_FILES).map(|number| SMALL_FILE_BYTES + number).collect();
-    sizes.extend((0..middle).map(|number| MIDDLE_FILE_BYTES + number));
-    let mut rest = bytes - middle * MIDDLE_FILE_BYTES;
+    sizes.extend((0..medium).map(|number| MEDIUM_FILE_BYTES + number));
+    let mut rest = bytes - medium * MEDIUM_FILE_BYTES;
     while rest > 0 {
         let size = rest.min(BIG_FILE_BYTES);
         sizes.push(size);
@@ -70,14 +70,14 @@ fn heal_status(cluster: &DevCluster) -> HealStatus {
     cluster.run(&["heal", "status", "--json"]).expect_success().json()
 }
 
-/// Does what costs a node its chunks, and waits until something is rebuilt for it.
+/// Runs `lose`, which makes a node lose its chunks, and waits until the first chunk is rebuilt.
 fn lose_node(cluster: &DevCluster, lose: impl FnOnce()) {
     let before = heal_status(cluster).rebuilt_chunks;
     lose();
     wait::until_true("the repair has begun", HEAL_DEADLINE, || heal_status(cluster).rebuilt_chunks > before);
 }
 
-/// Waits until every blob can lose two chunks again, and nothing is to be done any more.
+/// Waits until every blob has full redundancy and no repair is pending.
 fn wait_healed(cluster: &DevCluster, blobs: usize) {
     let is_whole = || {
         let status: Status = cluster.run(&["status", "--json"]).expect_success().json();
@@ -86,10 +86,10 @@ fn wait_healed(cluster: &DevCluster, blobs: usize) {
             status.redundancy.iter().all(|(spare, count)| *count == if spare == "2" { blobs as u64 } else { 0 });
         whole && status.pending_repairs == 0 && heal.pending == 0 && heal.items.is_empty()
     };
-    wait::until_true("every blob is whole again", HEAL_DEADLINE, is_whole);
+    wait::until_true("every blob has full redundancy", HEAL_DEADLINE, is_whole);
 }
 
-/// Removes the nodes that will not come back: what is to be deleted waits for them until then.
+/// Removes all dead nodes. Until then, pending deletions wait for those nodes to return.
 fn remove_dead(cluster: &DevCluster) {
     let listed: Vec<ListedNode> = cluster.run(&["node", "list", "--json"]).expect_success().json();
     for node in listed.iter().filter(|node| node.state == "dead") {
@@ -97,14 +97,14 @@ fn remove_dead(cluster: &DevCluster) {
     }
 }
 
-/// Bytes of the chunks that records name on a node.
-fn named_bytes(cluster: &DevCluster, name: &str) -> u64 {
+/// Returns the size of the chunks that the metadata assigns to the node `name`.
+fn assigned_bytes(cluster: &DevCluster, name: &str) -> u64 {
     let listed: Vec<ListedNode> = cluster.run(&["node", "list", "--json"]).expect_success().json();
-    listed.iter().find(|node| node.name == name).expect("it is listed").chunk_bytes
+    listed.iter().find(|node| node.name == name).expect("the node should be listed").chunk_bytes
 }
 
 #[test]
-fn nodes_whose_data_is_deleted_are_filled_again_one_after_the_other() {
+fn repair_restores_successively_wiped_nodes() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     let stored = cluster.stored_bytes();
@@ -127,16 +127,16 @@ fn nodes_whose_data_is_deleted_are_filled_again_one_after_the_other() {
     remove_dead(&cluster);
     cluster.wait_clean(HEAL_DEADLINE);
     let now = cluster.stored_bytes();
-    assert!(now <= stored + stored / 10 + EMPTY_NODE_BYTES, "{now} bytes are stored, and were {stored}");
+    assert!(now <= stored + stored / 10 + EMPTY_NODE_BYTES, "stored bytes grew from {stored} to {now}");
 }
 
 #[test]
-fn the_chunks_of_a_dead_node_move_to_the_others_and_are_cleared_when_it_returns() {
+fn dead_node_chunks_are_rebuilt_and_stale_copies_deleted() {
     let _machine = Machine::shared();
     let (cluster, files) = cluster_with_files();
     lose_node(&cluster, || cluster.kill("node-3"));
     wait_healed(&cluster, files.len());
-    // Any two of those that are left may go now.
+    // The files must now survive the loss of any two remaining nodes.
     for name in ["node-1", "node-6"] {
         cluster.kill(name);
     }
@@ -144,9 +144,9 @@ fn the_chunks_of_a_dead_node_move_to_the_others_and_are_cleared_when_it_returns(
         tools::assert_get_matches(&cluster, file);
     }
     cluster.restart_daemons(&["node-1", "node-6", "node-3"]);
-    wait::until_true("the old chunks are cleared", HEAL_DEADLINE, || {
-        // The emptiest node: others may move to it at once.
-        allocated_bytes(&cluster.data("node-3")) <= named_bytes(&cluster, "node-3") + EMPTY_NODE_BYTES
+    wait::until_true("the old chunks are deleted", HEAL_DEADLINE, || {
+        // This node is now the emptiest, so rebalancing may immediately move chunks to it.
+        allocated_bytes(&cluster.data("node-3")) <= assigned_bytes(&cluster, "node-3") + EMPTY_NODE_BYTES
     });
     wait_healed(&cluster, files.len());
     cluster.wait_clean(HEAL_DEADLINE);

@@ -1,5 +1,5 @@
-//! Goal: a node that is away for less than the grace costs no rebuilding, and what was written meanwhile is whole once it is
-//! back.
+//! Goal: a node outage shorter than the repair grace period moves no chunks, and files written during the outage reach
+//! full redundancy afterwards.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,17 +15,17 @@ use cairn_tests::workload::{SourceFile, checksum, random_file};
 use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Machine, StopOnDrop, wait};
 use nix::sys::signal::Signal;
 
-/// From the return of a node until all is whole: what found no node is tried again after a minute.
-const WHOLE_DEADLINE: Duration = Duration::from_mins(3);
-/// Above what the masters keep.
+/// Time allowed for repair after the node returns. A repair that found no target is retried after a minute.
+const REPAIR_DEADLINE: Duration = Duration::from_mins(3);
+/// Too large to be stored inline.
 const FILE_BYTES: u64 = 300_000;
 const FILES: u64 = 12;
-/// With layout 2+2 one is free, and would take what is rebuilt.
+/// Layout 2+2 leaves one spare node, which would receive any rebuilt chunks.
 const NODES: usize = 5;
-/// In the long version; otherwise until it counts as dead.
+/// Length of the outage at full size. The short run waits only until the node is considered dead.
 const LONG_ABSENCE: Duration = Duration::from_mins(5);
 
-/// `cairn` for masters that all have their usual times.
+/// Runs `cairn` against masters that use the default timeouts.
 struct Cairn(String);
 
 impl Cairn {
@@ -36,14 +36,14 @@ impl Cairn {
     }
 
     #[track_caller]
-    fn put(&self, folder: &Path, number: u64) -> SourceFile {
-        let file = random_file(folder, &format!("file-{number}"), FILE_BYTES + number, number);
+    fn put(&self, directory: &Path, number: u64) -> SourceFile {
+        let file = random_file(directory, &format!("file-{number}"), FILE_BYTES + number, number);
         self.run(&["put", file.path.to_str().unwrap()]).expect_success();
         file
     }
 
     #[track_caller]
-    fn places(&self, file: &SourceFile) -> Vec<Option<String>> {
+    fn chunk_nodes(&self, file: &SourceFile) -> Vec<Option<String>> {
         let found: KeyStatus = self.run(&["stat", &file.name, "--json"]).expect_success().json();
         found.chunks.into_iter().map(|chunk| chunk.node).collect()
     }
@@ -56,9 +56,9 @@ impl Cairn {
     #[track_caller]
     fn wait_active(&self) {
         wait::until_true("every node is active", COMMAND_DEADLINE, || {
-            let answer = self.run(&["status", "--json"]);
-            answer.succeeded() && {
-                let nodes = answer.json::<ClusterStatus>().nodes;
+            let response = self.run(&["status", "--json"]);
+            response.succeeded() && {
+                let nodes = response.json::<ClusterStatus>().nodes;
                 nodes.iter().filter(|node| node.state == "active").count() == NODES
             }
         });
@@ -66,7 +66,7 @@ impl Cairn {
 }
 
 #[test]
-fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_rebuilt() {
+fn short_node_outage_moves_no_chunks() {
     let _machine = Machine::shared();
     let mut cluster = BareCluster::with_masters(1, "2+2", DaemonMode::Cairn);
     for number in 1..=NODES {
@@ -78,8 +78,11 @@ fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_r
     let source = cluster.root().join("source");
     std::fs::create_dir_all(&source).unwrap();
     let mut files: Vec<SourceFile> = (0..FILES).map(|number| cairn.put(&source, number)).collect();
-    let before: Vec<_> = files.iter().map(|file| cairn.places(file)).collect();
-    assert!(before.iter().flatten().any(|node| node.as_deref() == Some("node-3")), "void: it has nothing");
+    let before: Vec<_> = files.iter().map(|file| cairn.chunk_nodes(file)).collect();
+    assert!(
+        before.iter().flatten().any(|node| node.as_deref() == Some("node-3")),
+        "inconclusive: node-3 holds no chunks"
+    );
 
     let is_over = AtomicBool::new(false);
     let written = thread::scope(|scope| {
@@ -88,31 +91,31 @@ fn a_node_that_is_away_for_less_than_the_grace_keeps_its_chunks_and_nothing_is_r
             let numbers = (FILES..).take_while(|_| !is_over.load(Ordering::Relaxed));
             numbers.map(|number| cairn.put(&source, number)).collect::<Vec<_>>()
         });
-        cluster.process("node-3").expect("it runs").signal(Signal::SIGTERM);
+        cluster.process("node-3").expect("the node should be running").signal(Signal::SIGTERM);
         cluster.wait_end("node-3");
         let gone = Instant::now();
-        wait::until_true("its chunks are missed, and waited for", COMMAND_DEADLINE, || {
+        wait::until_true("repair waits for the node to return", COMMAND_DEADLINE, || {
             let heal: serde_json::Value = cairn.run(&["heal", "status", "--json"]).expect_success().json();
-            heal["awaited"].as_u64().expect("it is a number") > 0
+            heal["awaited"].as_u64().expect("`awaited` should be a number") > 0
         });
         let absence = if Scale::from_environment() == FULL { LONG_ABSENCE } else { Duration::ZERO };
-        wait::until_true_polling_slowly("it was away for long", 2 * LONG_ABSENCE, || gone.elapsed() >= absence);
+        wait::until_true_polling_slowly("the outage is over", 2 * LONG_ABSENCE, || gone.elapsed() >= absence);
         cluster.start("node-3");
         cairn.wait_active();
         drop(stop);
-        writer.join().expect("no write failed")
+        writer.join().expect("the writer failed")
     });
     files.extend(written);
 
-    wait::until_true("every blob is whole", WHOLE_DEADLINE, || {
+    wait::until_true("every blob has full redundancy", REPAIR_DEADLINE, || {
         let status = cairn.status();
         status.pending_repairs == 0 && status.redundancy.iter().all(|(spare, blobs)| (spare == "2") == (*blobs > 0))
     });
     for (file, before) in files.iter().zip(before) {
-        assert_eq!(cairn.places(file), before, "{} was moved", file.name);
+        assert_eq!(cairn.chunk_nodes(file), before, "{} was moved", file.name);
     }
     for file in &files {
         let read = cairn.run(&["get", &file.name, "-"]).expect_success();
-        assert!(checksum(&read.stdout) == file.sum, "{} reads otherwise", file.name);
+        assert!(checksum(&read.stdout) == file.sum, "{} has wrong contents", file.name);
     }
 }

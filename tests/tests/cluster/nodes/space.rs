@@ -1,5 +1,5 @@
-//! Goal: small files fill equal nodes evenly, and what nodes say that they use is what their chunks and the disk say, also
-//! soon after most of it was deleted.
+//! Goal: small files fill equal nodes evenly, and a node's reported usage matches its chunks and its disk usage, even
+//! soon after large deletions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,26 +16,26 @@ use futures_util::{StreamExt, stream};
 use tokio::runtime::{Builder, Runtime};
 
 const SMALL_BYTES: usize = 4096;
-const WRITES_AT_ONCE: usize = 16;
-/// One part in so many that a node may differ from the mean, and its figures from one another.
-const PART: u64 = 10;
-/// What a node without a chunk takes on the disk at most.
+const CONCURRENT_WRITES: usize = 16;
+/// Divisor for the tolerance: a value may differ from the expected one by a tenth.
+const TOLERANCE_DIVISOR: u64 = 10;
+/// Maximum disk usage of a node without chunks.
 const EMPTY_NODE_BYTES: u64 = 16 << 20;
-/// From a deletion until the space is back: the grace of a dev cluster, and a minute.
+/// Time allowed for deleted data to be freed: the grace period of a dev cluster plus a minute.
 const SPACE_DEADLINE: Duration = Duration::from_secs(10 + 60);
 const FILE_BYTES: u64 = 24 << 20;
 
 fn runtime() -> Runtime {
-    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime can be made")
+    Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("cannot build a runtime")
 }
 
 async fn connect(cluster: &DevCluster) -> Client {
     let options = ClientOptions::new(cluster.addresses(), "space");
-    Client::connect(ClientOptions { kept_contents_bytes: 0, ..options }).await.expect("the cluster answers")
+    Client::connect(ClientOptions { kept_contents_bytes: 0, ..options }).await.expect("cannot connect to the cluster")
 }
 
 async fn put(client: &Client, number: u64) -> Result<(), ClientError> {
-    let key = Key::try_from(format!("small {number}")).expect("a key");
+    let key = Key::try_from(format!("small {number}")).expect("the key is valid");
     let mut writer = client.writer(key, Precondition::None, None);
     writer.write(&random_bytes(number, SMALL_BYTES)).await?;
     writer.commit(Attributes::default()).await.map(drop)
@@ -48,28 +48,28 @@ fn small_files_fill_equal_nodes_evenly() {
     let files = Scale::from_environment().small_files;
     let chunks: BTreeMap<String, u64> = runtime().block_on(async {
         let client = connect(&cluster).await;
-        let writes = stream::iter(0..files).map(|number| put(&client, number)).buffer_unordered(WRITES_AT_ONCE);
+        let writes = stream::iter(0..files).map(|number| put(&client, number)).buffer_unordered(CONCURRENT_WRITES);
         let failed = writes.filter(|outcome| std::future::ready(outcome.is_err())).count().await;
         assert_eq!(failed, 0);
-        let stats = node_stats(&client).await.expect("every node answers");
+        let stats = node_stats(&client).await.expect("every node should respond");
         client.close().await;
         stats.into_iter().map(|(name, stats)| (name, stats.sealed_chunks)).collect()
     });
-    // One cell of data and two of code each.
+    // Each file has one data chunk and two code chunks.
     let mean = files * 3 / 6;
     assert_eq!(chunks.values().sum::<u64>(), files * 3);
-    assert!(chunks.values().all(|count| count.abs_diff(mean) <= mean / PART), "{chunks:?}");
+    assert!(chunks.values().all(|count| count.abs_diff(mean) <= mean / TOLERANCE_DIVISOR), "{chunks:?}");
 }
 
-/// Bytes of the chunks that records place at each node.
+/// Returns the size of the chunks that the metadata assigns to each node.
 fn recorded_bytes(cluster: &DevCluster, keys: &[String]) -> BTreeMap<String, u64> {
     let mut bytes = BTreeMap::new();
     for key in keys {
         let status: serde_json::Value = cluster.run(&["stat", key, "--json"]).expect_success().json();
         assert!(serde_json::from_value::<KeyStatus>(status.clone()).is_ok());
-        for chunk in status["chunks"].as_array().expect("a list") {
-            let node = chunk["node"].as_str().expect("a name").to_owned();
-            *bytes.entry(node).or_default() += chunk["size"].as_u64().expect("a size");
+        for chunk in status["chunks"].as_array().expect("`chunks` should be an array") {
+            let node = chunk["node"].as_str().expect("`node` should be a string").to_owned();
+            *bytes.entry(node).or_default() += chunk["size"].as_u64().expect("`size` should be a number");
         }
     }
     bytes
@@ -101,7 +101,8 @@ fn used_bytes_follow_the_chunks_and_the_disk_after_deletions() {
             let (live, used, disk) =
                 (recorded[&node.name], node.used_bytes, allocated_bytes(&cluster.data(&node.name)));
             last.push(format!("{}: {live} live, {used} used, {disk} on disk", node.name));
-            agree &= used.abs_diff(live) <= live / PART && disk <= used + used / PART + EMPTY_NODE_BYTES;
+            agree &= used.abs_diff(live) <= live / TOLERANCE_DIVISOR
+                && disk <= used + used / TOLERANCE_DIVISOR + EMPTY_NODE_BYTES;
         }
         agree.then_some(())
     });

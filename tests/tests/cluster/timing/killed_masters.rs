@@ -1,4 +1,4 @@
-//! Goal: two of five masters that are killed again and again cost clients a pause, and no answer.
+//! Goal: repeatedly killing two of five masters only pauses clients, and loses no acknowledged change.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 const CLIENTS: u64 = 8;
-/// From a kill to the answer of a request that was sent after it.
+/// Time allowed for service to resume after a kill.
 const SERVICE_LIMIT: Duration = Duration::from_secs(5);
-/// From SIGKILL to the end of a process.
+/// Time allowed for a process to exit after `SIGKILL`.
 const END_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
-fn no_answer_is_lost_doubled_or_stale_while_two_of_five_masters_are_killed_again_and_again() {
+fn history_is_consistent_while_two_of_five_masters_are_killed() {
     let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().masters(5).nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
@@ -24,7 +24,7 @@ fn no_answer_is_lost_doubled_or_stale_while_two_of_five_masters_are_killed_again
     let end = Instant::now() + Scale::from_environment().kill_masters;
     let mut pauses = Vec::new();
     while Instant::now() < end {
-        // The first time the elected master is one of them; later, whoever it is.
+        // The first round includes the elected master; later rounds choose at random.
         let elected = pauses.is_empty().then(|| cluster.elected());
         let victims = two_masters(&cluster, elected);
         load.responses().require_load(Duration::from_secs(1));
@@ -35,9 +35,9 @@ fn no_answer_is_lost_doubled_or_stale_while_two_of_five_masters_are_killed_again
         load.wait_for_responses(rand::rng().random_range(300..900));
     }
     let ended = load.end();
-    println!("{} answers; {} times two were killed; pauses {pauses:?}", ended.responses.count(), pauses.len());
+    println!("{} responses; {} rounds of kills; pauses {pauses:?}", ended.responses.count(), pauses.len());
     ended.check();
-    assert!(ended.responses.longest_gap() < SERVICE_LIMIT, "no answer for {:?}", ended.responses.longest_gap());
+    assert!(ended.responses.longest_gap() < SERVICE_LIMIT, "no response for {:?}", ended.responses.longest_gap());
 }
 
 fn two_masters(cluster: &DevCluster, first: Option<String>) -> Vec<String> {
@@ -49,7 +49,7 @@ fn two_masters(cluster: &DevCluster, first: Option<String>) -> Vec<String> {
     chosen
 }
 
-/// Kills them at once and waits until clients are served again; returns how long that took.
+/// Kills the `victims` simultaneously and returns the time until clients are served again.
 #[track_caller]
 fn kill(cluster: &DevCluster, load: &ValueLoad, victims: &[String]) -> Duration {
     let processes: Vec<Process> = victims.iter().map(|victim| cluster.process(victim)).collect();

@@ -1,4 +1,4 @@
-//! Goal: the death of the elected master is a pause, not an error.
+//! Goal: the death of the elected master delays copies but does not fail them.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const FILES: usize = 100;
 const COPIED_BEFORE_THE_KILL: usize = 40;
 
 #[test]
-fn killing_the_elected_master_in_mid_copy_fails_no_copy() {
+fn copies_survive_death_of_elected_master() {
     if !fuse::is_usable() {
         return;
     }
@@ -23,12 +23,12 @@ fn killing_the_elected_master_in_mid_copy_fails_no_copy() {
         let (reached, wait_for_copies) = mpsc::channel();
         let (cluster, elected) = (&cluster, &elected);
         scope.spawn(move || {
-            wait_for_copies.recv().expect("the copies get that far");
+            wait_for_copies.recv().expect("the copies should reach the kill point");
             cluster.kill(elected);
         });
         for (number, file) in files.iter().enumerate() {
             if number == COPIED_BEFORE_THE_KILL {
-                reached.send(()).expect("the killer waits");
+                reached.send(()).expect("the killing thread should be waiting");
             }
             let took = tools::copy(&file.path, &cluster.mount_path()).expect_success().elapsed;
             assert!(took < COPY_LIMIT, "cp of {} (number {number}) took {took:?}", file.name);

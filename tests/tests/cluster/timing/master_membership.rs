@@ -1,4 +1,4 @@
-//! Goal: masters come and go while the cluster works, and one that is gone stays gone.
+//! Goal: masters can be added and removed while the cluster serves, and a removed master cannot rejoin.
 
 use std::fs;
 use std::net::TcpStream;
@@ -10,13 +10,13 @@ use cairn_tests::{ClusterOptions, DevCluster, ForegroundDaemon, Machine, wait, w
 use rand::RngExt;
 use serde::Deserialize;
 
-/// From a request to the end of a daemon that must not run.
+/// Time allowed for a master to start listening, or to exit after its removal.
 const END_DEADLINE: Duration = Duration::from_secs(30);
-/// In which a change that was interrupted is made when it is asked for again.
+/// Time allowed for retries to complete an interrupted membership change.
 const CHANGE_DEADLINE: Duration = Duration::from_mins(1);
-/// From a kill to the answer of a request that was sent after it.
+/// Time allowed for service to resume after a kill.
 const SERVICE_LIMIT: Duration = Duration::from_secs(5);
-/// From the start of the command to the kill, at most: commands and changes take tens of milliseconds.
+/// Maximum delay between starting a command and the kill. A membership change takes tens of milliseconds.
 const KILLED_WITHIN_MS: u64 = 150;
 const CLIENTS: u64 = 8;
 
@@ -32,7 +32,7 @@ struct Leader {
     address: String,
 }
 
-/// Starts a fourth master that waits to be added, and listens.
+/// Starts a fourth master that is ready to be added, and waits until it listens.
 fn start_fourth(cluster: &DevCluster) -> (ForegroundDaemon, ReservedAddress) {
     let held = ReservedAddress::on_loopback().unwrap();
     let address = held.address();
@@ -47,7 +47,7 @@ fn start_fourth(cluster: &DevCluster) -> (ForegroundDaemon, ReservedAddress) {
     (fourth, held)
 }
 
-/// Starts it, for the first time or again.
+/// Starts the fourth master from its existing configuration file.
 fn run_fourth(cluster: &DevCluster) -> ForegroundDaemon {
     let file = cluster.dir().join("config/master-4.toml");
     let log = cluster.dir().join("log/master-4.log");
@@ -59,7 +59,7 @@ fn masters(cluster: &DevCluster) -> Vec<MasterLine> {
 }
 
 #[test]
-fn a_dead_master_is_replaced_online_and_refused_when_it_comes_back() {
+fn dead_master_is_replaced_online_and_cannot_rejoin() {
     let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default());
     let files = workload::tree(&cluster.scratch_dir("tree"), 5, 5);
@@ -82,9 +82,9 @@ fn a_dead_master_is_replaced_online_and_refused_when_it_comes_back() {
     assert_eq!(left.len(), 3, "{left:?}");
     assert!(left.iter().all(|line| line.role == "voter" && line.id.to_string() != dead_id), "{left:?}");
 
-    // It may end before `cairn dev start` has seen it serve.
+    // The removed master may exit before `cairn dev start` sees it running, so the result is not checked.
     let started = cluster.dev_start(&dead);
-    wait::until_true("the removed master is told and ends", END_DEADLINE, || {
+    wait::until_true("the removed master learns of its removal and exits", END_DEADLINE, || {
         let daemons = cluster.daemons();
         cluster.log(&dead).contains("was removed")
             && daemons.iter().all(|daemon| daemon.name != dead || daemon.pid.is_none())
@@ -101,18 +101,18 @@ fn a_dead_master_is_replaced_online_and_refused_when_it_comes_back() {
         assert_eq!(read.stdout, fs::read(&file.path).unwrap(), "{}", file.name);
     }
     let again = cluster.run(&["master", "add", &cluster.address(&dead)]).expect_failure();
-    assert!(again.stderr.contains("no master answers"), "{again}");
+    assert!(again.stderr.contains("no master responds"), "{again}");
 }
 
-/// A group under load whose elected master is killed somewhere in each change.
-struct Changed<'c> {
+/// A cluster under load whose elected master is killed during each membership change.
+struct MembershipTest<'c> {
     cluster: &'c DevCluster,
     load: &'c ValueLoad,
     fourth: ForegroundDaemon,
 }
 
-impl Changed<'_> {
-    /// Asks for a change, kills the elected master meanwhile and starts it again, and asks until the change is made.
+impl MembershipTest<'_> {
+    /// Requests a change, kills and restarts the elected master meanwhile, and retries until the change succeeds.
     fn change(&mut self, arguments: &[&str]) {
         self.load.responses().require_load(Duration::from_secs(1));
         let elected = self.cluster.elected();
@@ -121,8 +121,8 @@ impl Changed<'_> {
         std::thread::scope(|scope| {
             let asked = scope.spawn(move || println!("{}", cluster.run(arguments)));
             let moment = Instant::now() + Duration::from_millis(rand::rng().random_range(0..KILLED_WITHIN_MS));
-            wait::until_true("the change is under way", SERVICE_LIMIT, || Instant::now() >= moment);
-            println!("{arguments:?}: {} before the kill", if asked.is_finished() { "answered" } else { "under way" });
+            wait::until_true("the kill is due", SERVICE_LIMIT, || Instant::now() >= moment);
+            println!("{arguments:?}: {} before the kill", if asked.is_finished() { "finished" } else { "in flight" });
             let killed_at = Instant::now();
             if elected == "master-4" {
                 fourth.kill();
@@ -139,31 +139,35 @@ impl Changed<'_> {
         } else {
             println!("{}", self.cluster.dev_start(&elected));
         }
-        wait::until_true(&format!("{arguments:?}"), CHANGE_DEADLINE, || self.cluster.run(arguments).succeeded());
+        wait::until_true(&format!("{arguments:?} succeeds"), CHANGE_DEADLINE, || {
+            self.cluster.run(arguments).succeeded()
+        });
         self.load.wait_for_responses(300);
     }
 }
 
 #[test]
 #[ignore = "full size"]
-fn a_group_that_is_changed_under_load_while_its_elected_master_is_killed_answers_rightly() {
+fn membership_changes_survive_failover_under_load() {
     let _machine = Machine::exclusive();
     let cluster = DevCluster::start(ClusterOptions::default().nodes(1).layout("1+0"));
     let load = ValueLoad::start(cluster.addresses(), CLIENTS);
     load.warm_up();
     let (fourth, held) = start_fourth(&cluster);
-    let mut changed = Changed { cluster: &cluster, load: &load, fourth };
-    changed.change(&["master", "add", &held.address().to_string()]);
+    let mut fixture = MembershipTest { cluster: &cluster, load: &load, fourth };
+    fixture.change(&["master", "add", &held.address().to_string()]);
     let elected = cluster.elected();
     let leaving = cluster.master_names().into_iter().find(|name| *name != elected).unwrap();
     let leaving_id = leaving.rsplit_once('-').unwrap().1.to_owned();
-    changed.change(&["master", "remove", &leaving_id]);
-    wait::until_true("the removed master ends", END_DEADLINE, || cluster.log(&leaving).contains("was removed"));
-    changed.change(&["master", "transfer-leader", "4"]);
+    fixture.change(&["master", "remove", &leaving_id]);
+    wait::until_true("the removed master logs its removal", END_DEADLINE, || {
+        cluster.log(&leaving).contains("was removed")
+    });
+    fixture.change(&["master", "transfer-leader", "4"]);
     let left = masters(&cluster);
     assert_eq!(left.len(), 3, "{left:?}");
     assert!(left.iter().all(|line| line.role == "voter" && line.id.to_string() != leaving_id), "{left:?}");
     let ended = load.end();
-    println!("{} answers, longest pause {:?}", ended.responses.count(), ended.responses.longest_gap());
+    println!("{} responses, longest pause {:?}", ended.responses.count(), ended.responses.longest_gap());
     ended.check();
 }

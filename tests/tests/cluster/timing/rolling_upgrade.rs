@@ -1,5 +1,5 @@
-//! Goal: while masters are restarted one at a time on another version, both versions serve together, and clients notice a
-//! pause at most. `CAIRN_OTHER` names the program of the other version; without it that is this one again.
+//! Goal: during a rolling upgrade of the masters, both versions serve together and clients see at most a pause.
+//! `CAIRN_OTHER` is the path of the other version's binary; it defaults to the current binary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,14 +15,14 @@ use nix::sys::signal::Signal;
 const CLIENTS: u64 = 4;
 const WRITERS: u64 = 2;
 const BLOB_BYTES: usize = 50_000;
-/// From a change to the answer of a request that was sent after it.
+/// Time allowed for service to resume after a restart or leader transfer.
 const SERVICE_LIMIT: Duration = Duration::from_secs(5);
-/// Requests answered between two changes.
+/// Number of responses to wait for between two steps.
 const BETWEEN_CHANGES: usize = 100;
 
 #[test]
 #[ignore = "full size"]
-fn masters_restarted_one_at_a_time_on_another_version_and_back_lose_and_double_nothing() {
+fn rolling_upgrade_and_downgrade_keep_history_consistent() {
     let _machine = Machine::exclusive();
     let other = std::env::var_os("CAIRN_OTHER").map_or_else(cairn_binary, PathBuf::from);
     let cluster = DevCluster::start(ClusterOptions::default().nodes(3).layout("2+1"));
@@ -33,20 +33,20 @@ fn masters_restarted_one_at_a_time_on_another_version_and_back_lose_and_double_n
     let back = cluster.master_names().into_iter().rev().map(|name| (name, cairn_binary()));
     for (name, program) in up.chain(back) {
         restart(&cluster, &load, &name, &program);
-        // Whatever its version, each master serves while the others follow.
+        // Each master must be able to lead, whichever version it runs.
         for id in sample_cases(1, &[1, 2, 3]) {
             lead(&cluster, &load, id);
         }
     }
     churn.wait_written(1);
-    assert_eq!(churn.stop(), 0, "blobs were not written or not deleted");
+    assert_eq!(churn.stop(), 0, "some writes or deletions failed");
     let ended = load.end();
-    println!("{} answers; longest pause {:?}", ended.responses.count(), ended.responses.longest_gap());
+    println!("{} responses; longest pause {:?}", ended.responses.count(), ended.responses.longest_gap());
     ended.check();
     cluster.run(&["fsck"]).expect_success();
 }
 
-/// Stops a master in order, and starts it again by this program.
+/// Stops a master gracefully and restarts it with the binary `program`.
 fn restart(cluster: &DevCluster, load: &ValueLoad, name: &str, program: &Path) {
     let stopped_at = Instant::now();
     let process = cluster.process(name);
@@ -66,6 +66,6 @@ fn lead(cluster: &DevCluster, load: &ValueLoad, id: u64) {
         cluster.run(&["master", "transfer-leader", &id.to_string()]).succeeded()
     });
     let pause = load.wait_for_recovery(Instant::now(), SERVICE_LIMIT);
-    println!("master {id} leads after {:?}; next answer after {pause:?}", begun.elapsed());
+    println!("master {id} was elected after {:?}; next response after {pause:?}", begun.elapsed());
     load.wait_for_responses(BETWEEN_CHANGES);
 }

@@ -1,5 +1,5 @@
-//! Goal: a node that neither answers nor closes its connections (SIGSTOP) slows writers down for seconds
-//! at most, and readers never see wrong bytes.
+//! Goal: a node that hangs with its connections open (`SIGSTOP`) delays writers by a few seconds at most, and readers
+//! never see wrong data.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const COPY_LIMIT: Duration = Duration::from_secs(6);
 const SMALL_COPIES: u64 = 30;
 
 #[test]
-fn with_one_node_stopped_no_copy_takes_over_six_seconds_and_all_read_right() {
+fn paused_node_delays_copies_by_at_most_six_seconds() {
     if !fuse::is_usable() {
         return;
     }
@@ -37,7 +37,7 @@ fn with_one_node_stopped_no_copy_takes_over_six_seconds_and_all_read_right() {
 }
 
 #[test]
-fn a_copy_under_way_survives_the_stop_of_a_node() {
+fn copy_in_progress_survives_paused_node() {
     if !fuse::is_usable() {
         return;
     }
@@ -52,11 +52,11 @@ fn a_copy_under_way_survives_the_stop_of_a_node() {
             cairn_tests::disk_usage::allocated_bytes(&data) > empty + (1 << 20)
         });
         cluster.freeze("node-3");
-        copy.join().expect("the copy succeeds")
+        copy.join().expect("the copy should succeed")
     });
-    // A copy without a stop takes some of it; the stop itself may cost no more than the limit.
+    // The limit applies only to the extra time compared with an undisturbed copy.
     let undisturbed = tools::copy(&file.path, &cluster.mount_path().join("again")).expect_success().elapsed;
-    assert!(took < undisturbed + COPY_LIMIT, "took {took:?}, and {undisturbed:?} undisturbed");
+    assert!(took < undisturbed + COPY_LIMIT, "the copy took {took:?}, compared with {undisturbed:?} undisturbed");
     tools::assert_read_back(cluster.mount("second").path(), [&file]);
     cluster.thaw("node-3");
 }

@@ -1,4 +1,4 @@
-//! Goal: wall clocks are for people. Those of single masters jump under load, and nothing happens.
+//! Goal: a jump of one master's wall clock under load has no effect on the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -12,21 +12,21 @@ use cairn_tests::{Machine, wait};
 const CLIENTS: u64 = 8;
 const SECOND_MS: i64 = 1000;
 const HOUR_MS: i64 = 3600 * SECOND_MS;
-/// Where each clock is moved to in turn, and back.
+/// Successive offsets applied to each master's clock. The last one restores the clock.
 const OFFSETS_MS: [i64; 5] = [HOUR_MS, -HOUR_MS, 10 * SECOND_MS, -10 * SECOND_MS, 0];
-/// How far the end of a lease in its record may be from the clock of its holder: its period and some delay.
+/// Maximum distance between a lease's recorded end and its holder's clock: the lease period plus some delay.
 const LEASE_SLACK_MS: i64 = 4 * SECOND_MS;
-/// Answers between two jumps: about a second, in which the lease is extended.
-const ANSWERS: usize = 300;
-/// The lease runs out if it is not extended for so long.
+/// Number of responses between two jumps. They take about a second, during which the lease is extended.
+const RESPONSES_PER_JUMP: usize = 300;
+/// Time after which a lease expires unless it is extended.
 const LEASE_PERIOD: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(10);
-/// The machine may stand still for as long as a lease; a clock that matters costs an election every time.
+/// Attempts per jump. A stalled machine can cause one election, but a dependency on the clock causes one every time.
 const TRIES: usize = 3;
 
 #[test]
 #[ignore = "full size"]
-fn wall_clocks_of_single_masters_that_jump_under_load_change_nothing() {
+fn wall_clock_jumps_do_not_affect_cluster() {
     let _machine = Machine::exclusive();
     let mut cluster = BareCluster::with_masters(3, "1+0", DaemonMode::OffsetClock);
     cluster.start_all();
@@ -42,21 +42,24 @@ fn wall_clocks_of_single_masters_that_jump_under_load_change_nothing() {
             while let Err(why) = jump(&cluster, &load, lease, &name, (from_ms, to_ms)) {
                 println!("{name}, from {from_ms} to {to_ms} ms: {why}");
                 disturbed.push(why);
-                assert!(disturbed.len() < TRIES, "{name}, from {from_ms} to {to_ms} ms, every time: {disturbed:?}");
+                assert!(
+                    disturbed.len() < TRIES,
+                    "{name}: every jump from {from_ms} to {to_ms} ms disturbed the cluster: {disturbed:?}"
+                );
             }
             from_ms = to_ms;
         }
     }
     let ended = load.end();
-    println!("{} answers", ended.responses.count());
+    println!("{} responses", ended.responses.count());
     ended.check();
     for name in cluster.names() {
-        let said = cluster.read_log(&name);
-        assert!(!said.contains("session timed out"), "{name} ended a session:\n{said}");
+        let output = cluster.read_log(&name);
+        assert!(!output.contains("session timed out"), "{name} expired a session:\n{output}");
     }
 }
 
-/// Has the clock of a master jump under load; says what happened if anything did.
+/// Moves a master's clock under load. Fails with a description if an election or a pause follows.
 fn jump(
     cluster: &BareCluster,
     load: &ValueLoad,
@@ -70,22 +73,22 @@ fn jump(
     cluster.move_clock(name, to_ms);
     if name == cluster.master_at(&before.address) {
         let what = format!("the lease of {name} shows a clock that is off by {to_ms} ms");
-        wait::until_true(&what, DEADLINE, || shows(&lease(), to_ms) || lease().epoch != before.epoch);
+        wait::until_true(&what, DEADLINE, || reflects_offset(&lease(), to_ms) || lease().epoch != before.epoch);
     }
-    load.wait_for_responses(ANSWERS);
+    load.wait_for_responses(RESPONSES_PER_JUMP);
     let (after, gap) = (lease(), load.responses().longest_gap_since(jumps_at));
     if (after.epoch, &after.address) != (before.epoch, &before.address) {
         return Err(format!("{} was elected after {}", after.address, before.address));
     }
-    if gap < LEASE_PERIOD { Ok(()) } else { Err(format!("no answer for {gap:?}")) }
+    if gap < LEASE_PERIOD { Ok(()) } else { Err(format!("no response for {gap:?}")) }
 }
 
-/// Whether the holder's clock was off when it wrote the record.
-fn shows(lease: &wire::LeaderLease, offset_ms: i64) -> bool {
+/// Returns true if the lease record was written by a clock that is off by `offset_ms`.
+fn reflects_offset(lease: &wire::LeaderLease, offset_ms: i64) -> bool {
     let signed = |unix_ms: u64| i64::try_from(unix_ms).unwrap();
     let ahead_ms = signed(lease.end_at_ms) - signed(SystemClock.unix_ms());
     if offset_ms < 0 {
-        // Never before the start of the lease, however far the clock jumps back.
+        // A lease never ends before its start, however far the clock jumps back.
         ahead_ms < -LEASE_SLACK_MS
     } else {
         (ahead_ms - offset_ms).abs() < LEASE_SLACK_MS
