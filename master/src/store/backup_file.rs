@@ -16,9 +16,12 @@ pub enum BackupFileError {
     /// An I/O error.
     #[error(transparent)]
     File(#[from] io::Error),
-    /// The file is not a master backup, or has a newer format.
-    #[error("it is not a master backup, or it was written by a newer version of cairn")]
+    /// The file is not a master backup.
+    #[error("it is not a master backup")]
     Foreign,
+    /// The file has a format that this version cannot read.
+    #[error("it has backup format {0}, which needs a newer version of cairn")]
+    UnknownFormat(u8),
     /// The file is truncated or contains an invalid message.
     #[error("it is damaged: {why}")]
     Damaged {
@@ -97,8 +100,12 @@ impl BackupReader {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(BackupFileError::Foreign),
             read => read?,
         }
-        if magic != *MAGIC {
+        let [name @ .., format] = magic;
+        if !MAGIC.starts_with(&name) {
             return Err(BackupFileError::Foreign);
+        }
+        if magic != *MAGIC {
+            return Err(BackupFileError::UnknownFormat(format));
         }
         let header = message(&mut file)?.ok_or_else(|| damaged("the file is truncated"))?;
         Ok(Self { file, header })

@@ -75,7 +75,7 @@ impl From<BackupFileError> for UnpackError {
         match error {
             BackupFileError::File(error) => Self::Read(error),
             BackupFileError::Damaged { why } => Self::Damaged { why },
-            BackupFileError::Foreign => Self::damaged(&error),
+            BackupFileError::Foreign | BackupFileError::UnknownFormat(_) => Self::damaged(&error),
         }
     }
 }

@@ -64,22 +64,29 @@ async fn write(client: &Client, path: &Path) -> Result<BackupOutput, Failure> {
     }
     // Format 2 masters send their state unverified, and only this check covers the written file.
     let if_damaged = "try again; if the damage recurs, elect another master (cairn master transfer-leader)";
-    let contents = verify(path, if_damaged, || file.read_back()).await.map_err(|failure| match failure {
-        // The file at `path` is untouched, so the error must not blame it.
-        Failure::Backup { why, .. } => {
-            Failure::System { action: "verify the new backup, which was discarded", source: io::Error::other(why) }
-        }
-        other => other,
-    })?;
+    let contents =
+        verify(path, || file.read_back()).await.map_err(|error| match error.into_failure(path, if_damaged) {
+            // The file at `path` is untouched, so the error must not blame it.
+            Failure::Backup { why, .. } => {
+                Failure::System { action: "verify the new backup, which was discarded", source: io::Error::other(why) }
+            }
+            other => other,
+        })?;
     check_replaceable(client, path, &contents).await?;
     file.finish().map_err(Failure::file("write", path))?;
     Ok(BackupOutput { file: path.to_owned(), bytes, made_at_ms })
 }
 
-/// Fails if `path` holds a valid backup that `new` does not supersede. After a disaster, a scheduled run would
+/// Fails if `path` may hold a valid backup that `new` does not supersede. After a disaster, a scheduled run would
 /// otherwise replace the only good backup with a backup of an empty or half-recovered cluster.
 async fn check_replaceable(client: &Client, path: &Path, new: &BackupContents) -> Result<(), Failure> {
-    let Ok(existing) = verify(path, "", || BackupReader::open(path)).await else { return Ok(()) };
+    let existing = match verify(path, || BackupReader::open(path)).await {
+        Ok(existing) => existing,
+        Err(error) if error.proves_no_backup() => return Ok(()),
+        Err(error) => {
+            return Err(error.into_failure(path, "the file was kept; write to another file, or remove this one"));
+        }
+    };
     if let Some(cluster) = existing.cluster.filter(|cluster| Some(*cluster) != new.cluster) {
         let why = format!(
             "the existing file is a backup of another cluster ({cluster}); write to another file, or remove this one"

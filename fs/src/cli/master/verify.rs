@@ -2,12 +2,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use cairn_disk::parent_of;
-use cairn_master::store::UnpackError;
-use cairn_master::store::{BackupFileError, BackupReader};
+use cairn_master::store::{BackupFileError, BackupReader, UnpackError};
 use cairn_master::{BackupContents, verify_backup};
 use clap::Args;
 use serde::Serialize;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
 use super::backup_summary::BackupSummary;
@@ -40,7 +39,8 @@ impl VerifyArguments {
     }
 
     pub(crate) async fn run(self) -> Result<ExitStatus, Failure> {
-        let contents = verify(&self.file, "use another backup", || BackupReader::open(&self.file)).await?;
+        let contents = verify(&self.file, || BackupReader::open(&self.file)).await;
+        let contents = contents.map_err(|error| error.into_failure(&self.file, "use another backup"))?;
         let verified = VerifyOutput { file: self.file, backup: contents.into() };
         console::print_result(self.json, &verified, || {
             format!("{}: verified {}", verified.file.display(), verified.backup.description())
@@ -48,38 +48,64 @@ impl VerifyArguments {
     }
 }
 
+/// Reason why a backup file was not verified.
+pub(super) enum VerifyError {
+    Open(BackupFileError),
+    Unpack(UnpackError),
+    /// Both scratch directories are unusable.
+    NoScratch(String),
+    Task(JoinError),
+}
+
+impl VerifyError {
+    /// Returns whether the file certainly holds no usable backup. After any other error it may still be valid.
+    pub(super) fn proves_no_backup(&self) -> bool {
+        match self {
+            Self::Open(BackupFileError::File(error)) => error.kind() == io::ErrorKind::NotFound,
+            Self::Open(BackupFileError::Foreign | BackupFileError::Damaged { .. })
+            | Self::Unpack(UnpackError::Damaged { .. }) => true,
+            Self::Open(BackupFileError::UnknownFormat(_)) | Self::Unpack(_) | Self::NoScratch(_) | Self::Task(_) => {
+                false
+            }
+        }
+    }
+
+    /// Converts the error for the file at `path`. `advice` is the next step, for the errors that have none of their own.
+    pub(super) fn into_failure(self, path: &Path, advice: &str) -> Failure {
+        let why = match self {
+            Self::Open(BackupFileError::File(source)) => return Failure::file("read", path)(source),
+            Self::Task(error) => {
+                return Failure::System { action: "verify the backup", source: io::Error::other(error) };
+            }
+            Self::Open(error) => format!("{error}; {advice}"),
+            Self::Unpack(error) => format!("{error}; {advice}"),
+            Self::NoScratch(why) => format!("{why}; set TMPDIR to a writable directory with enough free space"),
+        };
+        Failure::Backup { path: path.to_owned(), why }
+    }
+}
+
 /// Verifies the backup that `open` returns by unpacking it in the temporary directory, or next to `path` if that
-/// directory is too small or not writable. `if_damaged` is the advice appended to a corruption error.
+/// directory is too small or not writable.
 pub(super) async fn verify(
     path: &Path,
-    if_damaged: &str,
     mut open: impl FnMut() -> Result<BackupReader, BackupFileError>,
-) -> Result<BackupContents, Failure> {
+) -> Result<BackupContents, VerifyError> {
     let mut attempt = async |scratch: PathBuf| {
-        let backup = open().map_err(|error| open_failure(path, error))?;
+        let backup = open().map_err(VerifyError::Open)?;
         let verifying = spawn_blocking(move || verify_backup(backup, &scratch, &CancellationToken::new()));
-        verifying
-            .await
-            .map_err(|error| Failure::System { action: "verify the backup", source: io::Error::other(error) })
+        verifying.await.map_err(VerifyError::Task)
     };
-    let why = match attempt(std::env::temp_dir()).await? {
-        Ok(contents) => return Ok(contents),
+    match attempt(std::env::temp_dir()).await? {
         Err(first @ UnpackError::Scratch { .. }) => match attempt(parent_of(path).to_owned()).await? {
-            Ok(contents) => return Ok(contents),
-            Err(second @ UnpackError::Scratch { .. }) => {
-                format!("{first}; {second}; set TMPDIR to a writable directory with enough free space")
-            }
-            Err(error) => format!("{error}; {if_damaged}"),
+            Err(second @ UnpackError::Scratch { .. }) => Err(VerifyError::NoScratch(format!("{first}; {second}"))),
+            result => result.map_err(VerifyError::Unpack),
         },
-        Err(error) => format!("{error}; {if_damaged}"),
-    };
-    Err(Failure::Backup { path: path.to_owned(), why })
+        result => result.map_err(VerifyError::Unpack),
+    }
 }
 
 /// Converts an error from opening the backup at `path` into a `Failure`.
 pub(super) fn open_failure(path: &Path, error: BackupFileError) -> Failure {
-    match error {
-        BackupFileError::File(source) => Failure::file("read", path)(source),
-        other => Failure::Backup { path: path.to_owned(), why: format!("{other}; use another backup") },
-    }
+    VerifyError::Open(error).into_failure(path, "use another backup")
 }

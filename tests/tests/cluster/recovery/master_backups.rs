@@ -162,3 +162,27 @@ fn master_rotates_its_own_backups_and_exports_metrics() {
     wait::until_true("the state is accepted", DEADLINE, || cluster.run(&["orphans", "delete", "--yes"]).succeeded());
     wait::until_true("backups resume", DEADLINE, || with_extension(&dir, "backup") != kept);
 }
+
+#[test]
+fn backup_replaces_a_damaged_file_but_not_one_of_a_newer_format() {
+    const FORMAT_BYTE: usize = 7;
+    let _machine = Machine::shared();
+    let cluster = DevCluster::start(ClusterOptions::small());
+    let backup = cluster.scratch_dir("backup").join("masters");
+    let back_up = || cluster.run(&["master", "backup", text(&backup)]);
+    back_up().expect_success();
+    let good = fs::read(&backup).unwrap();
+
+    let mut newer = good.clone();
+    newer[FORMAT_BYTE] += 1;
+    fs::write(&backup, &newer).unwrap();
+    let refused = back_up().expect_failure();
+    assert!(refused.stderr.contains("needs a newer version of cairn"), "{refused}");
+    assert!(fs::read(&backup).unwrap() == newer);
+
+    for unusable in [&good[..good.len() / 2], b""] {
+        fs::write(&backup, unusable).unwrap();
+        back_up().expect_success();
+        cluster.run(&["master", "verify", text(&backup)]).expect_success();
+    }
+}
