@@ -160,7 +160,8 @@ impl Failure {
     pub(crate) fn next_step(&self) -> Option<&'static str> {
         match self {
             Self::NoMasters(_) => Some("pass --masters HOST:PORT, or start a cluster with: cairn dev"),
-            Self::NoFileName(_) | Self::NoKeyForStandardInput => Some("specify the key: cairn put FILE KEY"),
+            Self::NoFileName(_) => Some("name the destination: cairn put FILE KEY, or cairn get KEY FILE"),
+            Self::NoKeyForStandardInput => Some("specify the key: cairn put FILE KEY"),
             Self::NotReady(_) | Self::Client(ClientError::TooFewNodes { .. }) => Some("cairn status"),
             Self::Client(ClientError::Unreachable { .. }) => {
                 Some("start the masters, or a local cluster with: cairn dev")

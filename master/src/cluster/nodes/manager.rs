@@ -29,7 +29,7 @@ use crate::state::lineage::reviewed_nodes;
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason given for refusing all placements while the metadata is an older copy.
-const OLDER_STATE_REASON: &str = "all nodes, because the masters' metadata is an older copy; see cairn status";
+const OLDER_STATE_REASON: &str = "all nodes, because the metadata is outdated; see cairn status";
 /// Timeout for a request to start a scrub.
 const SCRUB_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of events in one response.

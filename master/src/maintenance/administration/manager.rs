@@ -88,7 +88,7 @@ impl NodeAdministration {
     pub(crate) async fn plan_drain(&self, id: NodeId) -> Result<DrainPlan, Failure> {
         let leaving = self.member(id)?.place();
         if self.nodes.commands().guard().is_older() {
-            let why = "cannot move chunks while the masters' metadata is an older copy; finish the recovery first \
+            let why = "cannot move chunks while the metadata is outdated; finish the recovery first \
              (cairn status)";
             return Err(Refusal::NodeRefused { why: why.to_owned() }.into());
         }

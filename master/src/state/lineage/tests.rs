@@ -98,7 +98,7 @@ async fn rollback_blocks_writes_and_deletions_until_accepted() {
     assert_eq!((older.nodes.holders(segment), older.nodes.with(1, |node| node.told.clone())), (6, told));
     let other = older.session().await;
     let refused = refusal(older.open(other, 1, "b", false).await);
-    assert!(matches!(&refused, Refusal::TooFewNodes { missing, .. } if missing.contains("older copy")), "{refused}");
+    assert!(matches!(&refused, Refusal::TooFewNodes { missing, .. } if missing.contains("outdated")), "{refused}");
 
     older.leader.accept_older_state(None).await.unwrap();
     let status: wire::GetStatusResponse = older.leader.status().await.unwrap();
