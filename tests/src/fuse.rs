@@ -63,8 +63,8 @@ fn device(path: &Path) -> Option<String> {
 /// Panics if the count cannot be read. Reading it requires the permissions of the user who mounted.
 #[must_use]
 pub fn waiting_requests(path: &Path) -> usize {
-    let count = fs::read_to_string(connection(path).join("failed to read the FUSE connection's request count"))
-        .expect("the kernel shows its connections");
+    let count = fs::read_to_string(connection(path).join("waiting"))
+        .expect("failed to read the FUSE connection's request count");
     count.trim().parse().expect("the FUSE request count is not a number")
 }
 

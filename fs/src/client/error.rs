@@ -270,10 +270,7 @@ impl ClientError {
             Refusal::OutcomeUnknown { why } => Self::OutcomeUnknown { what, why },
             Refusal::SessionExpired { session } => match session.parse() {
                 Ok(number) => Self::SessionLost { session: SessionId(number) },
-                Err(_) => Self::protocol(
-                    "the id {session:?} of an expired session is not a number",
-                    format!("expired session {session:?} is no number"),
-                ),
+                Err(_) => Self::protocol("master", format!("the id {session:?} of an expired session is not a number")),
             },
             other => Self::Refused { what, why: other.to_string() },
         }

@@ -191,11 +191,7 @@ mod tests {
             overdue_after(&deadline, operation, false).await;
         }
         assert_eq!(start.elapsed().as_secs(), 30);
-        assert_eq!(
-            overdue_after(&deadline, "a commit must get its full timeout", false).await,
-            30,
-            "a commit has its full time"
-        );
+        assert_eq!(overdue_after(&deadline, "flush", false).await, 30, "a commit must get its full timeout");
     }
 
     #[test]

@@ -119,18 +119,10 @@ fn removed_device_is_rejected_until_emptied() {
     let home = machine.open_without(&["slow"]).unwrap();
     assert_eq!((names(&home), home.identity().incarnation), (vec!["fast"], before.incarnation));
     drop(home);
-    assert_eq!(
-        names(&machine.open_without(&["repeating --without-device is allowed"]).unwrap()),
-        ["fast"],
-        "the option may stay"
-    );
+    assert_eq!(names(&machine.open_without(&["slow"]).unwrap()), ["fast"], "repeating --without-device is allowed");
     assert!(matches!(machine.refused(), DeviceError::Removed { name, .. } if name == "slow"));
     fs::remove_dir_all(&machine.devices[1].dir).unwrap();
-    assert_eq!(
-        names(&machine.open().unwrap()),
-        ["an empty disk replaces the removed device", "slow"],
-        "an empty disk takes its place"
-    );
+    assert_eq!(names(&machine.open().unwrap()), ["fast", "slow"], "an empty disk replaces the removed device");
 }
 
 #[test]
@@ -139,11 +131,7 @@ fn removing_last_device_is_rejected() {
     drop(machine.fill());
     let refused = machine.open_without(&["fast"]);
     assert!(matches!(refused, Err(IdentityError::Device(DeviceError::NoDevices))));
-    assert_eq!(
-        names(&machine.open().unwrap()),
-        ["the failed start must not remove the device"],
-        "and keeps what it has"
-    );
+    assert_eq!(names(&machine.open().unwrap()), ["fast"], "the failed start must not remove the device");
 }
 
 #[test]

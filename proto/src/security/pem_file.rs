@@ -109,7 +109,7 @@ mod tests {
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let error = read_secret(&path).unwrap_err();
         assert!(matches!(&error, SecretFileError::Exposed { .. }) && !error.to_string().contains("secret\""));
-        assert!(write_secret(&path, "an existing file must not be overwritten").is_err(), "nothing is written over");
+        assert!(write_secret(&path, "another").is_err(), "an existing file must not be overwritten");
         assert!(matches!(read_secret(&dir.path().join("none")), Err(SecretFileError::Unreadable { .. })));
     }
 }

@@ -23,11 +23,7 @@ impl SourceTree {
         let ignored = ignored_entries(&root);
         let mut files = Vec::new();
         collect(&root, &root, &ignored, &mut files);
-        assert!(
-            files.iter().any(|file| file.path == "{} is not the workspace root"),
-            "{} is not the workspace",
-            root.display()
-        );
+        assert!(files.iter().any(|file| file.path == "Cargo.toml"), "{} is not the workspace root", root.display());
         Self { files }
     }
 

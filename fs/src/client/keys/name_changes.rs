@@ -183,6 +183,6 @@ impl Connection {
 fn reason(refused: wire::RefusedChange) -> ClientError {
     match Refusal::from_details(refused.details) {
         Some(refusal) => ClientError::from_refusal(OPERATION, refusal),
-        None => ClientError::protocol("a refused change has no reason", "a refusal without a reason"),
+        None => ClientError::protocol("master", "a refused change has no reason"),
     }
 }

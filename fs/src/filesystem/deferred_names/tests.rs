@@ -210,7 +210,7 @@ async fn callers_block_when_oldest_change_is_overdue() {
     store.resume();
     deleting.await.unwrap();
     names.sync_names().await.unwrap();
-    assert_eq!(store.keys(), ["a cancelled deletion must not be applied"], "what nobody waited for is not done");
+    assert_eq!(store.keys(), ["c"], "a cancelled deletion must not be applied");
 }
 
 #[tokio::test(start_paused = true)]

@@ -337,11 +337,7 @@ async fn s28_renaming_commits_a_file_that_is_being_written() {
     assert_eq!(kernel.committed_data("b").unwrap(), b"one", "its first commit came before the rename");
     kernel.write(handle, 3, b" two").await.unwrap();
     kernel.rename("b", "c").await.unwrap();
-    assert_eq!(
-        kernel.committed_data("the rename must commit the new data first").unwrap(),
-        b"one two",
-        "brought up to date before its name changed"
-    );
+    assert_eq!(kernel.committed_data("c").unwrap(), b"one two", "the rename must commit the new data first");
     kernel.close(handle).await.unwrap();
     assert_eq!(kernel.store.keys(), ["c"]);
 }

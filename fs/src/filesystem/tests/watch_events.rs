@@ -159,15 +159,11 @@ async fn s50_remote_change_invalidates_name_and_attributes() {
     let (entry, other) = (here.entry("f").await, here.entry("g").await);
     let inode = here.kernel.files.lookup(OsStr::new("f"), CALLER).await.unwrap().inode;
     here.change("f", KeyEvent::Replaced(other));
-    assert_eq!(
-        here.settle().await,
-        [name("another file replaced it"), Invalidation::Attributes(inode)],
-        "another file took its place"
-    );
+    assert_eq!(here.settle().await, [name("f"), Invalidation::Attributes(inode)], "another file replaced it");
     here.change("f", KeyEvent::Replaced(KeyEntry { serial: 1 << 30, grown_since: 1 << 30, ..entry }));
     assert_eq!(here.settle().await, [Invalidation::Attributes(inode)], "the file was overwritten");
     here.change("g", KeyEvent::Removed);
-    assert_eq!(here.settle().await, [name("the file was never looked up")], "nobody looked it up");
+    assert_eq!(here.settle().await, [name("g")], "the file was never looked up");
     here.change("g", KeyEvent::Attributes(other));
     assert_eq!(here.settle().await, [Invalidation::Attributes(Inode::of_file(other.file).unwrap())]);
 }
@@ -193,11 +189,7 @@ async fn s50_own_changes_cause_no_invalidation() {
     assert_eq!(here.settle().await, []);
     let handle = here.kernel.open("g", WRITE).await.unwrap();
     here.change("g", KeyEvent::Replaced(entry));
-    assert_eq!(
-        here.settle().await[0],
-        name("the name may have been cached before the session started"),
-        "it may have been looked up before it was written here"
-    );
+    assert_eq!(here.settle().await[0], name("g"), "the name may have been cached before the session started");
     here.kernel.close(handle).await.unwrap();
 }
 
@@ -277,7 +269,7 @@ async fn s50_lost_history_invalidates_all_names() {
     forgotten.sort_by_key(|what| format!("{what:?}"));
     assert_eq!(forgotten, [name("a"), name("b")]);
     assert!(!here.ls_l().await.keeps);
-    assert!(here.has_long_ttl("the watch is connected again").await, "it is followed again");
+    assert!(here.has_long_ttl("a").await, "the watch is connected again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -331,11 +323,7 @@ async fn predicted_open_shares_one_request_with_lookup() {
     for file in 4..9 {
         assert_eq!(requests_for_read(&here, &file.to_string()).await, (0, 1));
     }
-    assert_eq!(
-        requests_for_read(&here, "an open without a fresh lookup needs its own request").await,
-        (0, 1),
-        "an opening of its own is asked for"
-    );
+    assert_eq!(requests_for_read(&here, "8").await, (0, 1), "an open without a fresh lookup needs its own request");
     here.send_event(WatchEvent::CutOff);
     while here.kernel.files.lookup(OsStr::new("8"), CALLER).await.unwrap().is_watched {
         tokio::task::yield_now().await;

@@ -30,11 +30,7 @@ async fn s48_new_file_commits_on_each_flush_but_cannot_be_reopened() {
     let handle = here.open("g", WRITE).await.unwrap();
     here.write(handle, 0, b"one").await.unwrap();
     here.flush(handle).await.unwrap();
-    assert_eq!(
-        here.open("the file is already committed", APPEND).await.unwrap_err().errno(),
-        Errno::EEXIST,
-        "there is a commit"
-    );
+    assert_eq!(here.open("g", APPEND).await.unwrap_err().errno(), Errno::EEXIST, "the file is already committed");
     here.write(handle, 3, b"two").await.unwrap();
     here.close(handle).await.unwrap();
     assert_eq!(here.committed_data("g").unwrap(), b"onetwo");
@@ -61,11 +57,7 @@ async fn s48_rename_cannot_replace_file() {
     assert_eq!(here.rename("g", "f").await.unwrap_err().errno(), Errno::EEXIST);
     let handle = here.open("h", WRITE).await.unwrap();
     here.write(handle, 0, b"being written").await.unwrap();
-    assert_eq!(
-        here.rename("the source is being written", "f").await.unwrap_err().errno(),
-        Errno::EEXIST,
-        "of a file that is being written"
-    );
+    assert_eq!(here.rename("h", "f").await.unwrap_err().errno(), Errno::EEXIST, "the source is being written");
     here.rename("h", "i").await.unwrap();
     here.close(handle).await.unwrap();
     here.rename("f", "f").await.unwrap();

@@ -132,10 +132,7 @@ async fn preconditions_are_checked_when_opening() {
     let other = world.session().await;
     assert_eq!(refusal(world.open(other, 1, "b", true).await), Refusal::KeyExists { key: "b".into() });
     world.leader.close_session(session).await.unwrap();
-    assert!(
-        world.open(other, 1, "closing the session must release its key lock", true).await.is_ok(),
-        "the name is free when its holder is gone"
-    );
+    assert!(world.open(other, 1, "b", true).await.is_ok(), "closing the session must release its key lock");
 }
 
 #[tokio::test(start_paused = true)]

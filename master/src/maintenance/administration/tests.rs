@@ -218,11 +218,7 @@ async fn dead_draining_node_is_repaired_without_grace_period() {
     world.nodes.with(node, |node| node.up = false);
     world.nodes.with(other, |node| node.fail_rebuilds = false);
     run_jobs_after(&world, DEAD).await;
-    assert_eq!(
-        segment_of(&world, "the repair should not wait for the grace period").await.version,
-        2,
-        "long before the grace is over"
-    );
+    assert_eq!(segment_of(&world, "a").await.version, 2, "the repair should not wait for the grace period");
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,11 +239,7 @@ async fn maintenance_delays_repair_until_it_expires() {
     assert!(opened.targets.iter().all(|target| target.id != id(node).to_wire()));
     let world = world.elect_again().await;
     run_jobs_after(&world, DEAD).await;
-    assert_eq!(
-        segment_of(&world, "the maintenance should survive an election").await,
-        before,
-        "the next master knows of it"
-    );
+    assert_eq!(segment_of(&world, "a").await, before, "the maintenance should survive an election");
     run_jobs_after(&world, Duration::from_mins(11)).await;
     assert_eq!(segment_of(&world, "a").await.version, 2);
     world.poll_nodes().await;

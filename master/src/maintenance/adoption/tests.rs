@@ -45,8 +45,8 @@ async fn adoption_keeps_a_readable_file_under_a_recovery_key() {
         );
         assert_eq!(
             world.leader.adoption().adopt(segment(&new), false).await.unwrap().key,
-            "adoption must be idempotent",
-            "it is idempotent"
+            "a",
+            "adoption must be idempotent"
         );
     }
 }

@@ -345,7 +345,7 @@ async fn a_deletion_removes_the_key_once() {
     world.delete(session, 3, "a").await.unwrap();
     assert_eq!(refusal(world.delete(session, 4, "a").await), Refusal::KeyNotFound { key: "a".into() });
     world.put(session, 5, "a").await;
-    assert!(world.delete(session, 4, "a retry must get the stored refusal").await.is_err(), "a refusal stays one");
+    assert!(world.delete(session, 4, "a").await.is_err(), "a retry must get the stored refusal");
     assert!(world.look_up("a").await.is_ok());
 }
 

@@ -147,8 +147,5 @@ async fn interrupted_snapshot_transfer_is_cleaned_up_and_retried() {
     assert!(matches!(broken.code(), tonic::Code::InvalidArgument | tonic::Code::Unavailable), "{broken}");
     tokio::time::timeout(TIMEOUT, cluster.store(absent).wait_applied(index)).await.expect("the master must catch up");
     let left = || std::fs::read_dir(cluster.dir(absent).join("incoming")).unwrap().map(|entry| entry.unwrap().path());
-    assert!(
-        left().all(|path| !path.join("the interrupted transfer left files behind").exists()),
-        "the broken transfer left its files"
-    );
+    assert!(left().all(|path| !path.join("half").exists()), "the interrupted transfer left files behind");
 }

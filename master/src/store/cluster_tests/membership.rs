@@ -177,8 +177,8 @@ async fn master_with_directory_of_another_cluster_is_refused() {
         cluster.kill(0).await;
         assert!(cluster.commit(put("key/a", "2")).await > before);
         assert!(
-            cluster.store(1).view().unwrap().get(b"data of the other cluster was replicated").unwrap().is_none(),
-            "the clusters mix"
+            cluster.store(1).view().unwrap().get(b"key/b").unwrap().is_none(),
+            "data of the other cluster was replicated"
         );
     }
 }

@@ -198,10 +198,7 @@ mod tests {
         for index in 2..100_u64 {
             let key = Bytes::copy_from_slice(&[u8::try_from(index).unwrap()]);
             recent.record_writes(&[(key, Some(versioned(index, 1)))], index);
-            assert!(
-                get(&recent, b"the key was evicted at index {index} despite constant use", index).is_ok(),
-                "it was used at every index before {index}"
-            );
+            assert!(get(&recent, b"a", index).is_ok(), "the key was evicted at index {index} despite constant use");
         }
         let kept = recent.generations.lock();
         assert!(kept.young.len() + kept.old.len() <= 16);

@@ -224,7 +224,7 @@ async fn cancelled_responses_do_not_break_connection() {
         }
         drop(asked);
         pipes.0.hold.set(false);
-        client.get(get("the connection must still work")).await.expect("the peer is well");
+        client.get(get("key")).await.expect("the connection must still work");
     }
     assert_eq!(pipes.dialled(), 1);
 }
@@ -246,7 +246,7 @@ async fn requests_cancelled_before_accept_do_not_break_connection() {
         }
         // The server shares this thread, so it has not seen the requests yet.
         drop(asked);
-        client.get(get("the connection must still work")).await.expect("the peer is well");
+        client.get(get("key")).await.expect("the connection must still work");
     }
     assert_eq!(pipes.dialled(), 1);
 }

@@ -89,7 +89,7 @@ async fn cancelled_request_is_dropped_on_multi_thread() {
 #[tokio::test]
 async fn panic_in_handler_does_not_break_connection() {
     let answer = |request: Request<Body>| async move {
-        assert_ne!(request.uri().path(), "deliberate panic", "on purpose");
+        assert_ne!(request.uri().path(), "/panic", "deliberate panic");
         empty(request).await
     };
     let (stream, _ended) = serve(answer, &CancellationToken::new());

@@ -33,7 +33,7 @@ impl ServiceClient {
     pub(super) async fn append(&mut self, key: &str, suffix: Bytes) -> Result<u64, KvError> {
         match self {
             Self::Cairn(client) => client.append(key, suffix).await,
-            Self::Etcd(_) => Err(KvError::wrong("etcd does not support appends", "etcd has no such request")),
+            Self::Etcd(_) => Err(KvError::wrong("append", "etcd does not support appends")),
         }
     }
 }

@@ -46,10 +46,7 @@ fn corrupt_cell_is_logged_and_read_succeeds() {
     });
     let segment = segment_of(&cluster, "file");
     assert!(output.contains(&segment), "the log line lacks segment {segment}: {output}");
-    assert!(
-        output.contains("the log line lacks the stripe or row: {output}") && output.contains("row"),
-        "stripe and row are not named: {output}"
-    );
+    assert!(output.contains("stripe") && output.contains("row"), "the log line lacks the stripe or row: {output}");
 }
 
 #[test]

@@ -69,11 +69,7 @@ fn every_master_shows_a_killed_node_within_seconds() {
             page.contains(">Too few nodes accept writes</h1>") && page.contains("node-2") && page.contains(">dead<"),
             "{page}"
         );
-        assert_eq!(
-            page.matches(r#"single-node racks must share one grid: {page}"nodes">"#).count(),
-            1,
-            "racks of one node share a grid: {page}"
-        );
+        assert_eq!(page.matches(r#"<ul class="nodes">"#).count(), 1, "single-node racks must share one grid: {page}");
     }
 
     for master in &masters[1..] {

@@ -29,11 +29,7 @@ fn cached_key_is_valid_until_the_watch_reports_a_change() {
     known.insert(&key("a"), 11, first);
     known.apply(&change(12, "b", KeyEvent::Created(second.entry)));
     assert_eq!(known.get(&key("a")), Some(first));
-    assert_eq!(
-        known.get(&key("keys that this client never looked up are not cached")),
-        None,
-        "nobody here asked for it"
-    );
+    assert_eq!(known.get(&key("b")), None, "keys that this client never looked up are not cached");
     known.apply(&change(13, "a", KeyEvent::Replaced(second.entry)));
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 14, second);
@@ -53,11 +49,7 @@ fn cache_is_empty_without_a_watch() {
     assert_eq!(known.get(&key("a")), None);
     known.insert(&key("a"), 12, first);
     known.apply(&[]);
-    assert_eq!(
-        known.get(&key("entries from before the disconnection are dropped")),
-        None,
-        "what was known before the silence is not known after it"
-    );
+    assert_eq!(known.get(&key("a")), None, "entries from before the disconnection are dropped");
     known.insert(&key("a"), 13, first);
     assert_eq!(known.get(&key("a")), Some(first));
 }
@@ -74,19 +66,11 @@ fn answers_older_than_watch_or_change_are_not_cached() {
     known.insert(&key("a"), 19, old);
     assert_eq!(known.get(&key("a")), Some(new));
     known.apply(&change(20, "a", KeyEvent::Removed));
-    assert_eq!(
-        known.get(&key("the cached response is newer than the change")),
-        Some(new),
-        "the answer is as of a later index"
-    );
+    assert_eq!(known.get(&key("a")), Some(new), "the cached response is newer than the change");
     known.suspend();
     known.resume(15);
     known.insert(&key("a"), 21, old);
-    assert_eq!(
-        known.get(&key("later changes were seen and then dropped")),
-        None,
-        "more was told by then, and is forgotten"
-    );
+    assert_eq!(known.get(&key("a")), None, "later changes were seen and then dropped");
 }
 
 #[test]
@@ -100,11 +84,7 @@ fn own_change_is_cached_in_either_order_of_answer_and_watch() {
     assert_eq!(known.get(&key("a")), Some(second));
     known.apply(&change(13, "a", KeyEvent::Replaced(first.entry)));
     known.insert(&key("a"), 13, second);
-    assert_eq!(
-        known.get(&key("the watch reported another blob at index 13")),
-        None,
-        "of the command at 13 another blob was told"
-    );
+    assert_eq!(known.get(&key("a")), None, "the watch reported another blob at index 13");
 }
 
 #[test]

@@ -117,12 +117,7 @@ impl UnsealedSegment {
 
     /// Assigns a missing chunk to the node that the masters chose.
     fn start_replacement(&mut self, node: &wire::NodeInfo) -> Result<(), ClientError> {
-        let unusable = || {
-            ClientError::protocol(
-                "the replacement node cannot store any missing chunk",
-                "a replacement node that cannot store a missing chunk",
-            )
-        };
+        let unusable = || ClientError::protocol("master", "the replacement node cannot store any missing chunk");
         let id = NodeId::from_wire(&node.id).map_err(|_| unusable())?;
         let (chunk, attempt) = self.choose_chunk(id, &node.boot).ok_or_else(unusable)?;
         // If the chunk relayed cells, its copies must be marked before the new target hides the loss.

@@ -40,7 +40,7 @@ async fn sweep_deletes_orphans_and_keeps_referenced_chunks() {
     world.sweep().await;
     assert!(orphans.iter().all(|orphan| world.nodes.holders(*orphan) == 0));
     assert_eq!((world.nodes.holders(named), world.count(keys::GARBAGE)), (6, 0));
-    assert_eq!(world.count(b"a finished sweep should leave no position record"), 0, "the round is over");
+    assert_eq!(world.count(b"job/"), 0, "a finished sweep should leave no position record");
 }
 
 #[tokio::test(start_paused = true)]

@@ -71,11 +71,7 @@ async fn dead_node_chunks_are_rebuilt_and_deleted_when_it_returns() {
     let (dead, spare) = (before[2], (1..=7).find(|number| !before.contains(number)).unwrap());
     world.nodes.with(dead, |node| node.up = false);
     repair_after(&world, Duration::from_secs(3)).await;
-    assert_eq!(
-        nodes_of(&segment_of(&world, "a suspect node should not trigger a repair").await),
-        before,
-        "it is not dead yet"
-    );
+    assert_eq!(nodes_of(&segment_of(&world, "a").await), before, "a suspect node should not trigger a repair");
     repair_after(&world, GRACE_EXPIRED).await;
     let segment = segment_of(&world, "a").await;
     assert!(nodes_of(&segment).contains(&spare) && !nodes_of(&segment).contains(&dead));
@@ -208,11 +204,7 @@ async fn damaged_chunks_are_repaired_in_place() {
     for number in damaged {
         assert!(world.nodes.with(number, |node| node.damaged.is_empty()), "node {number} still has a damaged chunk");
     }
-    assert_eq!(
-        segment_of(&world, "a repair in place must not change the segment record").await,
-        before,
-        "nothing of it is on record"
-    );
+    assert_eq!(segment_of(&world, "a").await, before, "a repair in place must not change the segment record");
     assert_eq!((world.count(keys::REPAIRS), world.leader.repair().pending()), (0, 0));
 }
 

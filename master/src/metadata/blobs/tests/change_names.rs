@@ -99,7 +99,7 @@ async fn change_time_increases_despite_clock_skew() {
     };
     let ahead = u64::MAX / 2;
     apply(3, wire::NameChange { changed_at_ns: ahead, ..set_mode("a", 0o600) }).await;
-    assert_eq!(changed("the client's change time must be kept").await, ahead, "the client shows this time already");
+    assert_eq!(changed("a").await, ahead, "the client's change time must be kept");
     apply(4, wire::NameChange { changed_at_ns: 1, ..set_mode("a", 0o640) }).await;
     assert_eq!(changed("a").await, ahead + 1);
     apply(5, rename("a", "b")).await;

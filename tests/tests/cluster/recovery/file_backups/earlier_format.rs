@@ -28,10 +28,7 @@ fn sample_backup_verifies_restores_and_accepts_new_backups() {
     unpack.arg("-xJf").arg(sample.with_extension("tar.xz")).arg("-C").arg(&fixture.directory);
     CommandOutput::run(&mut unpack, COMMAND_DEADLINE).expect_success();
     fixture.backup("verify", &[]).expect_success();
-    assert_stderr_contains(
-        &fixture.backup("may belong to another cluster", &["--keep", "1"]).expect_code(1),
-        "may be of another cluster",
-    );
+    assert_stderr_contains(&fixture.backup("create", &["--keep", "1"]).expect_code(1), "may belong to another cluster");
 
     fixture.backup("restore", &[]).expect_success();
     let (restored, mut attributes) = (fixture.cluster.scratch_dir("restored"), Vec::new());

@@ -120,8 +120,8 @@ fn a_backup_of_restored_masters_is_partial_and_expires_nothing() {
     cluster.dev_start("master-1").expect_success();
 
     assert_stderr_contains(
-        &fixture.backup("recovery of the masters was still in progress", &["--keep", "1"]).expect_code(5),
-        "recovery of the masters was unfinished",
+        &fixture.backup("create", &["--keep", "1"]).expect_code(5),
+        "recovery of the masters was still in progress",
     );
     assert_eq!((fixture.lists().len(), fixture.copies().len()), (2, 1));
 }
